@@ -339,6 +339,7 @@ fn check_early_start(config: &Config) -> Checked {
 pub(super) fn dubious(config: &Config) -> Vec<String> {
     let mut warnings: Vec<String> = secured::idle(config).chain(idle::idle(config)).collect();
     warnings.extend(refused_by_kafka(config).into_iter().chain(small_buffers(config)));
+    warnings.extend(idle::unreadable_of_listeners(config).chain(idle::of_proxy_protocol(config)));
     if !config.has_authorizer() && config.super_users().next().is_some() {
         warnings.push("super.users has no effect without authorizer.class.name".to_string());
     }

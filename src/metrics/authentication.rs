@@ -66,6 +66,11 @@ impl AuthenticationMetrics {
         self.failed_handshakes.add([listener, cause], 1);
     }
 
+    /// Counts a TLS handshake that the peer has left unfinished. That is no failed login.
+    pub fn abandoned_handshake(&self, listener: &Arc<str>, cause: &'static str) {
+        self.failed_handshakes.add([listener, cause], 1);
+    }
+
     pub(super) fn families(&self) -> [Family; 4] {
         let (handshakes, failures) = (&self.handshakes, &self.failed_handshakes);
         [self.succeeded.family(), self.failed.family(), handshakes.family(), failures.family()]

@@ -43,20 +43,39 @@ pub(super) fn bound_port(bound: &Mutex<Vec<Bound>>, listener: &str) -> Option<u1
 }
 
 /// Binds all listeners up front, so that a port in use fails the node's startup instead of a child actor.
-pub(super) fn bind(config: &Config, transport: &Transport) -> Result<Vec<Bound>, Error> {
-    config.listeners().iter().map(|listener| bind_one(listener, config, transport)).collect()
+pub(super) fn bind(
+    config: &Config,
+    securities: Vec<Result<ListenerSecurity, String>>,
+    balancers: &[Range],
+    transport: &Transport,
+) -> Result<Vec<Bound>, Error> {
+    let all = config.listeners().iter().zip(securities);
+    all.map(|(listener, security)| open(listener, config, security, balancers, transport)).collect()
 }
 
-/// Binds one listener.
+/// Binds a listener before or after the start of the node proper.
 pub(super) fn bind_one(
     listener: &Listener,
     config: &Config,
     transport: &Transport,
 ) -> Result<Bound, Error> {
-    let security = ListenerSecurity::load(config, &listener.name).map_err(|why| {
+    let balancers = proxy::balancers(config).map_err(Error::Config)?;
+    open(listener, config, ListenerSecurity::load(config, &listener.name), &balancers, transport)
+}
+
+fn open(
+    listener: &Listener,
+    config: &Config,
+    security: Result<ListenerSecurity, String>,
+    balancers: &[Range],
+    transport: &Transport,
+) -> Result<Bound, Error> {
+    let security = security.map_err(|why| {
         Error::Config(format!("the listener {listener} cannot be protected: {why}"))
     })?;
-    let balancers = proxy::balancers(config, &listener.name).map_err(Error::Config)?.into();
+    let is_proxied =
+        config.proxy_protocol_listeners().iter().any(|it| it.eq_ignore_ascii_case(&listener.name));
+    let balancers = if is_proxied { balancers.into() } else { Arc::default() };
     let socket = match transport {
         Transport::Tcp => bind_host(&listener.host, listener.port, config).and_then(|socket| {
             let backlog = backlog(config);
@@ -191,7 +210,8 @@ mod tests {
                     ("sasl.mechanism.inter.broker.protocol", "PLAIN"),
                 ];
                 let config = Config::combined(settings);
-                assert!(bind(&config, &Transport::Tcp).is_err(), "{map}");
+                let is_refused = |listener| bind_one(listener, &config, &Transport::Tcp).is_err();
+                assert!(config.listeners().iter().any(is_refused), "{map}");
             }
         }
     }

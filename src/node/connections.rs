@@ -44,9 +44,12 @@ impl Routes {
 
     /// Routes over `transport`, secured as the settings say.
     pub(super) fn new(config: &Config, transport: &Transport) -> Result<Self, Error> {
-        let Outbound { brokers, controllers } = Outbound::load(config).map_err(Error::Config)?;
+        Ok(Self::of(Outbound::load(config).map_err(Error::Config)?, transport))
+    }
+
+    pub(super) fn of(Outbound { brokers, controllers }: Outbound, transport: &Transport) -> Self {
         let route = |security| Route { transport: transport.clone(), security };
-        Ok(Self { brokers: route(brokers), controllers: route(controllers) })
+        Self { brokers: route(brokers), controllers: route(controllers) }
     }
 }
 

@@ -26,6 +26,7 @@
 //! # Other files
 //!
 //! * `wiring/` makes the actors, a file for each feature, such as `wiring/mirrors.rs`.
+//! * `settings.rs` loads all that the settings name, for the start and for `config check` (`rehearsal.rs`).
 //! * `opening.rs` checks that log directories belong to the node.
 //! * `directories.rs` decides whether a failed disk ends it.
 //! * `signals.rs`; `notify/watchdog.rs`: systemd's watchdog.
@@ -56,6 +57,7 @@ pub mod recover;
 mod redirection;
 mod refusals;
 mod rehearsal;
+mod settings;
 mod signals;
 mod stopping;
 mod survey;

@@ -37,7 +37,7 @@ fn log_dirs(config: &Config) -> Vec<PathBuf> {
 pub(super) fn directories(
     config: &Config,
     files: Arc<dyn Files>,
-) -> Result<(Arc<LogManager>, String, Vec<Uuid>), Error> {
+) -> Result<(LogManager, String, Vec<Uuid>), Error> {
     let log_dirs = log_dirs(config);
     // Checked before the directories are created: an empty one would block the rename that the advice recommends.
     if let Some(advice) = log_dirs.iter().find_map(|dir| misread::advice(&*files, dir)) {
@@ -46,10 +46,9 @@ pub(super) fn directories(
     let mut logs = LogManager::open(files, &log_dirs, limits())?;
     identity(config, &logs)?;
     logs.name_dirs()?;
-    let logs = logs.with_master_keys(master_keys(config)?);
     let logs = logs.with_journals(config.log_journal_bytes().unsigned_abs().into());
     let (cluster_id, directory_ids) = identity(config, &logs)?;
-    Ok((Arc::new(logs), cluster_id, directory_ids))
+    Ok((logs, cluster_id, directory_ids))
 }
 
 /// The master keys for encrypted topics. A broker asks Vault once for the wrapped ones, and can start without them.

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use crate::binding::{Bound, bind};
 use crate::connections::Routes;
+use crate::settings::Loaded;
 use crate::wiring::tiering::Opened;
 use crate::wiring::{self, Features};
 use crate::{io_threads, opening};
@@ -23,6 +24,7 @@ use vltava_log::files::disk::Disk;
 use vltava_log::manager::LogManager;
 use vltava_metadata::Image;
 use vltava_network::transport::{Admission, Transport};
+use vltava_objects::archive::Dependencies;
 use vltava_objects::object_store::Store;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
@@ -96,19 +98,39 @@ impl NodeParts {
         let Environment { files, clock, transport, threads, store } = environment;
         let config = Arc::new(config);
         let (logs, cluster_id, directory_ids) = opening::directories(&config, files.clone())?;
-        let tables = wiring::tables::Destination::open(&config, store.clone())?;
-        let remote = Opened::new(&config, &files, &clock, store)?;
-        let routes = Routes::new(&config, &transport)?;
-        let bound = Arc::new(Mutex::new(bind(&config, &transport)?));
+        let cache_dir = wiring::tiering::cache_dir(&config);
+        let dependencies =
+            Dependencies { files: files.clone(), cache_dir, clock: clock.clone(), store };
+        let Loaded {
+            keys,
+            tables,
+            archive,
+            remote_metadata,
+            outbound,
+            listeners,
+            balancers,
+            policy,
+            http,
+        } = Loaded::of(&config, dependencies);
+        let logs = Arc::new(logs.with_master_keys(keys?));
+        let tables = tables?;
+        let remote = archive?.zip(remote_metadata?);
+        let remote = remote
+            .map(|(store, settings)| Opened::new(&config, &files, store, settings))
+            .transpose()?;
+        let routes = Routes::of(outbound?, &transport);
+        let bound = Arc::new(Mutex::new(bind(&config, listeners, &balancers?, &transport)?));
         let (controller, stored) =
             (Handle::default(), (cluster_id.as_str(), &logs, remote.as_ref()));
-        let context = wiring::context::build(&config, stored, &controller, (&clock, &routes))?;
+        let context =
+            wiring::context::build(&config, stored, &controller, (&clock, &routes), policy?);
         let (mut all_threads, dirs) = (io_threads::Threads::new(threads), (&*logs, directory_ids));
         let features = Features::prepare(
             (&context, controller),
             dirs,
             remote,
             tables,
+            http,
             &routes,
             &mut all_threads,
         )?;

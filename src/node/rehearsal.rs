@@ -1,82 +1,104 @@
-//! A dry run of the startup steps for the console, the schema registry, master keys and remote storage, for `vltava
-//! config check`. Opens no port, asks no server but Vault and the directory, and changes no file.
+//! A dry run of the start, for `vltava config check`: it loads the same `settings`. Opens no port, and changes no file.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use crate::opening;
-use crate::wiring::console::Console;
-use crate::wiring::registry::Gateway;
-use crate::wiring::tables::Destination;
-use crate::wiring::tiering;
-use vltava_config::{Config, MetadataSettings};
+use crate::settings::{Http, Loaded};
+use crate::wiring::{console, registry};
+use vltava_config::Config;
+use vltava_controller::names;
 use vltava_log::encryption::MasterKeys;
 use vltava_log::files::disk::Disk;
 use vltava_network::vault::wait_for;
-use vltava_objects::archive::{self, Archive};
+use vltava_objects::archive::Dependencies;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
-use vltava_requests::api::policy::Policy;
-use vltava_security::listener::directory_of;
+use vltava_security::listener::{ListenerSecurity, directory_of};
 
 /// The errors and warnings that a start would produce.
-#[derive(Debug, Default)]
 pub struct Rehearsal {
-    /// The problems that would fail the node's start.
+    /// The protection of each listener, in the order of the setting.
+    pub listeners: Vec<Result<ListenerSecurity, String>>,
+    /// The reason why the node could not connect to others.
+    pub outbound: Option<Error>,
+    /// The other problems that would fail the node's start.
     pub errors: Vec<String>,
     /// The problems that would not prevent the node's start.
     pub warnings: Vec<String>,
+    /// The settings that name a topic which cannot be created.
+    pub invalid_topics: Vec<&'static str>,
     /// The problems of master keys that Vault has not given.
     pub missing_keys: Vec<String>,
     /// The reason why the directory cannot be searched, and whether the settings are the cause.
     pub directory: Option<(bool, String)>,
 }
 
-/// Dry-runs a node's start. `resolve` gives a host's address; a listener whose host has none is skipped.
+/// Dry-runs a node's start. `resolve` gives a host's address.
 pub fn rehearse(config: &Config, resolve: &dyn Fn(&str) -> Option<IpAddr>) -> Rehearsal {
     let address = |endpoint: Option<(&str, u16)>| {
         endpoint.and_then(|(host, port)| Some(SocketAddr::new(resolve(host)?, port)))
     };
-    let console = address(config.console_listener());
-    let registry = address(config.schema_registry_listener().filter(|_| config.is_broker()));
-    let keys = opening::master_keys(config);
+    // No cache directory is given, or the store would remove the cache files of a running node.
+    let dependencies =
+        Dependencies { files: Arc::new(Disk), cache_dir: None, clock: Clock::System, store: None };
+    let Loaded {
+        keys,
+        tables,
+        archive,
+        remote_metadata,
+        outbound,
+        listeners,
+        balancers,
+        policy,
+        http,
+    } = Loaded::of(config, dependencies);
+    let Http { agent, console, registry } = http;
+    let console = console.and_then(|loaded| match loaded.zip(address(config.console_listener())) {
+        Some(((gate, _), at)) => console::check_exposure(config, at, gate.needs_login()),
+        None => Ok(()),
+    });
+    let registry =
+        registry.and_then(|loaded| match loaded.zip(address(config.schema_registry_listener())) {
+            Some(((users_of, _), at)) => registry::check_exposure(config, at, users_of.is_some()),
+            None => Ok(()),
+        });
     let wrapped = keys.iter().flat_map(MasterKeys::wrapped);
     let missing_keys = wrapped.filter_map(|key| key.problem_line()).collect();
+    let of_store = archive.iter().flatten().flat_map(|(_, warnings)| warnings);
+    let of_metadata = remote_metadata.iter().flatten().flat_map(|settings| &settings.warnings);
+    let warnings = of_store.chain(of_metadata).cloned().collect();
     let errors = [
-        console.and_then(|at| Console::protect(config, at).err()),
-        registry.and_then(|at| Gateway::protect(config, at).err()),
+        console.err(),
+        registry.err(),
+        agent.err(),
         keys.err(),
-        Destination::open(config, None).err(),
-        Policy::of(config, &Clock::System).err().map(Error::Config),
+        tables.err(),
+        balancers.err(),
+        policy.err(),
+        archive.err(),
+        remote_metadata.err(),
     ];
     let errors = errors.iter().flatten().map(ToString::to_string).collect();
     // The check of the listeners reports settings that cannot be read.
     let has_directory = config.originals().contains_key("ldap.java.naming.provider.url");
     let directory = has_directory.then(|| directory_of(config).ok()).flatten();
     let directory = directory.and_then(|directory| wait_for(directory.try_search()).err());
-    let mut found = Rehearsal { errors, warnings: Vec::new(), missing_keys, directory };
-    if tiering::is_on(config) {
-        let of_metadata = MetadataSettings::of(config).map(|settings| settings.warnings);
-        for outcome in [open_store(config), of_metadata] {
-            match outcome {
-                Ok(warnings) => found.warnings.extend(warnings),
-                Err(why) => found.errors.push(why),
-            }
-        }
+    Rehearsal {
+        listeners,
+        outbound: outbound.err(),
+        errors,
+        warnings,
+        invalid_topics: invalid_topics(config),
+        missing_keys,
+        directory,
     }
-    found
 }
 
-/// Opens the configured remote storage as a check, and returns the warnings about its settings.
-fn open_store(config: &Config) -> Result<Vec<String>, String> {
-    let settings = tiering::store_settings(config)?;
-    // No cache directory is given, or the store would remove the cache files of a running node.
-    let dependencies = archive::Dependencies {
-        files: Arc::new(Disk),
-        cache_dir: None,
-        clock: Clock::System,
-        store: None,
-    };
-    Archive::open(&settings, dependencies)?;
-    Ok(settings.warnings().to_vec())
+fn invalid_topics(config: &Config) -> Vec<&'static str> {
+    let all = [
+        ("audit.log.topic", config.audit_log_topic()),
+        ("schema.registry.topic", config.schema_registry_topic()),
+    ];
+    let is_invalid = |name: &str| !name.is_empty() && names::validate(name).is_err();
+    all.into_iter().filter(|(_, name)| is_invalid(name)).map(|(key, _)| key).collect()
 }

@@ -47,7 +47,7 @@ pub(super) fn check(
     if let Some(directory) = running {
         findings.warning(
             format!(
-                "log.dirs: a process uses {} already, so the ports are not checked",
+                "log.dirs: a process uses {} already, so ports that are taken are not reported",
                 directory.display()
             ),
             "stop it before the start, if it is not this very node",

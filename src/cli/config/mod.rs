@@ -125,14 +125,12 @@ fn examine(config: &Config, file: &str, machine: &dyn Host, findings: &mut Findi
         );
     }
     let is_running = disks::check(config, file, machine, findings);
-    if !is_running {
-        network::ports(config, machine, findings);
-    }
+    network::ports(config, is_running, machine, findings);
+    network::limited_hosts(config, machine, findings);
     network::addresses(config, machine, findings);
     network::quorum(config, machine, findings);
     network::replicas(config, findings);
     safety_settings(config, findings);
-    protection::check(config, machine, findings);
     parts(config, machine, findings);
     limits(machine, findings);
 }
@@ -148,11 +146,18 @@ fn safety_settings(config: &Config, findings: &mut Findings) {
     }
 }
 
-/// Checks the settings of the console, schema registry, master keys and remote storage, as the node does at startup.
+/// Loads all that the settings name, as the node does at startup.
 fn parts(config: &Config, machine: &dyn Host, findings: &mut Findings) {
     let found = rehearse(config, &|host| machine.addresses(host).first().copied());
+    protection::check(config, &found, machine, findings);
     for error in found.errors {
         findings.error(error, "correct it: the node does not start");
+    }
+    for key in found.invalid_topics {
+        findings.warning(
+            format!("{key} is not a valid name, so its topic cannot be created"),
+            "use only letters, digits, dots, hyphens and underscores",
+        );
     }
     for problem in found.missing_keys {
         findings.error(problem, "look at Vault and the settings vault.*: see docs/vault.md");

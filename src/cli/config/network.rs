@@ -10,22 +10,41 @@ use super::host::Host;
 use vltava_config::Config;
 use vltava_protocol::types::{host_port, without_brackets};
 
-/// Tries every port that the node will listen on.
-pub(super) fn ports(config: &Config, machine: &dyn Host, findings: &mut Findings) {
+/// Tries every port that the node will listen on. While it `is_running`, those that are taken may be its own.
+pub(super) fn ports(
+    config: &Config,
+    is_running: bool,
+    machine: &dyn Host,
+    findings: &mut Findings,
+) {
     let listeners = config.listeners().iter();
     let mut wanted: Vec<_> =
         listeners.map(|one| (format!("listeners: {one}"), &*one.host, one.port)).collect();
-    for (key, (host, port)) in config.http_listeners().filter(|(_, (_, port))| *port != 0) {
+    for (key, (host, port)) in config.http_listeners() {
         let name = format!("{key}: {}", host_port(host, port));
-        let same = wanted.iter().find(|(_, other, taken)| *taken == port && overlap(host, other));
+        let same = wanted
+            .iter()
+            .find(|(_, other, taken)| port != 0 && *taken == port && overlap(host, other));
         match same.map(|(other, ..)| format!("{name} has the port of {other}")) {
             Some(cause) => findings.error(cause, "choose another port"),
             None => wanted.push((name, host, port)),
         }
     }
-    for (name, host, port) in wanted.into_iter().filter(|(_, _, port)| *port != 0) {
-        if let Some((cause, next)) = refusal(machine, host, port) {
+    for (name, host, port) in wanted {
+        if let Some((cause, next)) = refusal(machine, host, port, is_running) {
             findings.error(format!("{name} cannot be opened: {cause}"), next);
+        }
+    }
+}
+
+/// Finds the hosts whose own limit of connections the node would leave out.
+pub(super) fn limited_hosts(config: &Config, machine: &dyn Host, findings: &mut Findings) {
+    for (host, _) in config.max_connections_per_ip_overrides() {
+        if machine.addresses(without_brackets(&host)).is_empty() {
+            findings.warning(
+                format!("max.connections.per.ip.overrides: {host} has no address"),
+                "write one IP address, or a name that this machine can resolve",
+            );
         }
     }
 }
@@ -36,7 +55,12 @@ fn overlap(one: &str, other: &str) -> bool {
 }
 
 /// Why a port cannot be bound, and what the operator should do about it.
-fn refusal(machine: &dyn Host, host: &str, port: u16) -> Option<(String, String)> {
+fn refusal(
+    machine: &dyn Host,
+    host: &str,
+    port: u16,
+    is_running: bool,
+) -> Option<(String, String)> {
     let everywhere = [IpAddr::V6(Ipv6Addr::UNSPECIFIED), IpAddr::V4(Ipv4Addr::UNSPECIFIED)];
     let mut addresses = match host {
         "" | "0.0.0.0" => everywhere.to_vec(),
@@ -57,6 +81,8 @@ fn refusal(machine: &dyn Host, host: &str, port: u16) -> Option<(String, String)
     }
     let error = tried.err()?;
     Some(match error.kind() {
+        // The node may also have a capability that this user lacks.
+        ErrorKind::AddrInUse | ErrorKind::PermissionDenied if is_running => return None,
         ErrorKind::AddrInUse => (
             format!("port {port} is taken"),
             format!("`ss -ltnp 'sport = :{port}'` shows the process: stop it, or choose another port"),

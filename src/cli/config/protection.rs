@@ -4,22 +4,26 @@ use super::Findings;
 use super::host::Host;
 use vltava_config::Config;
 use vltava_network::tls;
+use vltava_node::Rehearsal;
 use vltava_protocol::types::Millis;
-use vltava_security::listener::ListenerSecurity;
-use vltava_security::outbound::Outbound;
 
 const DAY_MS: Millis = 86_400_000;
 /// A certificate that expires within this many days is due for renewal.
 const SOON_DAYS: Millis = 30;
 
-/// Loads the security settings of all listeners, and checks their certificates.
-pub(super) fn check(config: &Config, machine: &dyn Host, findings: &mut Findings) {
+/// Checks the security settings of all listeners, and their certificates.
+pub(super) fn check(
+    config: &Config,
+    found: &Rehearsal,
+    machine: &dyn Host,
+    findings: &mut Findings,
+) {
     let mut is_whole = true;
-    for listener in config.listeners() {
-        match ListenerSecurity::load(config, &listener.name) {
+    for (listener, security) in config.listeners().iter().zip(&found.listeners) {
+        match security {
             Ok(security) => {
-                if let Some(server) = security.tls {
-                    certificates(config, &listener.name, &server, machine, findings);
+                if let Some(server) = &security.tls {
+                    certificates(config, &listener.name, server, machine, findings);
                 }
             }
             Err(why) => {
@@ -32,7 +36,7 @@ pub(super) fn check(config: &Config, machine: &dyn Host, findings: &mut Findings
         }
     }
     // Report the outbound security error only if no listener has failed: the same settings give the same message.
-    if let Some(why) = Outbound::load(config).err().filter(|_| is_whole) {
+    if let Some(why) = found.outbound.as_ref().filter(|_| is_whole) {
         findings.error(
             format!("this node cannot connect to others: {why}"),
             "a node connects with the settings of the listener that it connects to",

@@ -17,7 +17,7 @@ use super::accepted::{AcceptedConnection, Certified, UnauthenticatedConnections}
 use super::pool::Pool;
 use super::server::serve_within;
 use super::{Head, Limits, Reply, Stream, Upload};
-use crate::tls;
+use crate::{proxy_header, tls};
 use vltava_runtime::blocking;
 
 /// How long a client may take for the handshake of TLS.
@@ -32,6 +32,11 @@ const LONG_HEADS_MAX: usize = 256;
 
 /// Handles the requests of a listener, and enforces its own timeouts.
 pub trait Service {
+    /// Whether a connection may begin with a header of the PROXY protocol. Its address is never used.
+    fn skips_proxy_header(&self) -> bool {
+        false
+    }
+
     /// The response to one request on the connection `visit`.
     fn answer<'a>(
         &'a self,
@@ -119,9 +124,13 @@ impl Shared {
         }
     }
 
-    async fn serve(&self, stream: TcpStream, visit: &AcceptedConnection) -> Result<(), String> {
+    async fn serve(&self, mut stream: TcpStream, visit: &AcceptedConnection) -> Result<(), String> {
         // Disables Nagle's algorithm: a response body must not wait for the ACK of its headers.
         stream.set_nodelay(true).map_err(|error| error.to_string())?;
+        if self.service.skips_proxy_header() {
+            let skipped = timeout(self.listener.limits.head_max, skip_header(&mut stream)).await;
+            skipped.map_err(|_| "no request has come")?.map_err(|error| error.to_string())?;
+        }
         let stream: Box<dyn Stream> = match &self.listener.tls {
             None => Box::new(stream),
             Some(tls) => Box::pin(protect(stream, tls, visit)).await?,
@@ -165,6 +174,16 @@ impl Shared {
             }
         }
     }
+}
+
+/// Reads the header of the PROXY protocol, if the connection begins with one. A balancer sends it in one piece.
+async fn skip_header(stream: &mut TcpStream) -> io::Result<()> {
+    let mut first = [0; 4];
+    stream.peek(&mut first).await?;
+    if proxy_header::begins(first) {
+        proxy_header::client(stream).await?;
+    }
+    Ok(())
 }
 
 /// Performs the TLS handshake, and stores the client's certificate in `visit`.

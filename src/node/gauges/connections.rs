@@ -71,6 +71,7 @@ impl Rates {
                 parts.features.listeners.limits.waiting() as f64,
             ),
         ];
+        families.extend(response_memory(parts));
         families.extend(sessions(parts));
         families.extend(share_sessions(parts));
         families
@@ -146,6 +147,27 @@ fn share_sessions(parts: &NodeParts) -> [Family; 3] {
             &name("sharesessionevictions_total"),
             "Sessions of share groups that ended with their connection.",
             counts.evictions as f64,
+        ),
+    ]
+}
+
+fn response_memory(parts: &NodeParts) -> [Family; 3] {
+    let long = &parts.context.long;
+    [
+        Family::gauge(
+            "vltava_response_memory_bytes",
+            "Memory of the responses to long requests that are not sent yet.",
+            long.unsent_bytes() as f64,
+        ),
+        Family::gauge(
+            "vltava_response_memory_limit_bytes",
+            "The memory from which large responses to long requests wait.",
+            long.unsent_bytes_max() as f64,
+        ),
+        Family::gauge(
+            "vltava_response_memory_waiting_requests",
+            "Long requests that wait for memory for their responses.",
+            long.without_room() as f64,
         ),
     ]
 }

@@ -24,6 +24,7 @@ use vltava_log::manager::LogManager;
 use vltava_network::transport::Admission;
 use vltava_protocol::error::Error;
 use vltava_requests::api::context::Context;
+use vltava_requests::api::policy::Policy;
 use vltava_requests::net::limits::ConnectionLimits;
 use vltava_requests::net::listener_actor::{ListenerActor, ListenerSpec};
 use vltava_requests::net::metrics_actor::{Checks, MetricsActor, MetricsSpec};
@@ -55,7 +56,9 @@ impl Answering {
         let nowhere = [PathBuf::from("/empty")];
         let logs = LogManager::open(Arc::new(MemoryFiles::new()), &nowhere, Limits::default())?;
         let stored = ("", &Arc::new(logs), None);
-        let context = wiring::context::build(&config, stored, &Handle::default(), (clock, routes))?;
+        let policy = Policy::of(&config, clock).map_err(Error::Config)?;
+        let context =
+            wiring::context::build(&config, stored, &Handle::default(), (clock, routes), policy);
         *context.stage.lock() = stage;
         let mut root = Supervisor::new("node", Intensity::per_minute(30), clock.clone());
         let limits = ConnectionLimits::new(connection_bounds(&config));

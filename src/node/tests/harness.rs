@@ -243,6 +243,7 @@ pub(super) fn session(kind: ListenerKind, principal: &str) -> Arc<Session> {
         client_id: Default::default(),
         mute: Default::default(),
         is_long: Default::default(),
+        long_response: Default::default(),
         collected: Default::default(),
         alive: Arc::default(),
         misdirected: None,

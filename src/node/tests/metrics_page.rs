@@ -33,7 +33,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
         "kafka_log_remote_", "kafka_server_brokertopicmetrics_buildremote", "kafka_server_brokertopicmetrics_remote",
         "kafka_server_delayedremote", "kafka_server_remotelog", "vltava_diskless_", "vltava_remote_",
     ]),
-    ("Requests", &["kafka_network_request"]),
+    ("Requests", &["kafka_network_request", "vltava_response_"]),
     ("Connections", &[
         "kafka_network_", "kafka_server_delayed", "kafka_server_fetchsession", "kafka_server_kafkarequesthandler",
         "kafka_server_socket_", "vltava_tls_",

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::http::Endpoint;
 use crate::binding::bind_http;
 use crate::parts::NodeParts;
+use crate::settings::Protected;
 use vltava_config::Config;
 use vltava_network::tls;
 use vltava_protocol::error::Error;
@@ -22,19 +23,21 @@ pub(crate) struct Console {
 
 impl Console {
     /// Binds `console.listener`, if it is set.
-    pub(super) fn prepare(config: &Config) -> Result<Option<Self>, Error> {
-        let Some(socket) = bind_http("console.listener", config.console_listener(), config)? else {
-            return Ok(None);
-        };
-        let (gate, tls) = Self::protect(config, socket.local_addr()?)?;
+    pub(super) fn prepare(
+        config: &Config,
+        protected: Protected<Gate>,
+    ) -> Result<Option<Self>, Error> {
+        let socket = bind_http("console.listener", config.console_listener(), config)?;
+        let Some((socket, (gate, tls))) = socket.zip(protected) else { return Ok(None) };
+        check_exposure(config, socket.local_addr()?, gate.needs_login())?;
         Ok(Some(Self { endpoint: Endpoint { socket, tls: tls.map(Arc::new) }, gate }))
     }
 
-    /// The login check and the certificate of a console at `address`.
-    pub(crate) fn protect(
-        config: &Config,
-        address: SocketAddr,
-    ) -> Result<(Gate, Option<tls::Server>), Error> {
+    /// The login check and the certificate of the console.
+    pub(crate) fn protect(config: &Config) -> Result<Protected<Gate>, Error> {
+        if config.console_listener().is_none() {
+            return Ok(None);
+        }
         let gate = Gate::load(config).map_err(Error::Config)?;
         let setting = |key: &str| match key {
             // Browsers are asked for a client certificate only if this is set for the console itself.
@@ -46,8 +49,7 @@ impl Console {
         let tls = tls.map_err(|why| {
             Error::Config(format!("cannot set up TLS or logins for the console: {why}"))
         })?;
-        check(config, address, gate.needs_login())?;
-        Ok((gate, tls))
+        Ok(Some((gate, tls)))
     }
 }
 
@@ -69,7 +71,11 @@ pub(crate) fn listener(parts: &Arc<NodeParts>, name: &str) -> Child {
 }
 
 /// Refuses to ask for passwords that others on the network could read.
-fn check(config: &Config, address: SocketAddr, needs_login: bool) -> Result<(), Error> {
+pub(crate) fn check_exposure(
+    config: &Config,
+    address: SocketAddr,
+    needs_login: bool,
+) -> Result<(), Error> {
     let is_open = !address.ip().is_loopback();
     let is_plain = config.console_security_protocol() != "SSL";
     if is_open && is_plain && needs_login && !config.console_plaintext_passwords() {
@@ -90,7 +96,7 @@ mod tests {
 
     fn prepare(settings: &[(&str, &str)]) -> Result<Option<String>, String> {
         let config = Config::combined(settings.iter().copied());
-        let console = Console::prepare(&config);
+        let console = Console::protect(&config).and_then(|it| Console::prepare(&config, it));
         console.map(|console| console?.endpoint.url()).map_err(|error| error.to_string())
     }
 

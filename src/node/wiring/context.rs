@@ -18,7 +18,6 @@ use vltava_mirrors::Mirrors;
 use vltava_observers::audit::Audit;
 use vltava_observers::telemetry::Telemetry;
 use vltava_protocol::clock::Clock;
-use vltava_protocol::error::Error;
 use vltava_protocol::types::Uuid;
 use vltava_quotas::{Quotas, SharedLimits};
 use vltava_raft::Quorum;
@@ -41,15 +40,15 @@ pub(crate) fn build(
     (cluster_id, logs, remote): (&str, &Arc<LogManager>, Option<&Opened>),
     controller: &Handle<Controller>,
     (clock, routes): (&Clock, &Routes),
-) -> Result<Arc<Context>, Error> {
-    let policy = Policy::of(config, clock).map_err(Error::Config)?;
+    policy: Option<Arc<Policy>>,
+) -> Arc<Context> {
     let current = Arc::new(ArcSwap::new(config.clone()));
     let (image, quorum) = (Arc::<ArcSwap<Image>>::default(), Quorum::default());
     let metrics = metrics(config);
     let tier = remote.map(|remote| remote.tier(cluster_id, &current, clock, &metrics));
     let partitions = Arc::new(PartitionTable::new(tier, Deletions::new(current.clone())));
     let share_coordinator = share::coordinator(&current, clock, &metrics);
-    Ok(Arc::new_cyclic(|context| {
+    Arc::new_cyclic(|context| {
         let to_brokers = || connections::to_brokers(&current, &image, routes);
         let cluster = (config.node_id(), &image);
         let share_persister = share::persister(cluster, &share_coordinator, context, to_brokers);
@@ -104,7 +103,7 @@ pub(crate) fn build(
             image,
             quorum,
         }
-    }))
+    })
 }
 
 fn metrics(config: &Config) -> Arc<Metrics> {

@@ -35,6 +35,7 @@ use actix::{Actor, Handler};
 use crate::binding::bind_metrics;
 use crate::connections::Routes;
 use crate::io_threads::Threads;
+use crate::settings::Http;
 use vltava_controller::actor::Controller;
 use vltava_groups::machine::GroupMachine;
 use vltava_log::manager::LogManager;
@@ -76,6 +77,7 @@ impl Features {
         (logs, directory_ids): (&LogManager, Vec<Uuid>),
         remote: Option<tiering::Opened>,
         tables: Option<tables::Destination>,
+        Http { agent, console, registry }: Http,
         routes: &Routes,
         threads: &mut Threads,
     ) -> Result<Self, Error> {
@@ -88,9 +90,9 @@ impl Features {
             share: Handle::default(),
             listeners: listeners::Parts::new(config),
             metrics: bind_metrics(config)?,
-            agent: strimzi::bind_agent(config)?,
-            console: console::Console::prepare(config)?,
-            registry: registry::Gateway::prepare(config)?,
+            agent: strimzi::bind_agent(config, agent?)?,
+            console: console::Console::prepare(config, console?)?,
+            registry: registry::Gateway::prepare(config, registry?)?,
             replicas: replicas::Parts::new(threads.writers(config, logs)),
             quorum: quorum::Parts { host: threads.quorum(config, logs), traffic: Arc::default() },
             tiering: remote.and_then(|it| it.parts(context, routes, threads.start("tiering"))),

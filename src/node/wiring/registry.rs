@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::http::Endpoint;
 use crate::binding::bind_http;
 use crate::parts::NodeParts;
+use crate::settings::Protected;
 use vltava_config::Config;
 use vltava_network::tls;
 use vltava_protocol::error::Error;
@@ -26,28 +27,29 @@ pub(crate) struct Gateway {
 
 impl Gateway {
     /// Binds `schema.registry.listener`, if it is set.
-    pub(super) fn prepare(config: &Config) -> Result<Option<Self>, Error> {
+    pub(super) fn prepare(
+        config: &Config,
+        protected: Protected<Option<String>>,
+    ) -> Result<Option<Self>, Error> {
         let endpoint = config.schema_registry_listener().filter(|_| config.is_broker());
-        let Some(socket) = bind_http("schema.registry.listener", endpoint, config)? else {
-            return Ok(None);
-        };
-        let (users_of, tls) = Self::protect(config, socket.local_addr()?)?;
+        let socket = bind_http("schema.registry.listener", endpoint, config)?;
+        let Some((socket, (users_of, tls))) = socket.zip(protected) else { return Ok(None) };
+        check_exposure(config, socket.local_addr()?, users_of.is_some())?;
         Ok(Some(Self { endpoint: Endpoint { socket, tls: tls.map(Arc::new) }, users_of }))
     }
 
-    /// The name of the broker listener whose users may log in, and the TLS settings, for a registry at `address`.
-    pub(crate) fn protect(
-        config: &Config,
-        address: SocketAddr,
-    ) -> Result<(Option<String>, Option<tls::Server>), Error> {
+    /// The name of the broker listener whose users may log in, and the TLS settings.
+    pub(crate) fn protect(config: &Config) -> Result<Protected<Option<String>>, Error> {
+        if config.schema_registry_listener().is_none() || !config.is_broker() {
+            return Ok(None);
+        }
         check_logins(config).map_err(Error::Config)?;
         let users_of = users_listener(config).map_err(Error::Config)?.map(|one| one.name.clone());
-        check_exposure(config, address, users_of.is_some())?;
         let tls = has_tls(config).then(|| tls::Server::load(&|key: &str| ssl_setting(config, key)));
         let unprotected = |why| {
             Error::Config(format!("cannot set up TLS or logins for the schema registry: {why}"))
         };
-        Ok((users_of, tls.transpose().map_err(unprotected)?))
+        Ok(Some((users_of, tls.transpose().map_err(unprotected)?)))
     }
 }
 
@@ -84,7 +86,11 @@ pub fn check_logins(config: &Config) -> Result<(), String> {
 }
 
 /// Refuses to take passwords that others on the network could read.
-fn check_exposure(config: &Config, address: SocketAddr, has_users: bool) -> Result<(), Error> {
+pub(crate) fn check_exposure(
+    config: &Config,
+    address: SocketAddr,
+    has_users: bool,
+) -> Result<(), Error> {
     let is_exposed = !address.ip().is_loopback();
     if is_exposed && has_users && !has_tls(config) && !config.schema_registry_plaintext_passwords()
     {
@@ -120,7 +126,8 @@ mod tests {
     use super::*;
 
     fn prepare(settings: &[&[(&str, &str)]]) -> Result<Option<String>, String> {
-        let gateway = Gateway::prepare(&Config::combined(settings.concat()));
+        let config = Config::combined(settings.concat());
+        let gateway = Gateway::protect(&config).and_then(|it| Gateway::prepare(&config, it));
         gateway.map(|gateway| gateway?.endpoint.url()).map_err(|error| error.to_string())
     }
 

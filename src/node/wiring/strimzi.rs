@@ -1,7 +1,6 @@
 //! The actors for Strimzi: the agent that tells its operator the broker's state, and the check of free space that its
 //! quota plug-in makes.
 
-use std::net::TcpListener;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -30,26 +29,28 @@ const LIMITS: Limits =
 /// The most connections at once. Only the operator asks.
 const CONNECTIONS_MAX: usize = 16;
 
-/// Binds `strimzi.agent.listener`, if it is set.
-pub(super) fn bind_agent(config: &Config) -> Result<Option<Listener>, Error> {
+/// The certificate of `strimzi.agent.listener`, if it is set and has one.
+pub(crate) fn protect_agent(config: &Config) -> Result<Option<tls::Server>, Error> {
     let setting = |key: &str| config.only_of_listener(AGENT, key);
-    let listener = |socket: Arc<TcpListener>| {
-        let tls = setting("ssl.keystore.type").map(|_| tls::Server::load(&setting)).transpose();
-        let tls = tls.map_err(|why| {
-            Error::Config(format!("cannot set up TLS for Strimzi's agent: {why}"))
-        })?;
-        Ok(Listener {
-            name: "agent",
-            socket,
-            tls: tls.map(Arc::new),
-            connections_max: CONNECTIONS_MAX,
-            per_address_max: CONNECTIONS_MAX,
-            limits: LIMITS,
-        })
-    };
-    bind_http("strimzi.agent.listener", config.strimzi_agent_listener(), config)?
-        .map(listener)
-        .transpose()
+    let store = config.strimzi_agent_listener().and(setting("ssl.keystore.type"));
+    let tls = store.map(|_| tls::Server::load(&setting)).transpose();
+    tls.map_err(|why| Error::Config(format!("cannot set up TLS for Strimzi's agent: {why}")))
+}
+
+/// Binds `strimzi.agent.listener`, if it is set.
+pub(super) fn bind_agent(
+    config: &Config,
+    tls: Option<tls::Server>,
+) -> Result<Option<Listener>, Error> {
+    let socket = bind_http("strimzi.agent.listener", config.strimzi_agent_listener(), config)?;
+    Ok(socket.map(|socket| Listener {
+        name: "agent",
+        socket,
+        tls: tls.map(Arc::new),
+        connections_max: CONNECTIONS_MAX,
+        per_address_max: CONNECTIONS_MAX,
+        limits: LIMITS,
+    }))
 }
 
 pub(crate) fn agent(parts: &Arc<NodeParts>, name: &str) -> Child {

@@ -1,6 +1,7 @@
 //! The parts of tiered storage: the store, the state that its actors share, and their thread. A node without
 //! `remote.log.storage.system.enable` has none of them.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use actix::{Actor, Handler};
@@ -13,7 +14,6 @@ use vltava_config::{Config, MetadataSettings};
 use vltava_log::files::Files;
 use vltava_metrics::Metrics;
 use vltava_objects::archive::{self, Archive};
-use vltava_objects::object_store::Store;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
 use vltava_replicas::remote_log::Tier;
@@ -31,11 +31,22 @@ pub(crate) fn is_on(config: &Config) -> bool {
     config.is_broker() && config.remote_log_storage_system_enable()
 }
 
-/// The settings of the store that a configuration names.
-pub(crate) fn store_settings(config: &Config) -> Result<archive::Settings, String> {
+pub(crate) fn cache_dir(config: &Config) -> Option<PathBuf> {
+    config.log_dirs().first().map(|dir| dir.join(CACHE_DIR))
+}
+
+/// The store that a configuration names, with the warnings about its settings. Sends it no request.
+pub(crate) fn open_store(
+    config: &Config,
+    dependencies: archive::Dependencies,
+) -> Result<Option<(Archive, Vec<String>)>, String> {
+    if !is_on(config) {
+        return Ok(None);
+    }
     let class = config.remote_log_storage_manager_class_name().unwrap_or_default();
     let prefix = config.remote_log_storage_manager_impl_prefix();
-    archive::Settings::parse(class, prefix, &config.remote_storage_settings())
+    let settings = archive::Settings::parse(class, prefix, &config.remote_storage_settings())?;
+    Ok(Some((Archive::open(&settings, dependencies)?, settings.warnings().to_vec())))
 }
 
 /// The opened object store of tiered storage, with the settings of the remote log metadata.
@@ -48,31 +59,17 @@ pub(crate) struct Opened {
 }
 
 impl Opened {
-    /// Checks the settings, and opens the store. Sends it no request, unless its location has changed. `store` replaces
-    /// the one that the settings name.
+    /// Reads the notes on the store. Sends it no request, unless its location has changed.
     pub(crate) fn new(
         config: &Config,
         files: &Arc<dyn Files>,
-        clock: &Clock,
-        store: Option<Store>,
-    ) -> Result<Option<Self>, Error> {
-        if !is_on(config) {
-            return Ok(None);
-        }
-        let of_store = store_settings(config).map_err(Error::Config)?;
-        let settings = MetadataSettings::of(config).map_err(Error::Config)?;
-        of_store
-            .warnings()
-            .iter()
-            .chain(&settings.warnings)
-            .for_each(|line| tracing::warn!("{line}"));
-        let cache_dir = config.log_dirs().first().map(|dir| dir.join(CACHE_DIR));
-        let dependencies =
-            archive::Dependencies { files: files.clone(), cache_dir, clock: clock.clone(), store };
-        let storage = Archive::open(&of_store, dependencies).map_err(Error::Config)?;
+        (storage, warnings): (Archive, Vec<String>),
+        settings: MetadataSettings,
+    ) -> Result<Self, Error> {
+        warnings.iter().chain(&settings.warnings).for_each(|line| tracing::warn!("{line}"));
         let notes = Notes::open(files.clone(), config.log_dirs(), &storage);
         let notes = Arc::new(notes.map_err(Error::Config)?);
-        Ok(Some(Self { storage, settings, files: files.clone(), notes }))
+        Ok(Self { storage, settings, files: files.clone(), notes })
     }
 
     /// The tiered storage handle that the node's replicas use.

@@ -104,6 +104,8 @@ pub struct Session {
     /// Whether the last request was too large to be started within one time slice. If so, the next request waits until
     /// all batches of that one are handed to their partitions.
     pub is_long: AtomicBool,
+    /// A large response to a long request holds a clone until it is sent.
+    pub long_response: Arc<()>,
     /// The bytes of the last request that wait to be uploaded in a shared diskless object. They count towards
     /// `diskless.buffer.bytes` instead of the request memory.
     pub collected: AtomicUsize,

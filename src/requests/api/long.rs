@@ -1,49 +1,57 @@
 //! Runs the requests whose work grows with the cluster or with the request, on threads that carry no records.
 //!
-//! The client that has had the least time of these threads is next, however many connections each has. The responses
-//! that wait to be sent share a limit. Above half of it, only clients without such a response get a turn, so that one
-//! that reads slowly holds up only itself.
+//! The client that has had the least time of these threads is next, however many connections each has.
+//!
+//! The responses share a limit of memory (`response_memory`), but their size is known only afterwards. So a request that
+//! only reads always runs. If its response is large and finds no room, that is dropped, and the request runs once more
+//! when there is room. A change cannot be repeated, so it waits for room first.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::task::Poll;
 
 use actix_rt::ArbiterHandle;
-use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::answer::{Answer, Outgoing, Part, Pending};
+use super::answer::{Answer, Pending};
 use super::clients::Usage;
 use super::context::Call;
+use super::handlers::metadata_of_all::is_asked;
 use super::injected;
+use super::response_memory::{Charge, Need, ResponseMemory};
 use super::table::Row;
 use vltava_protocol::wire::api_key::ApiKey;
 use vltava_protocol::wire::codec::Reader;
-use vltava_runtime::blocking::DropAside;
 use vltava_runtime::task;
 
 /// A request of this size names hundreds of topics, groups or ACLs.
 const LARGE_REQUEST_BYTES: usize = 16 << 10;
 /// Commits and heartbeats should not wait behind descriptions of the cluster, so only those of this size do.
 const HUGE_REQUEST_BYTES: usize = 64 << 10;
-/// Smaller responses do not count towards the limit: each connection has one at most.
-const FREE_BYTES: usize = 64 << 10;
 
-/// Whether the work for a request with this `body` may take more than a time slice.
-pub(super) fn is_long(api: ApiKey, version: i16, body: &Reader) -> bool {
+/// What a long request does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Work {
+    /// Running it twice does no harm.
+    Reading,
+    Change,
+}
+
+/// The work for a request with this `body`, if it may take more than a time slice.
+pub(super) fn work(api: ApiKey, version: i16, body: &Reader) -> Option<Work> {
     use ApiKey::*;
     let is_large = body.remaining() > LARGE_REQUEST_BYTES;
     match api {
         // These carry records or wait for others, and run in slices.
-        Produce | Fetch | JoinGroup | SyncGroup | ShareFetch | Envelope => false,
+        Produce | Fetch | JoinGroup | SyncGroup | ShareFetch | Envelope => None,
         // Replication must not wait behind clients.
-        OffsetForLeaderEpoch => false,
-        Metadata => is_large || super::handlers::metadata_of_all::is_asked(version, body),
+        OffsetForLeaderEpoch => None,
+        Metadata => (is_large || is_asked(version, body)).then_some(Work::Reading),
         DescribeAcls
         | DescribeClientQuotas
         | DescribeConfigs
@@ -56,21 +64,36 @@ pub(super) fn is_long(api: ApiKey, version: i16, body: &Reader) -> bool {
         | ConsumerGroupDescribe
         | ShareGroupDescribe
         | StreamsGroupDescribe
-        | ElectLeaders
         | ListConfigResources
         | ListGroups
         | ListPartitionReassignments
-        | ListTransactions => true,
+        | ListTransactions => Some(Work::Reading),
         DescribeProducers | DescribeTransactions | FindCoordinator | ListOffsets | OffsetFetch => {
-            is_large
+            is_large.then_some(Work::Reading)
         }
-        _ if api.is_forwardable() => is_large,
-        _ => body.remaining() > HUGE_REQUEST_BYTES && !api.is_cluster_action(),
+        ElectLeaders => Some(Work::Change),
+        _ if api.is_forwardable() => is_large.then_some(Work::Change),
+        _ if api.is_cluster_action() => None,
+        _ => (body.remaining() > HUGE_REQUEST_BYTES).then_some(Work::Change),
     }
 }
 
-/// Begins the work for a request, on the thread that calls it.
-type Job = Box<dyn FnOnce() + Send>;
+/// A request in the queue.
+struct Job {
+    /// The room that it waits for.
+    need: Option<Need>,
+    /// Begins the work on the thread that calls it, with that room.
+    begin: Box<dyn FnOnce(Option<Charge>) + Send>,
+}
+
+/// A long request.
+struct Asked {
+    client: Arc<Usage>,
+    row: &'static Row,
+    call: Call,
+    body: Reader,
+    reply: oneshot::Sender<Answer>,
+}
 
 /// The long requests of a node. A connection has one at most, which bounds the queue.
 #[derive(Default)]
@@ -78,25 +101,23 @@ pub struct LongRequests {
     is_on: AtomicBool,
     /// The clients that wait, in the order of their turns, each with its requests.
     waiting: Mutex<VecDeque<(Arc<Usage>, VecDeque<Job>)>>,
-    changed: Notify,
     /// The time that the latest client to get a turn had had. A client that was away is credited with no less.
     level_ns: AtomicU64,
-    unsent: AtomicUsize,
-    unsent_max: AtomicUsize,
+    memory: Arc<ResponseMemory>,
 }
 
 impl LongRequests {
     /// Lets `thread` take requests. Without any such thread, as in a simulation, they run where they arrive.
     pub fn serve_on(self: &Arc<Self>, thread: &ArbiterHandle, unsent_max: usize) {
-        self.unsent_max.store(unsent_max, Relaxed);
+        self.memory.max.store(unsent_max, Relaxed);
         self.is_on.store(true, Relaxed);
         let this = self.clone();
         thread.spawn(async move {
             loop {
-                let changed = this.changed.notified();
+                let changed = this.memory.changed.notified();
                 match this.next() {
-                    Some(job) => {
-                        job();
+                    Some((job, room)) => {
+                        (job.begin)(room);
                         // The request's task runs until it has to wait.
                         tokio::task::yield_now().await;
                     }
@@ -110,6 +131,28 @@ impl LongRequests {
         self.is_on.load(Relaxed)
     }
 
+    /// The memory of the responses that are not sent yet.
+    pub fn unsent_bytes(&self) -> usize {
+        self.memory.held.load(Relaxed)
+    }
+
+    /// The limit for [`Self::unsent_bytes`].
+    pub fn unsent_bytes_max(&self) -> usize {
+        self.memory.max.load(Relaxed)
+    }
+
+    /// The number of requests that wait for room for their responses.
+    pub fn without_room(&self) -> usize {
+        let waiting = self.waiting.lock();
+        let all =
+            waiting.iter().flat_map(|(client, jobs)| jobs.iter().map(move |job| (client, job)));
+        all.filter(|(client, job)| !self.may_run(client, job)).count()
+    }
+
+    fn may_run(&self, client: &Usage, job: &Job) -> bool {
+        job.need.is_none_or(|need| self.memory.has_room(client, need))
+    }
+
     fn push(&self, client: &Arc<Usage>, job: Job) {
         let mut waiting = self.waiting.lock();
         match waiting.iter_mut().find(|(known, _)| Arc::ptr_eq(known, client)) {
@@ -119,49 +162,66 @@ impl LongRequests {
                 waiting.push_back((client.clone(), [job].into()));
             }
         }
-        self.changed.notify_waiters();
+        self.memory.changed.notify_waiters();
     }
 
-    fn next(&self) -> Option<Job> {
-        let (unsent, max) = (self.unsent.load(Relaxed), self.unsent_max.load(Relaxed));
-        let may =
-            |client: &Usage| unsent < max / 2 || unsent < max && client.unsent.load(Relaxed) == 0;
+    /// The next job, with the room that it has waited for.
+    fn next(&self) -> Option<(Job, Option<Charge>)> {
         let mut waiting = self.waiting.lock();
-        let able = waiting.iter().enumerate().filter(|(_, (client, _))| may(client));
-        let (had_ns, at) =
-            able.map(|(at, (client, _))| (client.long_ns.load(Relaxed), at)).min()?;
+        let able = waiting.iter().enumerate().filter_map(|(at, (client, jobs))| {
+            let first = jobs.iter().position(|job| self.may_run(client, job))?;
+            Some((client.long_ns.load(Relaxed), at, first))
+        });
+        let (had_ns, at, first) = able.min()?;
         self.level_ns.fetch_max(had_ns, Relaxed);
         let (client, mut jobs) = waiting.remove(at)?;
-        let job = jobs.pop_front();
+        let job = jobs.remove(first)?;
+        // Reserved at once: while this handler waits for something, the next job must not be given the same room.
+        let room = job.need.map(|need| self.memory.charge(Some(&client), need.bytes));
         if !jobs.is_empty() {
             waiting.push_back((client, jobs));
         }
-        job
+        Some((job, room))
     }
 
     /// Queues a request of `client`.
     pub(super) fn start(
         self: &Arc<Self>,
         client: Arc<Usage>,
+        work: Work,
         row: &'static Row,
         call: Call,
         body: Reader,
     ) -> Pending {
-        let (mut reply, answer) = oneshot::channel();
-        let (this, usage) = (self.clone(), client.clone());
-        let work = move || async move {
-            let mut answer = tokio::select! {
-                biased;
-                () = reply.closed() => return,
-                answer = run(&usage, row, call, body) => answer,
-            };
-            if let Answer::Frame(outgoing) = &mut answer {
-                Unsent::charge(this, usage, outgoing);
-            }
-            drop(reply.send(answer));
-        };
-        self.push(&client, Box::new(move || drop(task::spawn(work()))));
+        let (reply, answer) = oneshot::channel();
+        let need = (work == Work::Change).then_some(Need { bytes: 0, is_urgent: true });
+        self.queue(Asked { client, row, call, body, reply }, need);
         Box::pin(async move { answer.await.unwrap_or(Answer::Close) })
+    }
+
+    fn queue(self: &Arc<Self>, asked: Asked, need: Option<Need>) {
+        let this = self.clone();
+        let client = asked.client.clone();
+        let begin = Box::new(move |room| drop(task::spawn(this.answer(asked, room))));
+        self.push(&client, Job { need, begin });
+    }
+
+    async fn answer(self: Arc<Self>, mut asked: Asked, room: Option<Charge>) {
+        // The copy has no meter, so a second run does not count for the client's quota.
+        let copy = asked.call.copy();
+        let call = std::mem::replace(&mut asked.call, copy);
+        let mut answer = tokio::select! {
+            biased;
+            () = asked.reply.closed() => return,
+            answer = run(&asked.client, asked.row, call, asked.body.clone()) => answer,
+        };
+        let connection = &asked.call.session.long_response;
+        if let Answer::Frame(outgoing) = &mut answer
+            && let Err(need) = self.memory.admit(&asked.client, connection, room, outgoing)
+        {
+            return self.queue(asked, Some(need));
+        }
+        drop(asked.reply.send(answer));
     }
 }
 
@@ -194,99 +254,35 @@ async fn run(usage: &Usage, row: &'static Row, call: Call, body: Reader) -> Answ
     .await
 }
 
-/// The last piece of a response. The whole response counts as unsent until it is dropped.
-struct Unsent {
-    /// Freeing a hundred megabytes takes ten milliseconds.
-    piece: DropAside<Bytes>,
-    bytes: usize,
-    all: Arc<LongRequests>,
-    client: Arc<Usage>,
-}
-
-impl Unsent {
-    fn charge(all: Arc<LongRequests>, client: Arc<Usage>, outgoing: &mut Outgoing) {
-        let bytes = outgoing.head.len() + outgoing.tail.iter().map(Part::len).sum::<usize>();
-        if bytes <= FREE_BYTES {
-            return;
-        }
-        let piece = match outgoing.tail.pop() {
-            None => std::mem::take(&mut outgoing.head).freeze(),
-            Some(Part::Bytes(piece)) => piece.freeze(),
-            Some(Part::Shared(piece)) => piece,
-            Some(file) => return outgoing.tail.push(file),
-        };
-        all.unsent.fetch_add(bytes, Relaxed);
-        client.unsent.fetch_add(bytes, Relaxed);
-        let piece = DropAside::new(piece);
-        outgoing.tail.push(Part::Shared(Bytes::from_owner(Self { piece, bytes, all, client })));
-    }
-}
-
-impl AsRef<[u8]> for Unsent {
-    fn as_ref(&self) -> &[u8] {
-        &self.piece
-    }
-}
-
-impl Drop for Unsent {
-    fn drop(&mut self) {
-        self.client.unsent.fetch_sub(self.bytes, Relaxed);
-        self.all.unsent.fetch_sub(self.bytes, Relaxed);
-        self.all.changed.notify_waiters();
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use bytes::BytesMut;
-
     use super::*;
-
-    #[tokio::test]
-    async fn a_serving_thread_does_not_free_a_large_response() {
-        /// Tells whether a serving thread has dropped it.
-        struct Body(std::sync::mpsc::SyncSender<bool>);
-        impl AsRef<[u8]> for Body {
-            fn as_ref(&self) -> &[u8] {
-                &[0; FREE_BYTES + 1]
-            }
-        }
-        impl Drop for Body {
-            fn drop(&mut self) {
-                self.0.send(vltava_runtime::blocking::is_serving()).unwrap();
-            }
-        }
-        let (tell, told) = std::sync::mpsc::sync_channel(1);
-        let mut response = Outgoing::from(BytesMut::new());
-        response.tail.push(Part::Shared(Bytes::from_owner(Body(tell))));
-        Unsent::charge(Arc::default(), Arc::default(), &mut response);
-        vltava_runtime::blocking::set_serving(true);
-        drop(response);
-        assert_eq!(told.recv(), Ok(false));
-    }
 
     #[test]
     fn clients_take_turns_and_a_slow_reader_holds_up_only_itself() {
-        let all = Arc::new(LongRequests { unsent_max: (2 << 20).into(), ..Default::default() });
+        let all = Arc::new(LongRequests::default());
+        all.memory.max.store(2 << 20, Relaxed);
         let (loud, quiet, order) =
             (Arc::default(), Arc::default(), Arc::new(Mutex::new(Vec::new())));
         let ask = |client, name: &'static str| {
             let order = order.clone();
-            all.push(client, Box::new(move || order.lock().push(name)));
+            let need = (name != "small").then_some(Need { bytes: 1 << 20, is_urgent: false });
+            all.push(client, Job { need, begin: Box::new(move |_| order.lock().push(name)) });
         };
         let serve = || {
-            std::iter::from_fn(|| all.next()).for_each(|job| job());
+            std::iter::from_fn(|| all.next()).for_each(|(job, room)| (job.begin)(room));
             std::mem::take(&mut *order.lock())
         };
         (0..3).for_each(|_| ask(&loud, "loud"));
         ask(&quiet, "quiet");
         assert_eq!(serve(), ["loud", "quiet", "loud", "loud"]);
 
-        let mut unread = Outgoing::from(BytesMut::zeroed(1 << 20));
-        Unsent::charge(all.clone(), loud.clone(), &mut unread);
+        let unread = all.memory.charge(Some(&loud), 1 << 20);
         ask(&loud, "loud");
         ask(&quiet, "quiet");
         assert_eq!(serve(), ["quiet"]);
+        ask(&loud, "small");
+        assert_eq!((serve(), all.without_room()), (vec!["small"], 1));
         drop(unread);
         assert_eq!(serve(), ["loud"]);
 

@@ -93,6 +93,7 @@ pub mod policy;
 pub mod producer_ids;
 mod quorum;
 pub(crate) mod refused_batches;
+mod response_memory;
 mod rope;
 pub mod schemas;
 mod share_access;
@@ -265,13 +266,13 @@ pub fn dispatch(
     let software = session.software.get().map(|(name, _)| name.as_str());
     let away = (row.key == ApiKey::Metadata).then(|| outdated::send_away(&call, software));
     context.clients.meet(session, row.key);
-    let is_long = context.long.is_on() && long::is_long(row.key, version, &reader);
-    let answer = match (away.flatten(), session.usage.get().filter(|_| is_long)) {
+    let work = long::work(row.key, version, &reader).filter(|_| context.long.is_on());
+    let answer = match (away.flatten(), session.usage.get().zip(work)) {
         (Some(answer), _) => answer,
-        (None, Some(client)) => {
+        (None, Some((client, work))) => {
             // The other thread measures its own time.
             meter.take().iter().for_each(|meter| meter.leave());
-            context.long.start(Arc::clone(client), row, call, reader)
+            context.long.start(Arc::clone(client), work, row, call, reader)
         }
         (None, None) => injected::serve(row, call, reader)?,
     };

@@ -528,8 +528,7 @@ impl Connection {
     /// The deadline of a client that does not send the rest of a request, or does not read its last answers or a long
     /// one. None for all others.
     fn stalls_at(&self) -> Option<Instant> {
-        let holds_long =
-            || self.session.usage.get().is_some_and(|it| it.unsent.load(Ordering::Relaxed) > 0);
+        let holds_long = || Arc::strong_count(&self.session.long_response) > 1;
         if self.closing.is_some() || self.output.queued_bytes() > UNREAD_BYTES_MAX && holds_long() {
             return (!self.output.is_empty()).then(|| self.last_active + STALL_MAX);
         }

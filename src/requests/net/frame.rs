@@ -7,6 +7,8 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
+use vltava_network::proxy_header;
+
 /// The reason why a stream is invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FrameError {
@@ -16,6 +18,9 @@ pub(crate) enum FrameError {
     /// The length exceeds `socket.request.max.bytes`.
     #[error("a request announces {0} bytes, more than socket.request.max.bytes")]
     TooLarge(i32),
+    /// The length is too large because it is the beginning of a load balancer's header.
+    #[error("{}", super::proxy::UNEXPECTED)]
+    ProxyHeader,
 }
 
 /// Takes a whole frame from the front of `input`, without its length; none if it is not complete.
@@ -24,7 +29,12 @@ pub(crate) fn take(input: &mut BytesMut, max_bytes: usize) -> Result<Option<Byte
     let announced = i32::from_be_bytes(*announced);
     let size = usize::try_from(announced).map_err(|_| FrameError::Negative(announced))?;
     if size > max_bytes {
-        return Err(FrameError::TooLarge(announced));
+        let is_header = proxy_header::begins(announced.to_be_bytes());
+        return Err(if is_header {
+            FrameError::ProxyHeader
+        } else {
+            FrameError::TooLarge(announced)
+        });
     }
     if input.len() - 4 < size {
         return Ok(None);

@@ -12,12 +12,13 @@ use std::task::ready;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use tokio::time::{Instant, timeout_at};
 
-use super::closing;
 use super::listener_actor::ListenerSpec;
+use super::{closing, proxy};
 use crate::api::authentication::Authentication;
-use vltava_network::tls;
 use vltava_network::transport::Stream;
+use vltava_network::{proxy_header, tls};
 use vltava_protocol::principal::Principal;
 use vltava_runtime::turns::Turn;
 use vltava_security::listener::ListenerSecurity;
@@ -28,21 +29,52 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(30);
 /// The security settings of a listener, which can change at run time.
 pub type CurrentSecurity = Arc<ArcSwap<ListenerSecurity>>;
 
+/// The reason why there is no connection.
+pub(super) enum Ungreeted {
+    /// The peer has left, or has never sent a byte, as health checks do. Nobody was refused.
+    Gone,
+    /// A sentence for the log.
+    Refused(String),
+}
+
+impl From<String> for Ungreeted {
+    fn from(why: String) -> Self {
+        Self::Refused(why)
+    }
+}
+
+/// Waits for the peer's next bytes, and leaves them unread. Those that have not arrived are zeros. None if it has left.
+pub(super) async fn first_bytes(stream: &Stream) -> Option<[u8; 4]> {
+    let mut first = [0; 4];
+    if let Some(socket) = stream.as_tcp() {
+        socket.peek(&mut first).await.ok().filter(|count| *count > 0)?;
+    }
+    Some(first)
+}
+
 /// Performs the listener's handshake. Returns the secured stream and what is known about the peer.
-///
-/// # Errors
-/// Why there is no connection, as a sentence for the log.
 pub(super) async fn greet(
     stream: Stream,
     spec: &ListenerSpec,
-) -> Result<(Stream, Authentication), String> {
+) -> Result<(Stream, Authentication), Ungreeted> {
     let security = spec.security.load_full();
     let (mut stream, mut principal) = (stream, Principal::anonymous());
     let metrics = &spec.context.metrics.authentication;
     if let Some(tls) = &security.tls {
-        stream = protect(stream, tls, HANDSHAKE_MAX.min(spec.idle_max)).await.map_err(|error| {
-            metrics.failed_handshake(&spec.name, tls::cause(&error).label());
-            tls::explain(&error)
+        let deadline = Instant::now() + HANDSHAKE_MAX.min(spec.idle_max);
+        let first = timeout_at(deadline, first_bytes(&stream)).await;
+        let first = first.ok().flatten().ok_or(Ungreeted::Gone)?;
+        stream = protect(stream, tls, deadline).await.map_err(|error| {
+            let cause = tls::cause(&error);
+            if cause == tls::Cause::Closed {
+                metrics.abandoned_handshake(&spec.name, cause.label());
+                return Ungreeted::Gone;
+            }
+            metrics.failed_handshake(&spec.name, cause.label());
+            match proxy_header::begins(first) {
+                true => proxy::UNEXPECTED.to_owned().into(),
+                false => tls::explain(&error).into(),
+            }
         })?;
         metrics.handshake(&spec.name);
         let chain = stream.peer_certificates();
@@ -60,9 +92,9 @@ pub(super) async fn greet(
     Ok((stream, authentication))
 }
 
-/// Makes the TLS handshake within `limit`.
-async fn protect(stream: Stream, tls: &tls::Server, limit: Duration) -> io::Result<Stream> {
-    match tokio::time::timeout(limit, in_turn(stream.accept_tls(tls.config()))).await {
+/// Makes the TLS handshake before `deadline`.
+async fn protect(stream: Stream, tls: &tls::Server, deadline: Instant) -> io::Result<Stream> {
+    match timeout_at(deadline, in_turn(stream.accept_tls(tls.config()))).await {
         Ok(Ok(stream)) => Ok(stream),
         Ok(Err((error, stream))) => {
             // The peer has to see the alert that names the reason.

@@ -1,9 +1,9 @@
 //! Limits the number of connections: in all, for each listener, and for each address. Only counts, and closes nothing.
 //!
-//! A listener calls `wait` before it accepts, so that connections beyond the limit stay in the socket's queue. Then it
-//! calls `admit`, because the address is known only now, and closes refused connections. So the limits for the node and
-//! for a listener delay clients, and the limit for an address refuses them, as in Kafka. A listener that only nodes use
-//! does not wait for clients to disconnect.
+//! A listener calls `wait`, so that connections beyond the limit stay in the socket's queue. Each accepted one gets a
+//! `place` at once. Its address may be known only later, from a load balancer's header; then `admit` may refuse it. So
+//! the limits for the node and for a listener delay clients, and the limit for an address refuses them, as in Kafka. A
+//! listener that only nodes use does not wait for clients to disconnect.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -75,6 +75,8 @@ pub struct ConnectionLimits {
 struct Counts {
     /// The connection count of each address. Addresses without connections are removed, to bound the map.
     per_ip: HashMap<IpAddr, usize>,
+    /// The places that are taken on each listener, and the admitted connections among them.
+    places: HashMap<Arc<str>, usize>,
     per_listener: HashMap<Arc<str>, usize>,
     totals: HashMap<Arc<str>, ListenerTotals>,
     /// The token buckets that limit the connection creation rate, of the node and of each listener.
@@ -96,7 +98,8 @@ pub struct ListenerTotals {
 pub struct Counted {
     limits: Arc<ConnectionLimits>,
     listener: Arc<str>,
-    ip: IpAddr,
+    /// None until it is admitted.
+    ip: Option<IpAddr>,
 }
 
 /// A token bucket that holds one second's tokens: the time of the last update, and the tokens then.
@@ -116,9 +119,9 @@ impl Arrivals {
         (left < 1.0).then(|| Duration::from_secs_f64((1.0 - left) / rate))
     }
 
-    fn take(&mut self) {
+    fn add(&mut self, tokens: f64) {
         if let Some((_, left)) = &mut self.0 {
-            *left -= 1.0;
+            *left += tokens;
         }
     }
 }
@@ -157,15 +160,15 @@ impl ConnectionLimits {
         let bounds = self.bounds.load();
         let own = bounds.listeners.get(listener).copied().unwrap_or(ListenerBounds::NONE);
         let mut counts = self.counts.lock();
-        let here = counts.per_listener.get(listener).copied().unwrap_or(0);
+        let here = counts.places.get(listener).copied().unwrap_or(0);
         let all = if own.is_for_nodes { here } else { self.count() };
         if all >= bounds.max || here >= own.max {
             return Some(PAUSE);
         }
         let rate = if own.is_for_nodes { usize::MAX } else { bounds.creation_rate };
         let wait = counts.arrivals.wait(rate, now);
-        let arrivals = counts.arrivals_per_listener.get_mut(listener);
-        wait.max(arrivals.and_then(|arrivals| arrivals.wait(own.creation_rate, now)))
+        let arrivals = counts.arrivals_per_listener.entry(listener.into()).or_default();
+        wait.max(arrivals.wait(own.creation_rate, now))
     }
 
     /// The current number of connections.
@@ -193,29 +196,49 @@ impl ConnectionLimits {
         self.counts.lock().totals.entry(listener.clone()).or_default().paused += time;
     }
 
-    /// Counts a connection from `ip`; none if that address has too many.
-    pub(crate) fn admit(self: &Arc<Self>, listener: &Arc<str>, ip: IpAddr) -> Option<Counted> {
-        // A socket for IPv6 shows clients of IPv4 with a mapped address.
-        let ip = ip.to_canonical();
+    /// Counts an accepted connection for the node and for its listener.
+    pub(crate) fn place(self: &Arc<Self>, listener: &Arc<str>) -> Counted {
+        self.add_tokens(listener, -1.0);
+        *self.counts.lock().places.entry(listener.clone()).or_default() += 1;
+        self.count.fetch_add(1, Ordering::Relaxed);
+        Counted { limits: self.clone(), listener: listener.clone(), ip: None }
+    }
+
+    fn add_tokens(&self, listener: &Arc<str>, tokens: f64) {
         let bounds = self.bounds.load();
-        let max = bounds.per_ip_overrides.get(&ip).copied().unwrap_or(bounds.per_ip);
         let is_node = bounds.listeners.get(&**listener).is_some_and(|own| own.is_for_nodes);
         let mut counts = self.counts.lock();
         if !is_node {
             // Connections between nodes do not count in the node-wide rate: they are not throttled by it, so after a
             // restart they would delay clients.
-            counts.arrivals.take();
+            counts.arrivals.add(tokens);
         }
-        counts.arrivals_per_listener.entry(listener.clone()).or_default().take();
+        counts.arrivals_per_listener.entry(listener.clone()).or_default().add(tokens);
+    }
+}
+
+impl Counted {
+    /// Counts the connection for its address too; none if that has too many.
+    pub(crate) fn admit(mut self, ip: IpAddr) -> Option<Self> {
+        // A socket for IPv6 shows clients of IPv4 with a mapped address.
+        let ip = ip.to_canonical();
+        let bounds = self.limits.bounds.load();
+        let max = bounds.per_ip_overrides.get(&ip).copied().unwrap_or(bounds.per_ip);
+        let mut counts = self.limits.counts.lock();
         let count = counts.per_ip.get(&ip).copied().unwrap_or(0);
-        if count >= max {
-            return None;
+        if count < max {
+            counts.per_ip.insert(ip, count + 1);
+            *counts.per_listener.entry(self.listener.clone()).or_default() += 1;
+            counts.totals.entry(self.listener.clone()).or_default().accepted += 1;
+            self.ip = Some(ip);
         }
-        counts.per_ip.insert(ip, count + 1);
-        *counts.per_listener.entry(listener.clone()).or_default() += 1;
-        counts.totals.entry(listener.clone()).or_default().accepted += 1;
-        self.count.fetch_add(1, Ordering::Relaxed);
-        Some(Counted { limits: self.clone(), listener: listener.clone(), ip })
+        drop(counts);
+        self.ip.map(|_| self)
+    }
+
+    /// Gives up the place of a health check, and leaves its share of the rates to clients.
+    pub(crate) fn refund(self) {
+        self.limits.add_tokens(&self.listener, 1.0);
     }
 }
 
@@ -223,13 +246,17 @@ impl Drop for Counted {
     fn drop(&mut self) {
         self.limits.count.fetch_sub(1, Ordering::Relaxed);
         let mut counts = self.limits.counts.lock();
+        if let Some(count) = counts.places.get_mut(&self.listener) {
+            *count -= 1;
+        }
+        let Some(ip) = self.ip else { return };
         if let Some(count) = counts.per_listener.get_mut(&self.listener) {
             *count -= 1;
         }
-        if let Some(count) = counts.per_ip.get_mut(&self.ip) {
+        if let Some(count) = counts.per_ip.get_mut(&ip) {
             *count -= 1;
             if *count == 0 {
-                counts.per_ip.remove(&self.ip);
+                counts.per_ip.remove(&ip);
             }
         }
     }
@@ -257,10 +284,10 @@ mod tests {
     #[test]
     fn connections_per_address_are_limited_and_freed_on_close() {
         let (limits, name) = (limits(|bounds| bounds.per_ip = 1), Arc::from("A"));
-        let first = limits.admit(&name, HOME);
-        assert!(first.is_some() && limits.admit(&name, HOME).is_none());
+        let first = limits.place(&name).admit(HOME);
+        assert!(first.is_some() && limits.place(&name).admit(HOME).is_none());
         drop(first);
-        assert!(limits.admit(&name, HOME).is_some());
+        assert!(limits.place(&name).admit(HOME).is_some());
         assert_eq!(limits.count(), 0);
     }
 
@@ -268,11 +295,27 @@ mod tests {
     fn an_ipv4_address_and_its_ipv6_mapping_count_as_one() {
         let limits = limits(|bounds| bounds.per_ip_overrides.extend([(HOME, 1)]));
         let (name, mapped) = (Arc::from("A"), "::ffff:127.0.0.1".parse().expect("an address"));
-        let held = limits.admit(&name, mapped);
-        assert!(held.is_some() && limits.admit(&name, HOME).is_none());
-        assert!(limits.admit(&name, mapped).is_none());
+        let held = limits.place(&name).admit(mapped);
+        assert!(held.is_some() && limits.place(&name).admit(HOME).is_none());
+        assert!(limits.place(&name).admit(mapped).is_none());
         drop(held);
-        assert!(limits.admit(&name, HOME).is_some());
+        assert!(limits.place(&name).admit(HOME).is_some());
+    }
+
+    #[test]
+    fn a_connection_counts_before_its_address_is_known_and_a_health_check_leaves_no_trace() {
+        let none = ListenerBounds::NONE;
+        for narrow in
+            [ListenerBounds { max: 1, ..none }, ListenerBounds { creation_rate: 1, ..none }]
+        {
+            let limits = limits(|bounds| bounds.listeners.extend([("A".to_owned(), narrow)]));
+            let now = Instant::now();
+            assert_eq!(limits.wait("A", now), None);
+            let place = limits.place(&Arc::from("A"));
+            assert!(limits.wait("A", now).is_some());
+            place.refund();
+            assert_eq!((limits.wait("A", now), limits.totals_of("A").accepted), (None, 0));
+        }
     }
 
     #[test]
@@ -281,7 +324,7 @@ mod tests {
         let limits = limits(|bounds| bounds.listeners.extend([("A".to_owned(), narrow)]));
         let now = Instant::now();
         assert_eq!(limits.wait("A", now), None);
-        let held = limits.admit(&Arc::from("A"), HOME);
+        let held = limits.place(&Arc::from("A")).admit(HOME);
         assert!(limits.wait("A", now).is_some());
         limits.paused(&Arc::from("A"), PAUSE);
         assert_eq!(limits.totals_of("A"), ListenerTotals { accepted: 1, paused: PAUSE });
@@ -299,10 +342,10 @@ mod tests {
         });
         let now = Instant::now();
         assert_eq!(limits.wait("CLIENTS", now), None);
-        let _clients = [(); 2].map(|()| limits.admit(&Arc::from("CLIENTS"), HOME));
+        let _clients = [(); 2].map(|()| limits.place(&Arc::from("CLIENTS")).admit(HOME));
         assert!(limits.wait("CLIENTS", now).is_some());
         assert_eq!(limits.wait("NODES", now), None);
-        let _nodes = [(); 2].map(|()| limits.admit(&Arc::from("NODES"), HOME));
+        let _nodes = [(); 2].map(|()| limits.place(&Arc::from("NODES")).admit(HOME));
         assert!(limits.wait("NODES", now).is_some(), "the limit is theirs too");
     }
 
@@ -316,7 +359,7 @@ mod tests {
         let now = Instant::now();
         assert_eq!(limits.wait("CLIENTS", now), None);
         for _ in 0..100 {
-            drop(limits.admit(&Arc::from("NODES"), HOME));
+            drop(limits.place(&Arc::from("NODES")).admit(HOME));
         }
         assert_eq!(limits.wait("CLIENTS", now), None);
     }
@@ -327,7 +370,7 @@ mod tests {
         let (name, now) = (Arc::from("A"), Instant::now());
         for _ in 0..2 {
             assert_eq!(limits.wait("A", now), None);
-            drop(limits.admit(&name, HOME));
+            drop(limits.place(&name).admit(HOME));
         }
         assert_eq!(limits.wait("A", now), Some(Duration::from_millis(500)));
         assert_eq!(limits.wait("A", now + Duration::from_millis(501)), None);

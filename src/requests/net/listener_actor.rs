@@ -8,7 +8,6 @@
 //! KIP-612), the connection is held unread and closed later, so that the client does not reconnect at once.
 
 use std::cell::Cell;
-use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -19,16 +18,15 @@ use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 use actix_rt::ArbiterHandle;
 use socket2::SockRef;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
 use super::closing::Closed;
 use super::connection::{Connection, ConnectionSettings};
-use super::handshake::{CurrentSecurity, greet};
+use super::handshake::{CurrentSecurity, Ungreeted, greet};
 use super::limits::{ConnectionLimits, Counted};
 use super::proxy;
 use crate::api::context::{Context as ApiContext, Mute, Session};
 use crate::api::{Refusal, authorize, share_end};
-use vltava_network::proxy_header;
 use vltava_network::tls::PeerChain;
 use vltava_network::transport::{Admission, Detached, Listener, Stream};
 use vltava_protocol::types::Millis;
@@ -43,8 +41,11 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The most connections that are held unread at a time because their address exceeds its connection rate.
 const HELD_MAX: usize = 1_024;
 
-/// The most connections of load balancers whose header has not arrived yet. Further ones are closed.
+/// The most connections of load balancers whose header has not arrived yet. Further ones wait.
 const HEADERS_MAX: usize = 4_096;
+/// After this time, a connection without its header gives way to those that wait. Otherwise it may stay like any idle
+/// one: some balancers send the header only with the client's first bytes.
+const HEADER_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The dependencies of a listener's actor.
 #[derive(Clone)]
@@ -146,16 +147,18 @@ async fn accept(
         alive: alive.downgrade(),
         next_thread: Cell::new(0),
         held: Arc::default(),
+        crowded: Notify::new(),
     });
     loop {
-        while let Some(wait) = spec.limits.wait(&spec.name, std::time::Instant::now()) {
-            tokio::select! {
-                () = tokio::time::sleep(wait) => spec.limits.paused(&spec.name, wait),
-                _ = stopping.wait_for(|stopping| *stopping) => return drained(&spec.socket, alive).await,
-            }
-        }
+        let next = async {
+            door.until_room().await;
+            let accepted = listener.accept().await;
+            // Meanwhile another listener may have taken the node's last place, or a limit may have changed.
+            door.until_room().await;
+            accepted
+        };
         let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+            accepted = next => accepted,
             _ = stopping.wait_for(|stopping| *stopping) => return drained(&spec.socket, alive).await,
         };
         match accepted {
@@ -164,10 +167,11 @@ async fn accept(
                 let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
                 #[cfg(debug_assertions)]
                 vltava_runtime::faults::pass("accept", &spec.name);
-                if !spec.balancers.iter().any(|range| range.contains(peer.ip())) {
-                    door.admit(stream, peer);
-                } else if Rc::strong_count(&door) <= HEADERS_MAX {
-                    task::spawn(door.clone().admit_proxied(stream, peer));
+                let place = spec.limits.place(&spec.name);
+                if spec.balancers.iter().any(|range| range.contains(peer.ip())) {
+                    task::spawn(door.clone().admit_proxied(stream, peer, place));
+                } else {
+                    door.admit(stream, peer, place);
                 }
             }
             // The peer has gone before the accept, or there are no free file descriptors. The listener must survive
@@ -218,18 +222,45 @@ struct Door {
     alive: mpsc::WeakSender<()>,
     next_thread: Cell<usize>,
     held: Arc<()>,
+    /// Tells that a limit keeps new connections waiting.
+    crowded: Notify,
 }
 
 impl Door {
+    /// Waits until the limits allow another connection.
+    async fn until_room(self: &Rc<Self>) {
+        let ListenerSpec { limits, name, .. } = &self.spec;
+        let for_headers = || (Rc::strong_count(self) > HEADERS_MAX).then_some(PAUSE);
+        while let Some(wait) = limits.wait(name, std::time::Instant::now()).or_else(for_headers) {
+            self.crowded.notify_waiters();
+            tokio::time::sleep(wait).await;
+            limits.paused(name, wait);
+        }
+    }
+
     /// Admits a connection of a load balancer under the address of its client.
-    async fn admit_proxied(self: Rc<Self>, mut stream: Stream, balancer: SocketAddr) {
-        let header =
-            tokio::time::timeout(proxy::HEADER_MAX, proxy_header::client(&mut stream)).await;
-        match header.unwrap_or_else(|late| Err(late.into())) {
-            Ok(client) => self.admit(stream, client.unwrap_or(balancer)),
-            // A health check sends nothing.
-            Err(why)
-                if matches!(why.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => {}
+    async fn admit_proxied(
+        self: Rc<Self>,
+        mut stream: Stream,
+        balancer: SocketAddr,
+        place: Counted,
+    ) {
+        let mut shutdown = self.shutdown.clone();
+        let in_the_way = async {
+            tokio::time::sleep(HEADER_PATIENCE).await;
+            self.crowded.notified().await;
+        };
+        let client = tokio::select! {
+            biased;
+            client = proxy::client(&mut stream, balancer) => client,
+            _ = tokio::time::timeout(self.spec.idle_max, in_the_way) => {
+                return tracing::debug!(listener = %self.spec.name, %balancer, "a silent connection is closed");
+            }
+            _ = shutdown.wait_for(|stopping| *stopping) => return,
+        };
+        match client {
+            Ok(Some(client)) => self.admit(stream, client, place),
+            Ok(None) => place.refund(),
             Err(why) => {
                 tracing::info!(listener = %self.spec.name, %balancer, %why, "refused: a connection from proxy.protocol.addresses");
             }
@@ -237,9 +268,9 @@ impl Door {
     }
 
     /// Passes a connection to the thread that will serve it, if the limits of its address allow it.
-    fn admit(&self, stream: Stream, peer: SocketAddr) {
+    fn admit(&self, stream: Stream, peer: SocketAddr, place: Counted) {
         let spec = &self.spec;
-        let Some(counted) = spec.limits.admit(&spec.name, peer.ip()) else {
+        let Some(counted) = place.admit(peer.ip()) else {
             return tracing::info!(listener = %spec.name, %peer, "refused: too many connections from this address");
         };
         if let Some(hold_ms) =
@@ -275,7 +306,10 @@ async fn serve(
     };
     let (stream, authentication) = match greeted {
         Ok(greeted) => greeted,
-        Err(why) => {
+        Err(Ungreeted::Gone) => {
+            return tracing::debug!(listener = %spec.name, %peer, "the peer has left without a TLS handshake");
+        }
+        Err(Ungreeted::Refused(why)) => {
             tracing::info!(listener = %spec.name, %peer, why, "a TLS handshake has failed");
             return;
         }
@@ -293,6 +327,7 @@ async fn serve(
         client_id: OnceLock::new(),
         mute: Mute::default(),
         is_long: AtomicBool::new(false),
+        long_response: Arc::default(),
         collected: AtomicUsize::new(0),
         alive: Arc::default(),
         misdirected: None,

@@ -148,6 +148,11 @@ struct Endpoint {
 }
 
 impl Service for Endpoint {
+    /// Some load balancers send it with their health checks too. No answer here depends on an address.
+    fn skips_proxy_header(&self) -> bool {
+        true
+    }
+
     fn answer<'a>(
         &'a self,
         head: Head,

@@ -101,6 +101,7 @@ pub(in crate::api) fn session(
         // The mute is unused: the throttle time is in the response, and the client's broker applies it.
         mute: Default::default(),
         is_long: Default::default(),
+        long_response: Default::default(),
         collected: Default::default(),
         alive: Arc::default(),
         misdirected: Some(Arc::default()),

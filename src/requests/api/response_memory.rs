@@ -1,0 +1,210 @@
+//! Limits the memory of the responses to long requests until they are sent. Only counts: `long` lets requests wait.
+//!
+//! ```text
+//! in use                    a large response is let in
+//! below half of the limit   always
+//! below the limit           if its client has no other, so that one that reads slowly holds up only itself
+//! up to half as much more   if also others can share it, or it answers a change
+//! ```
+//!
+//! Small responses are free, and so are shared bytes that another response has paid for.
+
+use std::collections::HashMap;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::answer::{Outgoing, Part};
+use super::clients::Usage;
+use vltava_runtime::blocking::DropAside;
+
+/// Smaller responses do not count towards the limit: each connection has one at most.
+const FREE_BYTES: usize = 64 << 10;
+
+/// The room that a response needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Need {
+    pub(super) bytes: usize,
+    /// Whether it may use the reserve above the limit.
+    pub(super) is_urgent: bool,
+}
+
+#[derive(Default)]
+pub(super) struct ResponseMemory {
+    pub(super) max: AtomicUsize,
+    pub(super) held: AtomicUsize,
+    /// Tells that a waiting request may be able to run.
+    pub(super) changed: Notify,
+    /// The charges for shared bytes, by their address and length.
+    shared: Mutex<HashMap<(usize, usize), Weak<Charge>>>,
+}
+
+/// Bytes that count until this is dropped.
+pub(super) struct Charge {
+    memory: Arc<ResponseMemory>,
+    /// None for shared bytes.
+    client: Option<Arc<Usage>>,
+    bytes: usize,
+}
+
+/// The last piece of a response, with the charges for the whole.
+struct Unsent {
+    /// Dropped before the piece, whose address may then be used again.
+    _shared: Option<Arc<Charge>>,
+    _own: Charge,
+    _connection: Arc<()>,
+    /// Freeing a hundred megabytes takes ten milliseconds.
+    piece: DropAside<Bytes>,
+}
+
+impl ResponseMemory {
+    /// The size does not matter: the last response may exceed the limit, so that none is too large for ever.
+    pub(super) fn has_room(&self, client: &Usage, need: Need) -> bool {
+        let max = self.max.load(Relaxed);
+        let limit = match client.unsent.load(Relaxed) {
+            0 if need.is_urgent => max + max / 2,
+            0 => max,
+            _ => max / 2,
+        };
+        self.held.load(Relaxed) < limit
+    }
+
+    pub(super) fn charge(self: &Arc<Self>, client: Option<&Arc<Usage>>, bytes: usize) -> Charge {
+        self.held.fetch_add(bytes, Relaxed);
+        if let Some(client) = client {
+            client.unsent.fetch_add(bytes, Relaxed);
+        }
+        Charge { memory: self.clone(), client: client.cloned(), bytes }
+    }
+
+    /// Charges a response, which then holds a clone of `connection`. Without `reserved` room it may be refused.
+    pub(super) fn admit(
+        self: &Arc<Self>,
+        client: &Arc<Usage>,
+        connection: &Arc<()>,
+        reserved: Option<Charge>,
+        outgoing: &mut Outgoing,
+    ) -> Result<(), Need> {
+        let bytes = outgoing.head.len() + outgoing.tail.iter().map(Part::len).sum::<usize>();
+        if bytes <= FREE_BYTES {
+            return Ok(());
+        }
+        let key = match outgoing.tail.last() {
+            Some(Part::Shared(piece)) => Some((piece.as_ptr().addr(), piece.len())),
+            _ => None,
+        };
+        let own_bytes = bytes - key.map_or(0, |(_, len)| len);
+        let mut known = self.shared.lock();
+        let mut shared = key.and_then(|key| known.get(&key)?.upgrade());
+        let is_paid = reserved.is_some() || shared.is_some() && own_bytes <= FREE_BYTES;
+        let need = Need { bytes, is_urgent: key.is_some() };
+        if !is_paid && !self.has_room(client, need) {
+            return Err(need);
+        }
+        if let Some(key) = key.filter(|_| shared.is_none()) {
+            known.retain(|_, charge| charge.strong_count() > 0);
+            known.insert(key, Arc::downgrade(shared.insert(Arc::new(self.charge(None, key.1)))));
+        }
+        let piece = match outgoing.tail.pop() {
+            None => std::mem::take(&mut outgoing.head).freeze(),
+            Some(Part::Bytes(piece)) => piece.freeze(),
+            Some(Part::Shared(piece)) => piece,
+            Some(file) => {
+                outgoing.tail.push(file);
+                return Ok(());
+            }
+        };
+        outgoing.tail.push(Part::Shared(Bytes::from_owner(Unsent {
+            _shared: shared,
+            _own: self.charge(Some(client), own_bytes),
+            _connection: connection.clone(),
+            piece: DropAside::new(piece),
+        })));
+        Ok(())
+    }
+}
+
+impl AsRef<[u8]> for Unsent {
+    fn as_ref(&self) -> &[u8] {
+        &self.piece
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        if let Some(client) = &self.client {
+            client.unsent.fetch_sub(self.bytes, Relaxed);
+        }
+        self.memory.held.fetch_sub(self.bytes, Relaxed);
+        self.memory.changed.notify_waiters();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+
+    use super::*;
+
+    const MAX: usize = 4 << 20;
+
+    fn memory() -> Arc<ResponseMemory> {
+        Arc::new(ResponseMemory { max: MAX.into(), ..Default::default() })
+    }
+
+    /// The response for a new client, if it is let in.
+    fn respond(
+        memory: &Arc<ResponseMemory>,
+        own: usize,
+        shared: Option<Bytes>,
+    ) -> Option<Outgoing> {
+        let mut response = Outgoing::from(BytesMut::zeroed(own));
+        response.tail.extend(shared.map(Part::Shared));
+        memory.admit(&Arc::default(), &Arc::default(), None, &mut response).ok().map(|()| response)
+    }
+
+    #[test]
+    fn shared_bytes_count_once_and_small_responses_always_fit() {
+        let memory = memory();
+        let full = respond(&memory, MAX, None).unwrap();
+        assert!(respond(&memory, FREE_BYTES + 1, None).is_none());
+        let body = Bytes::from(vec![0; MAX / 2]);
+        let mut readers =
+            Vec::from_iter((0..100).map(|_| respond(&memory, 8, Some(body.clone())).unwrap()));
+        assert_eq!(memory.held.load(Relaxed), MAX + body.len() + 800);
+        assert!(
+            respond(&memory, 8, Some(body.to_vec().into())).is_none(),
+            "the reserve is used up"
+        );
+        assert!(respond(&memory, FREE_BYTES, None).is_some());
+        drop((full, readers.drain(..99)));
+        assert_eq!(memory.held.load(Relaxed), body.len() + 8);
+        drop(readers);
+        assert_eq!(memory.held.load(Relaxed), 0);
+    }
+
+    #[tokio::test]
+    async fn a_serving_thread_does_not_free_a_large_response() {
+        /// Tells whether a serving thread has dropped it.
+        struct Body(std::sync::mpsc::SyncSender<bool>);
+        impl AsRef<[u8]> for Body {
+            fn as_ref(&self) -> &[u8] {
+                &[0; FREE_BYTES + 1]
+            }
+        }
+        impl Drop for Body {
+            fn drop(&mut self) {
+                self.0.send(vltava_runtime::blocking::is_serving()).unwrap();
+            }
+        }
+        let (tell, told) = std::sync::mpsc::sync_channel(1);
+        let response = respond(&memory(), 0, Some(Bytes::from_owner(Body(tell)))).unwrap();
+        vltava_runtime::blocking::set_serving(true);
+        drop(response);
+        assert_eq!(told.recv(), Ok(false));
+    }
+}
