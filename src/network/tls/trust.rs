@@ -5,8 +5,8 @@
 //!
 //! * A certificate that is itself in the trust store is accepted as it is, whatever its dates say.
 //! * A certificate in the trust store may sign others only if it is an authority. Otherwise any client whose own
-//!   certificate is in the store could issue certificates for other names. Certificates before version 3 cannot say what
-//!   they are, and old roots are among them: each one in the store may sign.
+//!   certificate is in the store could issue certificates for other names. Certificates before version 3 cannot say
+//!   what they are, and old roots are among them: each one in the store may sign.
 //!
 //! The search starts at the trust store, so no signature is ever verified with an untrusted key.
 

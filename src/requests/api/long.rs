@@ -2,9 +2,9 @@
 //!
 //! The client that has had the least time of these threads is next, however many connections each has.
 //!
-//! The responses share a limit of memory (`response_memory`), but their size is known only afterwards. So a request that
-//! only reads always runs. If its response is large and finds no room, that is dropped, and the request runs once more
-//! when there is room. A change cannot be repeated, so it waits for room first.
+//! The responses share a limit of memory (`response_memory`), but their size is known only afterwards. So a request
+//! that only reads always runs. If its response is large and finds no room, that is dropped, and the request runs once
+//! more when there is room. A change cannot be repeated, so it waits for room first.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;

@@ -5,7 +5,7 @@
 //! # The lifecycle of a connection
 //!
 //! ```text
-//! listener_actor   waits for room (limits) ─► accepts ─► a balancer's header ─► counts by address ─► quota of new connections
+//! listener_actor   waits for room (limits) ─► accepts ─► proxy ─► counts by address ─► quota of new connections
 //!       │ passes it to one of the threads, in turn; it stays there
 //!       ▼
 //! handshake        TLS, and the peer's certificate, if the listener has them
