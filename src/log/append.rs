@@ -354,6 +354,7 @@ impl Log {
             origin: append.origin,
             may_overtake: append.may_overtake,
             restored_end: self.restored_end(),
+            gaps_until: self.settings.undo.as_ref().and_then(|undo| undo.gaps_until),
         })
     }
 

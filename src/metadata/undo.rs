@@ -38,7 +38,8 @@ pub fn acts<'a>(image: &'a Image, kind: &str) -> impl Iterator<Item = (&'a Strin
     all.filter_map(|(key, value)| Some((key, decode(value).ok()?)))
 }
 
-fn act(image: &Image, key: &str) -> Option<Act> {
+/// The act with this key.
+pub fn act(image: &Image, key: &str) -> Option<Act> {
     decode(image.configs.copies().get(key)?).ok()
 }
 

@@ -127,6 +127,7 @@ mod tests {
             let candidate = Candidate {
                 may_overtake: false,
                 restored_end: 0,
+                gaps_until: None,
                 header: new.header(),
                 marker: None,
                 transaction_version: 0,

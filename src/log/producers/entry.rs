@@ -6,7 +6,7 @@
 //! Sequence numbers count records, from 0 in each epoch, and wrap from 2³¹ − 1 to 0.
 
 use super::verification::Verification;
-use super::{BATCHES_MAX, Origin};
+use super::{BATCHES_MAX, Candidate, Origin};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::records::{
@@ -166,9 +166,13 @@ impl ProducerEntry {
     }
 
     /// Whether the batch leaves out only sequence numbers of an ended transaction. librdkafka does that after it has
-    /// lost a partition, and ends if it is refused.
-    pub(super) fn leaves_gap(&self, header: &BatchHeader) -> bool {
+    /// lost a partition, and ends if it is refused. But a gap is also the only sign that a crash has taken the first
+    /// batches of a transaction. So a topic that was not restored allows none after a batch of its own.
+    pub(super) fn leaves_gap(&self, candidate: &Candidate<'_>) -> bool {
+        let header = candidate.header;
         self.may_leave_gap
+            && candidate.gaps_until.is_some_and(|until| self.last_timestamp <= until)
+            && (candidate.restored_end > 0 || self.batches().is_empty())
             && header.producer_epoch == self.epoch
             && header.base_sequence > self.last_sequence().saturating_add(1)
     }

@@ -12,6 +12,7 @@
 //!   unknown producer  sequence 0, or the one at which its state expired, or the sender vouches
 //!                     that no earlier batch will come                         else UNKNOWN_PRODUCER_ID
 //!   restored topic    any sequence, once: the producer may have written elsewhere meanwhile
+//!   after an undo     a later sequence after an abort, for an hour: its batches went to another topic of this name
 //!   begins a txn      the coordinator confirms ([`VerificationGuard`])                  else INVALID_TXN_STATE
 //! coordinator's       epoch ≥ the last one (above it in version 2), and no
 //!   marker            older coordinator                                       else TRANSACTION_COORDINATOR_FENCED
@@ -155,6 +156,8 @@ pub struct Candidate<'a> {
     pub may_overtake: bool,
     /// The end of the records with which the topic has returned from its deletion; else 0.
     pub restored_end: Offset,
+    /// See [`crate::undo::Settings::gaps_until`].
+    pub gaps_until: Option<Millis>,
 }
 
 /// The producers of one partition.
@@ -240,7 +243,7 @@ impl Producers {
             None if header.is_control() => return Ok(Staged::Fresh),
             None => {
                 self.check_verification_guard(candidate, &entry)?;
-                let is_unknown = entry.epoch == NO_PRODUCER_EPOCH || entry.leaves_gap(header);
+                let is_unknown = entry.epoch == NO_PRODUCER_EPOCH || entry.leaves_gap(candidate);
                 let may_skip = is_unknown || was_away && !candidate.may_overtake;
                 match entry.append(header, candidate.origin, self.verifications.get(id), may_skip) {
                     // The producer must retry in order, as one that the log does not know.
@@ -366,6 +369,7 @@ impl Producers {
             origin: Origin::Replication,
             may_overtake: false,
             restored_end: 0,
+            gaps_until: None,
         };
         self.stage(&candidate).ok()?;
         self.keep().pop()
@@ -413,6 +417,11 @@ impl Producers {
             .into_iter()
             .flatten()
             .min()
+    }
+
+    /// The first offset of a transaction without a marker.
+    pub(crate) fn first_open_offset(&self) -> Option<Offset> {
+        self.ongoing.keys().next().copied()
     }
 
     /// The time of the last batch of the producer whose transaction has been open for longest.

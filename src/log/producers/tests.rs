@@ -23,6 +23,7 @@ fn candidate(header: &BatchHeader) -> Candidate<'_> {
         origin: Origin::Client,
         may_overtake: false,
         restored_end: 0,
+        gaps_until: None,
     }
 }
 
@@ -351,12 +352,14 @@ fn a_producer_that_has_written_to_a_namesake_goes_on_in_the_restored_topic() {
 }
 
 #[test]
-fn a_producer_may_leave_out_the_numbers_of_an_aborted_transaction() {
+fn after_an_undo_a_producer_may_leave_out_the_numbers_of_an_aborted_transaction() {
     let mut producers = Producers::default();
     let mut offer = |header: BatchHeader, aborted: Option<bool>, may_overtake| {
         producers.begin();
         let marker = aborted.map(|aborted| Marker { aborted, coordinator_epoch: 0 });
-        let staged = producers.stage(&Candidate { marker, may_overtake, ..candidate(&header) });
+        let restored =
+            Candidate { restored_end: 1, gaps_until: Some(Millis::MAX), ..candidate(&header) };
+        let staged = producers.stage(&Candidate { marker, may_overtake, ..restored });
         producers.keep();
         staged.map(drop).map_err(|error| error.code)
     };
@@ -371,4 +374,18 @@ fn a_producer_may_leave_out_the_numbers_of_an_aborted_transaction() {
     assert_eq!(offer(header(1, 0, -1, 3, 1), Some(true), false), Ok(()));
     assert_eq!(offer(header(1, 0, 7, 4, 1), None, false), out_of_order);
     assert_eq!(offer(header(1, 0, 40, 4, 1), None, false), Ok(()));
+}
+
+#[test]
+fn a_gap_after_an_abort_is_refused_unless_the_topic_was_just_restored() {
+    // An ordinary topic, one that only has the name of a deleted one, and one that was restored long ago.
+    for (restored_end, gaps_until) in [(0, None), (0, Some(Millis::MAX)), (1, Some(Millis::MIN))] {
+        let mut producers = Producers::default();
+        producers.replay(&header(1, 0, 0, 1, 1), None);
+        producers
+            .replay(&header(1, 0, -1, 2, 1), Some(Marker { aborted: true, coordinator_epoch: 0 }));
+        let second = header(1, 0, 2, 3, 1);
+        let staged = producers.stage(&Candidate { restored_end, gaps_until, ..candidate(&second) });
+        assert_eq!(staged.unwrap_err().code, ErrorCode::OutOfOrderSequenceNumber);
+    }
 }

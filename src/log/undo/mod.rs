@@ -51,6 +51,9 @@ pub struct Settings {
     pub keeps_compacted: bool,
     /// The first leader epoch of a topic that began with kept records.
     pub restored_in: Option<LeaderEpoch>,
+    /// If the topic was restored, or has the name of one that can be: the time by which the transactions have ended
+    /// that wrote to the other topic of this name. Their producers may leave out sequence numbers.
+    pub gaps_until: Option<Millis>,
 }
 
 /// The note in a folder; none if it has none. One that cannot be decoded is the error `InvalidData`.

@@ -44,6 +44,7 @@ impl PartitionManager {
         // The healer writes its journal every few seconds while it works, and no log depends on that.
         let broker_changed = !Arc::ptr_eq(&config, &self.config)
             && !healer_journal::is_only_change(&self.config, &config);
+        self.reused_names.update(before, image);
         let limits = self.update_limits(before, image);
         let broker_changed = broker_changed
             || limits.iter().any(|it| ResourceType(it.resource_type) != ResourceType::TOPIC);

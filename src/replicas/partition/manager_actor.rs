@@ -43,6 +43,7 @@ use super::opening::Opening;
 use super::places::Places;
 use super::replica::Replica;
 use super::reports::{Placed, Reporter};
+use super::reused_names::ReusedNames;
 use super::settings::TopicSettings;
 use super::status::Cause;
 use super::table::PartitionTable;
@@ -115,6 +116,7 @@ pub struct PartitionManager {
     image: Arc<Image>,
     /// The changes of retentions and policies that can be undone.
     pub(super) limits: Vec<Limit>,
+    pub(super) reused_names: ReusedNames,
     pub(super) settings: TopicSettings,
     /// The broker configuration that the replicas have.
     pub(super) config: Arc<Config>,
@@ -148,6 +150,7 @@ impl PartitionManager {
             has_started: false,
             image: Arc::default(),
             limits: Vec::new(),
+            reused_names: ReusedNames::default(),
             settings: TopicSettings::default(),
             config,
             started: Vec::new(),

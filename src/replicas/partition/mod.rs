@@ -83,6 +83,7 @@ mod places;
 mod purge;
 pub mod replica;
 pub mod reports;
+mod reused_names;
 pub(crate) mod settings;
 mod standing;
 mod starting;

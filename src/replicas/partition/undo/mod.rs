@@ -101,6 +101,7 @@ impl PartitionManager {
         let (node, mut settings) = (self.spec.node_id.to_string(), Settings::default());
         let source = image.topics.id(topic).and_then(|id| undo::source(image, id));
         settings.restored_in = source.map(|source| source.epoch);
+        settings.gaps_until = self.reused_names.gaps_until(topic);
         for (key, time, limits) in &self.limits {
             let changed = undo::applying(limits, image, topic, &node);
             if !changed.is_empty() {

@@ -1,0 +1,44 @@
+//! The names under which undo keeps a deleted topic, or has restored one. Only a topic with such a name relaxes the
+//! check of sequence numbers, for the transactions that began in its predecessor.
+
+use std::collections::BTreeMap;
+
+use vltava_metadata::{Image, undo};
+use vltava_protocol::extensions::setting::UNDO;
+use vltava_protocol::types::Millis;
+use vltava_protocol::undo::{Change, Topic};
+
+/// The time in which those transactions end: four times the default of `transaction.max.timeout.ms`.
+const ENDED_WITHIN_MS: Millis = 60 * 60 * 1_000;
+
+/// The time of each such act in the metadata, by its topic's name and its key.
+#[derive(Debug, Default)]
+pub(super) struct ReusedNames(BTreeMap<(String, String), Millis>);
+
+impl ReusedNames {
+    /// Applies the acts that have come or gone since the image `before`.
+    pub(super) fn update(&mut self, before: &Image, image: &Image) {
+        for key in image.configs.copies_unlike(&before.configs).filter(|key| key.starts_with(UNDO))
+        {
+            let entry = |image: &Image| {
+                let act = undo::act(image, key)?;
+                let (Change::Topic(Topic { name, .. }) | Change::Restored(name, _)) = act.change
+                else {
+                    return None;
+                };
+                Some(((name, key.to_string()), act.time))
+            };
+            if let Some((gone, _)) = entry(before) {
+                self.0.remove(&gone);
+            }
+            self.0.extend(entry(image));
+        }
+    }
+
+    /// See [`vltava_log::undo::Settings::gaps_until`].
+    pub(super) fn gaps_until(&self, topic: &str) -> Option<Millis> {
+        let acts = self.0.range((topic.to_owned(), String::new())..);
+        let times = acts.take_while(|((name, _), _)| name == topic).map(|(_, time)| *time);
+        times.max().map(|time| time.saturating_add(ENDED_WITHIN_MS))
+    }
+}
