@@ -14,6 +14,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
+
 use crate::encryption::is_encrypted;
 use crate::files::{File, page_cache};
 use crate::names;
@@ -41,6 +43,8 @@ pub(super) struct ValidEnd {
 pub(super) struct Findings {
     is_suspect: AtomicBool,
     has_transactions: AtomicBool,
+    /// The bytes whose batches were last searched for transactions.
+    searched: Mutex<Range<u64>>,
 }
 
 impl Findings {
@@ -52,6 +56,11 @@ impl Findings {
         self.has_transactions.load(Ordering::Acquire)
     }
 
+    /// For a truncation, after which other batches take the positions.
+    pub(super) fn forget_search(&self) {
+        *self.searched.lock() = 0..0;
+    }
+
     pub(super) fn note(&self, found: &Found) {
         if found.header.is_transactional() && !self.has_transactions() {
             self.has_transactions.store(true, Ordering::Release);
@@ -59,14 +68,12 @@ impl Findings {
     }
 }
 
-/// The segment that a run of batches is in, and what their reader was told about them.
+/// The segment that a run of batches is in.
 #[derive(Debug)]
 pub(super) struct Origin {
     pub(super) segment: Arc<Segment>,
     /// The batches' last offsets must be in this range.
     pub(super) offsets: Range<Offset>,
-    /// Whether the aborted transactions that the reader was told are right only if these batches have no transactions.
-    pub(super) assumes_no_transactions: AtomicBool,
     /// Counts the segment's file against the node's limit.
     pub(super) _hold: Arc<()>,
 }
@@ -84,15 +91,7 @@ impl Origin {
         let segment = &*self.segment;
         let mut check = Check { segment, file, to: range.end, offsets: &self.offsets, sound: None };
         let (end, bad) = check.piece(range.start, room, buffer)?;
-        let why = match bad {
-            Some(bad) => bad.to_string(),
-            None if self.assumes_no_transactions.load(Ordering::Relaxed)
-                && segment.findings.has_transactions() =>
-            {
-                "the segment has transactions, and no index of them".to_owned()
-            }
-            None => return Ok((end - range.start) as usize),
-        };
+        let Some(why) = bad else { return Ok((end - range.start) as usize) };
         let path = segment.path(names::LOG);
         let text = format!("{} must be read again from byte {end}: {why}", path.display());
         Err(io::Error::new(io::ErrorKind::InvalidData, text))
@@ -100,6 +99,35 @@ impl Origin {
 }
 
 impl Segment {
+    /// Notes whether the batches in `bytes` have transactions, by their headers. Later readers need not look again.
+    pub(super) fn look_for_transactions(self: &Arc<Self>, bytes: Range<u64>) -> io::Result<()> {
+        let known = self.findings.searched.lock().clone();
+        let known = if (known.start..=known.end).contains(&bytes.start) {
+            known
+        } else {
+            bytes.start..bytes.start
+        };
+        if known.end >= bytes.end {
+            return Ok(());
+        }
+        if bytes.end - known.end > SERVING_BYTES_MAX {
+            page_cache::may_wait()?;
+        }
+        let file = self.file()?;
+        let mut scanner = Scanner::headers(&*file, known.end, bytes.end, self.base_offset());
+        loop {
+            match scanner.next_header() {
+                Ok(Some(found)) => self.findings.note(&found),
+                Ok(None) => break,
+                Err(Bad::Io(error)) => return Err(error),
+                // The reader will not get past the damage.
+                Err(_) => return Ok(()),
+            }
+        }
+        *self.findings.searched.lock() = known.start..bytes.end;
+        Ok(())
+    }
+
     /// Checks the batches from byte `from` to `to`, whose last offsets must be in `offsets`. None if all are valid;
     /// otherwise the end of the batches before the damage. Errors: `Io`; `Corrupt` if the first batch is damaged.
     pub(super) fn verify(

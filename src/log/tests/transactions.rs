@@ -228,7 +228,7 @@ fn aborted_transactions_of_a_log_at_rest_are_read_once() {
 }
 
 #[test]
-fn a_transaction_that_shows_only_when_it_is_sent_is_compared_with_a_lost_index() {
+fn a_transaction_after_other_batches_is_compared_with_a_lost_index_before_it_is_sent() {
     let (files, mut log) = new_log(LogSettings { segment_bytes: 500, ..small() });
     append(&mut log, batch(1, 20, NOW)).unwrap();
     append(&mut log, producer_batch(1, 0, 0, 1, true)).unwrap();
@@ -241,7 +241,8 @@ fn a_transaction_that_shows_only_when_it_is_sent_is_compared_with_a_lost_index()
     log.view().read(0, 0, true, 1).unwrap();
     let range = crate::view::ReadRange { up_to: 3, max_bytes: usize::MAX, ..one_batch(0) };
     let first = log.view().read_cached(range, 0).unwrap().unwrap();
-    assert!(first.aborted_transactions(0).unwrap().is_empty() && first.to_vec().is_err());
+    assert!(first.known_aborted_transactions(0).is_none());
+    assert!(first.aborted_transactions(0).unwrap().len() == 1 && first.to_vec().is_ok());
     let second = log.view().read_cached(range, 0).unwrap().unwrap();
     assert!(second.aborted_transactions(0).unwrap().len() == 1 && second.to_vec().is_ok());
 }

@@ -3,10 +3,10 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use super::slice::Form;
 use super::{End, PartitionView, ReadRange, RecordsSlice};
+use crate::files::page_cache::cached_only;
 use crate::scan::Found;
 use crate::segment::Segment;
 use crate::txn_index::AbortedTxn;
@@ -40,7 +40,7 @@ impl FetchData {
     /// `from_offset` on. They come from the segments that the batches are in, so retention and the cleaner cannot hide
     /// any of them.
     pub fn aborted_transactions(&self, from_offset: Offset) -> Result<Vec<AbortedTxn>, Error> {
-        self.note_assumptions();
+        self.look_for_transactions()?;
         aborted_in(&self.segments, from_offset, self.next_offset, Segment::aborted)
     }
 
@@ -48,18 +48,24 @@ impl FetchData {
     /// batches of a segment, on a thread that may wait for the disk.
     pub fn known_aborted_transactions(&self, from_offset: Offset) -> Option<Vec<AbortedTxn>> {
         let known = |segment: &Arc<Segment>| segment.known_aborted().ok_or(());
-        self.note_assumptions();
+        cached_only(|| self.look_for_transactions())?.ok()?;
         aborted_in(&self.segments, from_offset, self.next_offset, known).ok()
     }
 
     /// A lost index is noticed only in a closed segment in which a read has met a transaction. These batches may be the
-    /// first to show one, when they are sent.
-    fn note_assumptions(&self) {
-        for origin in self.slices.iter().filter_map(|slice| slice.origin.as_ref()) {
-            let is_active = self.segments.last().is_some_and(|it| Arc::ptr_eq(it, &origin.segment));
-            let assumes = !is_active && origin.segment.may_hide_aborted();
-            origin.assumes_no_transactions.store(assumes, Ordering::Relaxed);
+    /// first with one, and when they are sent it is too late.
+    fn look_for_transactions(&self) -> io::Result<()> {
+        for slice in self.slices.iter().filter(|_| !self.checks_now) {
+            if let Some(origin) = &slice.origin
+                && !self.segments.last().is_some_and(|active| Arc::ptr_eq(active, &origin.segment))
+                && origin.segment.may_hide_aborted()
+            {
+                origin
+                    .segment
+                    .look_for_transactions(slice.position..slice.position + slice.len as u64)?;
+            }
         }
+        Ok(())
     }
 
     /// The length of all batches in bytes.
@@ -94,12 +100,7 @@ impl FetchData {
             true => Form::Encrypted(file, place.clone()),
             false => Form::Plain(file),
         };
-        let origin = Origin {
-            segment: segment.clone(),
-            offsets,
-            assumes_no_transactions: false.into(),
-            _hold: place.cache.hold(),
-        };
+        let origin = Origin { segment: segment.clone(), offsets, _hold: place.cache.hold() };
         self.slices.push(RecordsSlice { position, len, form, origin: Some(Arc::new(origin)) });
         self.next_offset = next_offset;
         Ok(checked.is_none())
