@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use crate::epochs::{self, Epochs};
-use crate::names;
 use crate::scan::{Bad, Scanner};
 use crate::segment::{Place, Segment};
+use crate::settings::LogSettings;
+use crate::{OpenOptions, names};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Offset;
 
@@ -26,6 +27,27 @@ pub(super) fn read_epochs(
         tracing::warn!(%why, "rebuilding the leader epochs from the batches");
     }
     Ok((epochs, false))
+}
+
+/// The highest log start that the result of [`read_epochs`] and the checkpoint give a reason for.
+pub(super) fn explained_start(
+    epochs: &Epochs,
+    are_stored: bool,
+    settings: &LogSettings,
+    options: &OpenOptions,
+) -> Offset {
+    // The epochs of a tiered log reach back into remote storage.
+    let Some(first) = epochs.earliest().filter(|_| settings.tier.is_none()) else {
+        return Offset::MAX;
+    };
+    match (are_stored, options.clean_shutdown) {
+        (true, true) => first.start_offset,
+        // DeleteRecords syncs only the checkpoint.
+        (true, false) => first.start_offset.max(options.log_start_offset),
+        // A power failure may have torn the file just after retention has changed it.
+        (false, false) if settings.delete => Offset::MAX,
+        (false, _) => options.log_start_offset,
+    }
 }
 
 /// The leader epochs that the batches below `end` show.

@@ -42,6 +42,9 @@ impl Log {
         if self.active.segment.size() == 0 && self.size() == 0 {
             self.first_copy = Some((leader_epoch_max, now));
         }
+        if self.followed_epoch != leader_epoch_max {
+            self.followed_from = self.log_end_offset();
+        }
         self.buffer = WriteBuffer::spare();
         // If a batch is refused, the collected ones are dropped, except for those that a roll has written already.
         // These are in the log, in order, and the leader continues after them.
@@ -71,6 +74,30 @@ impl Log {
     /// The epoch of the leader that has sent the last batches since the log was opened; −1 if none has.
     pub const fn followed_epoch(&self) -> LeaderEpoch {
         self.followed_epoch
+    }
+
+    /// The first offset of the oldest open transaction, unless its records have come from the leader of `leader_epoch`.
+    pub fn open_before_leader(&self, leader_epoch: LeaderEpoch) -> Option<Offset> {
+        let first = self.producers.first_open_offset()?;
+        (self.followed_epoch != leader_epoch || first < self.followed_from).then_some(first)
+    }
+
+    /// Makes a follower that `may_copy` the log anew ask its leader for the records that are missing before its start.
+    /// Only the first call in an epoch counts: after an ordinary fetch the leader may take the replica to be in sync.
+    pub const fn ask_for_start(&mut self, leader_epoch: LeaderEpoch, may_copy: bool) {
+        if self.start_question.0 != leader_epoch {
+            self.start_question = (leader_epoch, may_copy);
+        }
+    }
+
+    /// The first missing offset, while the follower asks for it.
+    pub fn asked_start(&self) -> Option<Offset> {
+        self.view.missing_start().filter(|_| self.start_question.1).map(|missing| missing.start)
+    }
+
+    /// Records that the leader has answered.
+    pub const fn stop_asking_for_start(&mut self) {
+        self.start_question.1 = false;
     }
 
     /// The leader epoch and the time of the first append to the empty log, unless it was cut or opened since.

@@ -17,6 +17,7 @@
 //!   leader-epoch-checkpoint          the first offset of each leader epoch
 //!   encryption-keys                  the data keys of encrypted segments; missing if there are none
 //!   partition.metadata               the topic's id
+//!   offsets.deleted                  how far tombstones were removed, and missing offsets; see `removals`
 //!   abandoned                        the records are of a history that the node has given up; see `abandoned`
 //!   aside.1767225600000/             records that were cut from the log; `kept` has the kinds of such folders
 //!   undo.1767225600000/              deleted records that can return, with the note `undo`; see the module `undo`
@@ -127,6 +128,7 @@ pub mod producers;
 mod rebuild;
 mod recovery;
 pub mod reference;
+pub mod removals;
 mod repair;
 mod replace;
 mod reserve;

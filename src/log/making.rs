@@ -56,6 +56,7 @@ fn fill(place: &Arc<Place>, dir: &Path, options: &OpenOptions) -> Result<Loaded,
     Ok(Loaded {
         segments: vec![segment],
         log_start_offset: start,
+        explained_start: start,
         log_end_offset: start,
         recovery_point: if options.clean_shutdown {
             start

@@ -30,6 +30,8 @@ pub const PARTITION_METADATA: &str = "partition.metadata";
 
 /// The data keys of a partition's encrypted segments.
 pub const ENCRYPTION_KEYS: &str = "encryption-keys";
+/// The facts of [`crate::removals`]. Unlike other files with this suffix, it stays.
+pub const REMOVALS: &str = "offsets.deleted";
 
 /// The suffixes of a segment's files, which are all named for its first offset.
 pub const SEGMENT_SUFFIXES: [&str; 4] = [LOG, INDEX, TIME_INDEX, TXN_INDEX];

@@ -84,7 +84,9 @@ impl Log {
         let data_keys = DataKeys::new(options.master_keys.clone(), view.topic_partition());
         let place = Place::new(files, options.cache.clone(), dir.to_owned(), data_keys);
         let loaded = recovery::load(&place, view.topic_partition(), &settings, options)?;
+        let explained_start = loaded.explained_start;
         let mut log = Self::assemble(view, place, settings, options, loaded);
+        log.load_removals(explained_start, options)?;
         if let Some(id) = options.owner.topic_id {
             or_later(log.assign_topic_id(id))?;
         }

@@ -26,7 +26,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::encryption::{is_encrypted, key_id};
-use crate::epoch_recovery::{read_epochs, with_earlier_epochs};
+use crate::epoch_recovery::{explained_start, read_epochs, with_earlier_epochs};
 use crate::epochs::Epochs;
 use crate::files::{Durability, remove_if_there, replace};
 use crate::kept::{Kind, rescue};
@@ -48,6 +48,8 @@ pub(super) struct Loaded {
     /// The log's segments; at least one.
     pub(super) segments: Vec<Arc<Segment>>,
     pub(super) log_start_offset: Offset,
+    /// The start that the files give a reason for: see [`crate::removals`].
+    pub(super) explained_start: Offset,
     pub(super) log_end_offset: Offset,
     pub(super) recovery_point: Offset,
     pub(super) epochs: Epochs,
@@ -75,6 +77,7 @@ pub(super) fn load(
     let Some(found) = tidy::tidy(place)? else { return making::make(place, at, options) };
     let segments = existing_segments(place, &found.logs)?;
     let (epochs, epochs_intact) = read_epochs(place, &segments, found.has_epochs)?;
+    let explained = explained_start(&epochs, epochs_intact, settings, options);
     let mut loading = Loading {
         place,
         settings,
@@ -123,6 +126,7 @@ pub(super) fn load(
     Ok(Loaded {
         segments,
         log_start_offset,
+        explained_start: explained.min(log_start_offset),
         log_end_offset,
         recovery_point,
         epochs,

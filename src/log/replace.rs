@@ -66,6 +66,7 @@ impl Log {
         if self.find(replacement).is_none() {
             return Ok(false);
         }
+        self.store_removals()?;
         // Nothing may be deleted until the replacement is finished or discarded.
         self.replacing = true;
         let named = replacement.to_swap();

@@ -25,6 +25,9 @@ use crate::writer::Deletion;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{Millis, Offset};
 
+/// How far the clocks of two replicas may differ before their retentions disagree.
+const CLOCKS_APART_MS: Millis = 60_000;
+
 /// The result of one retention pass over a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retained {
@@ -37,7 +40,7 @@ pub struct Retained {
 }
 
 impl Log {
-    /// Moves the log start offset to `offset`, by request of a client (DeleteRecords) or a leader, and returns it. The
+    /// Moves the log start offset to `offset`, by a command such as DeleteRecords, and returns it. The
     /// next round of retention frees the room. Error: `OFFSET_OUT_OF_RANGE` above the high watermark.
     pub fn delete_records(&mut self, offset: Offset) -> Result<Offset, Error> {
         self.check_usable()?;
@@ -49,13 +52,49 @@ impl Log {
             );
             return Err(ApiError::new(ErrorCode::OffsetOutOfRange, text).into());
         }
+        self.view.removals.note_order(offset);
         self.advance_start(offset)?;
+        if self.view.missing_start().is_some_and(|missing| missing.start < offset) {
+            self.explain_start(offset)?;
+        }
         Ok(self.log_start_offset())
+    }
+
+    /// Whether this log's own limits would clearly keep some of its batches before `offset`, once it reaches `end`.
+    /// Replicas differ a little in their clocks and sizes, so a limit that is nearly reached keeps nothing. Reads the
+    /// disk; what cannot be read counts as recent.
+    pub fn would_retain(&self, offset: Offset, end: Offset, now: Millis) -> bool {
+        let LogSettings { delete, retention_ms, retention_bytes, .. } = *self.settings;
+        let segments = self.view.segments();
+        let size: u64 = segments.iter().map(|one| self.settings.counted_size(one)).sum();
+        let may_be_larger =
+            end > self.log_end_offset() || self.settings.compact || self.view.is_tiered();
+        if delete
+            && u64::try_from(retention_bytes).is_ok_and(|limit| may_be_larger || size >= limit / 2)
+        {
+            return false;
+        }
+        let is_kept = |newest: Millis| {
+            !delete
+                || retention_ms < 0
+                || now.saturating_sub(newest) < retention_ms - CLOCKS_APART_MS
+        };
+        let has_kept = |segment: &Arc<Segment>| -> Result<bool, Error> {
+            let position = |offset: Offset| -> Result<u64, Error> {
+                let found = segment.locate(offset.max(segment.base_offset()), segment.size())?;
+                Ok(found.map_or(segment.size(), |found| found.position))
+            };
+            let cut = position(offset)?;
+            Ok(position(self.log_start_offset())? < cut
+                && is_kept(segment.newest_below(offset, cut)?.timestamp))
+        };
+        let mut before = segments.iter().take_while(|segment| segment.base_offset() < offset);
+        before.any(|segment| has_kept(segment).unwrap_or(true))
     }
 
     /// Moves the log start offset forwards, and adapts everything that depends on it. The next round deletes the
     /// segments below. The new offset survives a crash once it is in the checkpoint.
-    pub(super) fn advance_start(&mut self, offset: Offset) -> Result<(), Error> {
+    pub fn advance_start(&mut self, offset: Offset) -> Result<(), Error> {
         if offset <= self.log_start_offset() {
             return Ok(());
         }
@@ -104,7 +143,8 @@ impl Log {
         if self.replacing {
             return Ok(done);
         }
-        let start = self.log_start_offset();
+        // A damaged checkpoint may have moved the start.
+        let start = self.view.removals().explained_start;
         self.delete_front(now, &mut done, |_, next| {
             Ok(next.is_some_and(|next| next.base_offset() <= start))
         })?;

@@ -114,6 +114,11 @@ impl Default for LogSettings {
 }
 
 impl LogSettings {
+    /// Whether compaction is the only policy. Neither retention nor DeleteRecords moves the start of such a log.
+    pub const fn only_compacts(&self) -> bool {
+        self.compact && !self.delete
+    }
+
     /// The size of a segment as limits count it: with the batches that its references stand for.
     pub fn counted_size(&self, segment: &Arc<Segment>) -> u64 {
         if self.diskless { segment.real_size() } else { segment.size() }

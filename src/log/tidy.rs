@@ -77,7 +77,8 @@ fn list(place: &Place) -> Result<BTreeSet<String>, Error> {
     if entries.iter().any(|entry| entry.name == UNFINISHED) {
         remove_folder(&*place.files, &dir.join(UNFINISHED)).map_err(Error::io(dir.display()))?;
     }
-    Ok(entries.into_iter().filter(|entry| !entry.is_dir).map(|entry| entry.name).collect())
+    let names = entries.into_iter().filter(|entry| !entry.is_dir).map(|entry| entry.name);
+    Ok(names.filter(|name| name != names::REMOVALS).collect())
 }
 
 fn remove(place: &Place, name: &str) -> Result<(), Error> {

@@ -73,6 +73,7 @@ impl Log {
         let newest = last.newest_below(offset, size)?;
         let producers = self.producers_at(&segments, end, now)?;
         last.set_size(size);
+        last.findings.forget_search();
         self.begin_active(last.clone(), now);
         self.view.set_segments(segments);
         // A truncation below the log start offset moves the start back to the new end, as in Kafka.
@@ -124,8 +125,7 @@ impl Log {
 
     /// Adapts everything but the segments and snapshots to the new end at `offset`.
     fn reload(&mut self, offset: Offset, producers: Producers) -> Result<(), Error> {
-        self.truncations += 1;
-        self.first_copy = None;
+        self.count_truncation(offset);
         self.gap = self.gap.filter(|gap| *gap < offset);
         let copied = self.view.highest_remote_offset();
         self.view.set_highest_remote_offset(copied.map(|last| last.min(offset - 1)));
@@ -138,6 +138,13 @@ impl Log {
         self.find_final_gap();
         self.publish_all(self.view.high_watermark());
         Ok(())
+    }
+
+    fn count_truncation(&mut self, end: Offset) {
+        self.truncations += 1;
+        self.first_copy = None;
+        self.followed_from = self.followed_from.min(end);
+        self.view.removals.note_truncation(end);
     }
 
     /// Removes all records. The log continues at `offset`.
@@ -200,8 +207,7 @@ impl Log {
         self.view.set_segments(vec![segment]);
         self.view.set_log_start_offset(log_start);
         self.publish_end(offset);
-        self.truncations += 1;
-        self.first_copy = None;
+        self.count_truncation(offset);
         self.gap = None;
         self.view.set_final_gap(0..0);
         self.view.set_recovery_point(self.recovery_point().min(offset));

@@ -25,7 +25,7 @@ use crate::segment::{Newest, Place, Segment};
 use crate::settings::LogSettings;
 use crate::view::{End, LogOffsets, PartitionView};
 use crate::write_buffer::WriteBuffer;
-use crate::{names, partition_metadata};
+use crate::{names, partition_metadata, removals};
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicId, TopicPartition};
 
@@ -73,6 +73,12 @@ pub struct Log {
     pub(super) latest_epoch: LeaderEpoch,
     /// See [`Log::followed_epoch`].
     pub(super) followed_epoch: LeaderEpoch,
+    /// The offset from which on the batches are of that leader.
+    pub(super) followed_from: Offset,
+    /// The leader epoch of the last [`Log::ask_for_start`], and whether its answer is still due.
+    pub(super) start_question: (LeaderEpoch, bool),
+    /// The content of [`names::REMOVALS`], if the log has that file.
+    pub(super) stored_removals: Option<removals::Stored>,
     /// See [`Log::first_copy`].
     pub(super) first_copy: Option<(LeaderEpoch, Millis)>,
     /// Files that are renamed to `.deleted`, and not removed yet. If the process dies, the next one removes them when
@@ -160,6 +166,9 @@ impl Log {
             gap: loaded.gap,
             latest_epoch,
             followed_epoch: NONE,
+            followed_from: 0,
+            start_question: (NONE, false),
+            stored_removals: None,
             first_copy: None,
             deletions: Vec::new(),
             is_abandoned: false,
@@ -245,8 +254,9 @@ impl Log {
     }
 
     /// Accepts the log with its gap: there is no replica to fetch from, or the records after the gap are gone.
-    pub const fn accept_gap(&mut self) {
+    pub fn accept_gap(&mut self) {
         self.gap = None;
+        self.end_copying();
     }
 
     /// Makes a follower fetch everything from `offset` on again, as if records were missing there.

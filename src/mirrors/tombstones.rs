@@ -11,7 +11,7 @@ use vltava_client::Connection;
 use vltava_protocol::mirrors::link::FOLLOW_LOSSES;
 use vltava_protocol::mirrors::state::Point;
 use vltava_protocol::types::{Millis, Offset};
-use vltava_replicas::tombstones::{has_gaps, outlasts};
+use vltava_replicas::tombstones::{end_of_gaps, outlasts};
 use vltava_requests::api::context::Context;
 
 /// The least time between two reports of [`CaughtUp`]. Each raises the partition's leader epoch.
@@ -109,7 +109,7 @@ impl Guard {
             let is_due = must_report(led, &led.progress.lock().caught_up);
             return if is_due { Err(led.raise(0)) } else { Ok(()) };
         }
-        if !has_gaps(records, end)
+        if end_of_gaps(records, end).is_none()
             || vltava_runtime::faults::is_planted("mirror-outlasts-tombstones")
         {
             return Ok(());

@@ -59,6 +59,9 @@ pub mod tag {
     /// In the partitions of a response to a follower that lags: the offset from which on the leader has all tombstones
     /// and markers. It removes none until the follower is in sync (`replicas::tombstones`).
     pub const COMPLETE_FROM: u32 = 30_391;
+    /// In the partitions of Fetch and ListOffsets responses to a follower: the reasons for the leader's log start, and
+    /// how far it is compacted (`log::removals`).
+    pub const REMOVALS: u32 = 30_400;
     /// In DescribeLogDirs: a question for the comparison of replicas, and its answer ([`crate::comparison`]).
     pub const COMPARISON: u32 = 30_392;
     /// Empty, in Metadata for all topics: asks for those too that the user may not describe, each with its error. The

@@ -6,6 +6,9 @@ pub mod deletions;
 // Whether a copy of a compacted log may have missed a tombstone or a marker.
 pub mod tombstones;
 
+// The rules for a follower whose log starts elsewhere than its leader's.
+mod starts;
+
 // Diskless topics: collects batches into shared objects, and resolves the references to them.
 pub mod diskless;
 

@@ -3,10 +3,13 @@
 //! Compaction leaves a gap in the offsets when it removes one. After a missed tombstone its key would stay for ever;
 //! after a missed abort marker, the producer's next marker would commit the aborted records.
 //!
-//! Our brokers remove neither while a replica is out of sync (`partition::compaction`), and a leader tells from which
-//! offset on its log has them all. That leaves Kafka's leaders, the sources of mirrors, a leader that has restarted,
-//! and a copy that has gone back: to an old disk, or before damage. There, time decides: both stay for at least
-//! `delete.retention.ms`. A follower that may have missed one copies the log anew, and a mirror fails.
+//! Our brokers remove neither while a replica is out of sync (`partition::compaction`). That leaves a first copy whose
+//! leader changes, and a copy that has gone back: to an old disk, or before damage. For those, two stored offsets
+//! decide ([`vltava_log::removals`]): how far the leader has removed tombstones, and how far the copy is free of the
+//! records that they would delete. A follower that may have missed one copies the log anew.
+//!
+//! Kafka, releases up to 0.3.0 and the sources of mirrors tell no stored offset. There, time decides: tombstones and
+//! markers stay for at least `delete.retention.ms`.
 
 use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::records::split;
@@ -14,13 +17,14 @@ use vltava_protocol::wire::records::split;
 /// The time that a first copy may always take. No reader could meet a `delete.retention.ms` near zero.
 const FIRST_COPY_MS: Millis = 10_000;
 
-/// Whether the batches that were fetched from the offset `end` have gaps, within or before them.
-pub fn has_gaps(records: &[u8], mut end: Offset) -> bool {
-    split(records).map_while(Result::ok).any(|batch| {
+/// The offset after the last gap within or before the batches that were fetched from the offset `end`.
+pub fn end_of_gaps(records: &[u8], mut end: Offset) -> Option<Offset> {
+    split(records).map_while(Result::ok).fold(None, |found, batch| {
         let header = batch.header();
         let next = header.base_offset.saturating_add(Offset::from(header.last_offset_delta) + 1);
         let expected = std::mem::replace(&mut end, next);
-        header.base_offset > expected || header.records_count <= header.last_offset_delta
+        let within = (header.records_count <= header.last_offset_delta).then_some(next);
+        within.or((header.base_offset > expected).then_some(header.base_offset)).or(found)
     })
 }
 
@@ -34,39 +38,77 @@ pub fn outlasts(behind_ms: Millis, delete_retention_ms: Millis, is_first_copy: b
 pub(crate) struct Gap {
     /// The end of the follower's log.
     pub(crate) end: Offset,
+    /// The offset after the last gap in the leader's response.
+    pub(crate) gaps_end: Offset,
+    /// The follower has no record that a tombstone or an abort marker before this offset would remove.
+    pub(crate) compacted_to: Offset,
+    /// The first offset of a transaction that is open in the follower's log, with records from an earlier leader.
+    pub(crate) open_before_leader: Option<Offset>,
     /// The offset from which on the leader has all tombstones and markers, if it tells.
     pub(crate) complete_from: Option<Offset>,
+    /// Whether the leader keeps that offset across restarts.
+    pub(crate) is_stored: bool,
     /// The leader's high watermark.
     pub(crate) high_watermark: Offset,
     /// The time since the follower began to copy its whole log from this leader, if it has.
     pub(crate) copied_ms: Option<Millis>,
     /// The greatest age that a record in the gap can have.
     pub(crate) age_ms: Millis,
+    /// The topic's `delete.retention.ms`.
     pub(crate) delete_retention_ms: Millis,
 }
 
 impl Gap {
-    /// Whether the leader knows that the gap had no tombstone or marker. Compaction removes only committed records.
-    pub(crate) fn is_vouched_for(&self) -> bool {
-        self.end >= self.complete_from.unwrap_or(self.high_watermark)
+    /// The offset before which the leader may lack tombstones and markers. Compaction removes only committed records.
+    fn leader_complete_from(&self) -> Offset {
+        self.complete_from.unwrap_or(self.high_watermark)
     }
 
-    /// Whether the follower may have records that the gap had a tombstone or a marker for.
-    pub(crate) fn is_harmful(&self) -> bool {
-        // A leader removes a tombstone long after the values of its key, so a first copy has not got those.
+    /// The end of the gaps that may have had a tombstone or a marker.
+    fn doubtful_to(&self) -> Offset {
+        self.leader_complete_from().min(self.gaps_end)
+    }
+
+    /// The offset from which on the follower has all tombstones and markers after this response; `own` before it.
+    pub(crate) fn inherited(&self, own: Offset) -> Offset {
+        if self.doubtful_to() > own.max(self.end) { self.leader_complete_from() } else { own }
+    }
+
+    /// The offset from which on the follower may have records that a gap had a tombstone or a marker for.
+    pub(crate) fn fetch_again_from(&self) -> Option<Offset> {
+        // A leader removes a tombstone only with the values of its key, and none while this follower copies.
         let is_too_slow = |copied_ms| {
             self.complete_from.is_none() && outlasts(copied_ms, self.delete_retention_ms, true)
         };
-        !self.is_vouched_for()
+        let may_miss = self.doubtful_to() > self.end
             && self.copied_ms.is_none_or(is_too_slow)
-            && outlasts(self.age_ms, self.delete_retention_ms, false)
-            && !vltava_runtime::faults::is_planted("tombstones-go-by-time")
+            && (self.is_stored || outlasts(self.age_ms, self.delete_retention_ms, false))
+            && !vltava_runtime::faults::is_planted("tombstones-go-by-time");
+        match may_miss {
+            true if self.doubtful_to() > self.compacted_to => Some(0),
+            // This leader may have removed a commit marker with records that the earlier one still had.
+            true => self.open_before_leader,
+            false => None,
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const FRESH: Gap = Gap {
+        end: 10,
+        gaps_end: 20,
+        compacted_to: 0,
+        open_before_leader: None,
+        complete_from: Some(30),
+        is_stored: true,
+        high_watermark: 50,
+        copied_ms: None,
+        age_ms: 0,
+        delete_retention_ms: 86_400_000,
+    };
 
     #[test]
     fn a_gap_is_harmful_unless_the_leader_or_the_time_rules_that_out() {
@@ -83,15 +125,17 @@ mod tests {
             (None, Some(day + 1), 3 * day, true),
         ];
         for (complete_from, copied_ms, age_ms, is_harmful) in table {
-            let gap = Gap {
-                end: 10,
-                complete_from,
-                high_watermark: 50,
-                copied_ms,
-                age_ms,
-                delete_retention_ms: day,
-            };
-            assert_eq!(gap.is_harmful(), is_harmful, "{gap:?}");
+            let gap = Gap { complete_from, copied_ms, age_ms, is_stored: false, ..FRESH };
+            assert_eq!(gap.fetch_again_from().is_some(), is_harmful, "{gap:?}");
         }
+    }
+
+    #[test]
+    fn stored_offsets_decide_without_the_time() {
+        assert_eq!(FRESH.fetch_again_from(), Some(0));
+        let copy = Gap { compacted_to: 20, age_ms: Millis::MAX, ..FRESH };
+        assert_eq!(copy.fetch_again_from(), None);
+        assert_eq!(Gap { gaps_end: 21, ..copy }.fetch_again_from(), Some(0));
+        assert_eq!(Gap { open_before_leader: Some(7), ..copy }.fetch_again_from(), Some(7));
     }
 }

@@ -148,13 +148,14 @@ fn settle(log: &mut Log, copies: &RemoteSegments) -> Result<Option<Offset>, Erro
     }
     let epochs = log.view().epochs();
     if leads_copies {
-        // Advances the log start if a former leader deleted remote segments or a crash lost it. Followers adopt it.
+        // Advances the log start if a former leader deleted remote segments or a crash lost it. That is no command,
+        // so followers set aside what they still have.
         let first =
             copies.chain(log.log_start_offset(), &epochs).next().map(|(_, offsets)| offsets.start);
         let start = first.map_or(local_start, |first| first.min(local_start));
         if start > log.log_start_offset() {
             tracing::info!(partition = %log.topic_partition(), start, "advancing the log start: no remote segment has the records before this offset");
-            log.delete_records(start)?;
+            log.advance_start(start)?;
         }
     }
     let copied = copies.copied_until(local_start..log.log_end_offset(), &epochs);

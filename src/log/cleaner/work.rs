@@ -260,7 +260,8 @@ impl Work {
             let is_due = header.delete_horizon_ms().is_some_and(|horizon| horizon <= *now);
             stats.expired_batches += u64::from(is_due);
             let expired = is_due && !*holds_tombstones;
-            if expired {
+            // Tombstones beyond the map of keys stay.
+            if expired && (header.is_control() || header.base_offset <= map.latest()) {
                 basis.view.raise_complete_from(header.next_offset());
             }
             let mut verdict = judge(basis, transactions, batch, expired, output)?;

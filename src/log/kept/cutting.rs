@@ -94,8 +94,9 @@ impl Log {
         let (start, end) = (self.log_start_offset(), self.log_end_offset());
         let parts =
             if head >= tail { [start..end, 0..0] } else { [start..head, tail.max(start)..end] };
-        // A truncation empties the segment in place in which it begins. Only a mirror always begins a new log instead.
-        let all_leave = kind == Kind::Mirror && tail <= start;
+        // A truncation empties the segment in place in which it begins. A mirror begins a new log instead, and so
+        // does a caller that keeps all records as the head.
+        let all_leave = kind == Kind::Mirror && tail <= start || head == Offset::MAX;
         let (segments, mut pieces) = (self.view.segments(), Vec::new());
         for (at, segment) in segments.iter().enumerate() {
             let base = segment.base_offset();

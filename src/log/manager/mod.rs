@@ -420,7 +420,7 @@ impl LogManager {
             return Ok(true);
         }
         for entry in self.files.list(&path)? {
-            let waits = entry.name.ends_with(names::DELETED);
+            let waits = entry.name.ends_with(names::DELETED) && entry.name != names::REMOVALS;
             if waits
                 || entry.name.ends_with(names::LOG) && self.files.len(&path.join(&entry.name))? > 0
             {

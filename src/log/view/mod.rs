@@ -27,6 +27,7 @@ pub use reading::FetchData;
 pub use slice::{RecordsSlice, decrypt};
 
 use crate::epochs::{EpochEntry, Epochs};
+use crate::removals;
 use crate::segment::Segment;
 use crate::waiters::{Waiters, Watch};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicPartition};
@@ -112,7 +113,7 @@ pub struct PartitionView {
     first_unstable_offset: AtomicI64,
     log_end_offset: AtomicI64,
     recovery_point: AtomicI64,
-    complete_from: AtomicI64,
+    pub(crate) removals: removals::Shared,
     compacted_end: AtomicI64,
     /// The range of offsets without records at the end of the log, as of its opening or last truncation.
     final_gap: (AtomicI64, AtomicI64),
@@ -142,7 +143,7 @@ impl PartitionView {
             first_unstable_offset: AtomicI64::new(Offset::MAX),
             log_end_offset: AtomicI64::new(0),
             recovery_point: AtomicI64::new(0),
-            complete_from: AtomicI64::new(0),
+            removals: removals::Shared::default(),
             compacted_end: AtomicI64::new(0),
             final_gap: Default::default(),
             leadership: AtomicI64::new(pack(false, NONE)),
@@ -172,17 +173,6 @@ impl PartitionView {
         let first =
             if self.is_tiered() { self.first_base_offset.load(Ordering::SeqCst) } else { 0 };
         first.max(self.log_start_offset())
-    }
-
-    /// The offset from which on the log is known to have all tombstones and markers that were ever written. Nothing is
-    /// known of the records that it had when it was opened.
-    pub fn complete_from(&self) -> Offset {
-        self.complete_from.load(Ordering::SeqCst)
-    }
-
-    /// Records that a tombstone or a marker before `offset` is about to go, or may never have arrived.
-    pub fn raise_complete_from(&self, offset: Offset) {
-        self.complete_from.fetch_max(offset, Ordering::SeqCst);
     }
 
     /// No compaction by this process has removed a record because of one at this offset or later.
@@ -425,7 +415,8 @@ impl PartitionView {
         let mut ends = self.ends.lock();
         *ends = Ends { now: end, ..Ends::default() };
         self.set_final_gap(0..0);
-        self.complete_from.store(end.offset, Ordering::SeqCst);
+        // Until the stored offset is read.
+        self.raise_complete_from(end.offset);
         self.set_segments(segments);
         self.log_end_offset.store(end.offset, Ordering::SeqCst);
         drop(ends);

@@ -29,6 +29,8 @@ pub struct FetchData {
     pub slices: Vec<RecordsSlice>,
     /// The offset after the last batch; the start of the read if there are no batches.
     pub next_offset: Offset,
+    /// [`PartitionView::compacted_to`] before the read. A later compaction says nothing of these batches.
+    pub compacted_to: Offset,
     /// The segments at the time of the read. The cleaner may have replaced them since, with fewer aborted transactions.
     segments: Arc<Vec<Arc<Segment>>>,
     /// Whether the read itself checks the batches of all segments, and not only of suspect ones.
@@ -148,7 +150,7 @@ impl PartitionView {
             && !active.place().data_keys.in_use();
         let bytes = is_served.then(|| active.recent(begin.position..stop.position))??;
         let slices = vec![RecordsSlice::in_memory(bytes.into())];
-        Some(FetchData { slices, next_offset: up_to, segments, checks_now: false })
+        Some(FetchData { slices, next_offset: up_to, compacted_to: 0, segments, checks_now: false })
     }
 
     /// Damage must show twice, because a truncation during a read looks the same.
@@ -165,6 +167,7 @@ impl PartitionView {
 
     fn read_once(&self, range: ReadRange, checks_now: bool) -> Result<FetchData, Error> {
         let ReadRange { from: start_offset, max_bytes, .. } = range;
+        let compacted_to = self.compacted_to();
         let ends = self.ends.lock();
         let end = ends.now;
         let up_to = range.up_to.min(end.offset);
@@ -184,6 +187,7 @@ impl PartitionView {
         let mut data = FetchData {
             slices: Vec::new(),
             next_offset: start_offset,
+            compacted_to,
             segments: Arc::clone(&segments),
             checks_now,
         };

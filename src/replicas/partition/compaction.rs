@@ -223,6 +223,7 @@ impl Compaction {
         // for records that have replaced the compacted ones.
         let note = move |log: &mut Log| {
             if log.truncations() == truncations {
+                log.note_compacted(end);
                 logs.note_cleaned(replica.log_dir(), &replica.name, end);
             }
         };
@@ -252,7 +253,11 @@ impl Compaction {
     /// whether it lacks tombstones or markers.
     async fn replace(&self, replacement: Arc<Replacement>, has_removed: bool) -> Result<(), Early> {
         let new = replacement.clone();
-        let marked = self.replica.with_log(move |log| log.begin_replacing(&new)).await;
+        let begin = move |log: &mut Log| log.begin_replacing(&new);
+        let marked = match has_removed {
+            true => self.replica.with_log_blocking(begin).await,
+            false => self.replica.with_log(begin).await,
+        };
         if !matches!(marked, Ok(Ok(true))) {
             discard(replacement).await;
             marked??;

@@ -37,6 +37,9 @@ const SILENCE_MAX_MS: Millis = 2_000;
 /// Otherwise two replicas with the same damage would lead alternately, each alone in the in-sync set.
 const UNREPAIRED: Duration = Duration::from_secs(300);
 
+/// The least time between two resignations for missing records. Two such replicas would otherwise lead alternately.
+const RESIGNING_PAUSE_MS: Millis = 60_000;
+
 /// How a follower with damaged records is restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cure {
@@ -154,6 +157,14 @@ impl Replica {
         }
     }
 
+    /// Lets another replica lead, because one in sync has the records that are missing before the start of this log.
+    pub fn resign_for_start(&self, now: Millis) {
+        let mut from = self.resigns_from.lock();
+        if now >= *from && self.standing().has_successor && self.actor().try_send(Resign).is_ok() {
+            *from = now + RESIGNING_PAUSE_MS;
+        }
+    }
+
     /// Postpones the resignation until the next reader meets the damage.
     fn resign_later(&self) {
         if let Some(damage) = &mut *self.damage.lock() {
@@ -214,7 +225,7 @@ impl Handler<Resign> for PartitionActor {
             // Do not resign while no other replica fetches: the partition would have no leader.
             return replica.resign_later();
         }
-        tracing::warn!(partition = %replica.name, "damaged records: the replica leaves the in-sync set");
+        tracing::warn!(partition = %replica.name, "missing or damaged records: the replica leaves the in-sync set");
         // Makes the fetcher check for damage before it fetches again.
         self.spec.table.count_log_failure();
         if !self.spec.reporter.report(replica, Occasion::Resignation) {

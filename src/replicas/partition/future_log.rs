@@ -25,7 +25,6 @@ use tokio::sync::Notify;
 
 use super::replica::Replica;
 use super::status::Cause;
-use crate::tombstones::outlasts;
 use vltava_log::manager::LogManager;
 use vltava_log::view::PartitionView;
 use vltava_log::{Log, OpenOptions, Owner, names};
@@ -211,8 +210,7 @@ pub(super) fn open(
         && log.size() > 0
         && (settings.compact
             || logs.cleaned(moving.replica.log_dir(), &moving.replica.name).is_some())
-        && log.log_end_offset() < source.complete_from()
-        && outlasts(log.age_of_next(now), settings.delete_retention_ms, false);
+        && log.log_end_offset() < source.complete_from();
     if may_miss_tombstones || !is_part(&log, source)? {
         tracing::warn!(partition = %moving.replica.name, "an unfinished copy of a moving replica differs from its log: copying again");
         log.truncate_fully_and_start_at(source.log_start_offset(), now)?;
@@ -373,6 +371,7 @@ fn finish(
         return Ok(false);
     }
     source.flush(end, now)?;
+    future.log.adopt_removals(source.view(), !moving.resumed)?;
     future.log.close(now)?;
     #[cfg(debug_assertions)]
     vltava_runtime::faults::pass("swap", &moving.replica.name.topic);

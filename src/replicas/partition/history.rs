@@ -43,7 +43,9 @@ pub(crate) enum Cut {
     Refetch,
     /// The leader's log starts after the records. It has deleted them, unless it never had them.
     Passed,
-    /// The leader has had the same records, and sends again those that compaction has left.
+    /// The log begins anew, and all its records stay in a folder of this kind, or else with an alarm.
+    Whole(Kind),
+    /// The log begins anew, and the leader sends again those of its records that compaction has left.
     Compacted,
     /// A crash has taken the records before them.
     Orphaned,
@@ -81,7 +83,8 @@ impl History {
                 (Kind::Tail, log.log_end_offset())
             }
             Cut::Refetch if is_clean || self.has_matched => (Kind::Tail, offset.max(committed)),
-            Cut::Compacted => (Kind::Tail, offset.max(committed)),
+            Cut::Whole(kind) if is_clean || self.has_matched => (kind, offset),
+            Cut::Compacted => (Kind::Tail, offset),
             Cut::Diverged if (is_clean || is_eligible) && offset >= committed => {
                 (Kind::Tail, offset)
             }
@@ -105,7 +108,10 @@ impl History {
             return cut(log);
         }
         let ((kind, from), end) = (self.judge(log, offset, why), log.log_end_offset());
-        let folder = match log.keep_outside(Offset::MIN, from, kind, now) {
+        let head =
+            if matches!(why, Cut::Whole(_) | Cut::Compacted) { Offset::MAX } else { Offset::MIN };
+        let truncations = log.truncations();
+        let folder = match log.keep_outside(head, from, kind, now) {
             // A full disk must not keep the replica out of sync for records that were never committed.
             Err(error) if kind == Kind::Tail && error.is_disk_full() => None,
             kept => kept?,
@@ -113,7 +119,7 @@ impl History {
         let done = cut(log);
         match folder {
             // Each further attempt would leave another folder.
-            Some(folder) if !log.is_failed() && log.log_end_offset() == end => {
+            Some(folder) if !log.is_failed() && log.truncations() == truncations => {
                 log.drop_folder(&folder)?
             }
             Some(folder) if kind == Kind::Aside => {

@@ -31,7 +31,9 @@ use vltava_log::{Log, Owner};
 use vltava_metadata::topics::PartitionRegistration;
 use vltava_metrics::{PartitionCounts, TopicCounts};
 use vltava_protocol::error::{Error, ErrorCode};
-use vltava_protocol::types::{LeaderEpoch, NONE, NodeId, Offset, TopicIdPartition, TopicPartition};
+use vltava_protocol::types::{
+    LeaderEpoch, Millis, NONE, NodeId, Offset, TopicIdPartition, TopicPartition,
+};
 use vltava_runtime::device::Device;
 use vltava_runtime::supervision::{Handle, Refused};
 
@@ -72,6 +74,8 @@ pub struct Replica {
     is_published: AtomicBool,
     /// The log corruption that readers have found.
     pub(super) damage: Mutex<Option<Damage>>,
+    /// The monotonic time from which on the replica may resign again because it lacks its oldest records.
+    pub(super) resigns_from: Mutex<Millis>,
     status: Mutex<Status>,
     standing: Mutex<Standing>,
     /// Whether a stray of the partition is to become the log, when that is first opened.
@@ -112,6 +116,7 @@ impl Replica {
             commit_due: Arc::default(),
             is_published: AtomicBool::new(false),
             damage: Mutex::default(),
+            resigns_from: Mutex::new(Millis::MIN),
             status: Mutex::default(),
             standing: Mutex::default(),
             takes_stray: AtomicBool::new(false),
@@ -250,7 +255,7 @@ impl Replica {
     }
 
     /// The view, even if the log is not open.
-    pub(super) fn shared_view(&self) -> &Arc<PartitionView> {
+    pub fn shared_view(&self) -> &Arc<PartitionView> {
         &self.view
     }
 

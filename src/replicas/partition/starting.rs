@@ -110,6 +110,7 @@ impl PartitionManager {
                 opened => opened?,
             };
             if let Some(note) = &restored {
+                log.delete_records(log.log_start_offset())?;
                 logs.finish_restored(
                     (replica.log_dir(), &mut log),
                     note,

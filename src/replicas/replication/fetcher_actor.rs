@@ -383,7 +383,7 @@ fn waits_for_disk(task: &Task, settings: &LogSettings) -> bool {
         Task::Append { records, .. } => !records.is_empty() && !settings.syncs_each(),
         _ => true,
     };
-    task.truncates() || writes && settings.syncs_records()
+    task.truncates() || task.deletes() || writes && settings.syncs_records()
 }
 
 /// Runs a task on the log in the partition's actor. `errors` counts the partition's errors so far.
@@ -400,8 +400,11 @@ async fn change_log(
         false => None,
     };
     // The records of a cut expire by its time, so a clock that is behind must not give that.
-    let now =
-        if task.truncates() { spec.table.deletions().stamp(&spec.clock) } else { spec.clock.now() };
+    let now = if task.truncates() || task.deletes() {
+        spec.table.deletions().stamp(&spec.clock)
+    } else {
+        spec.clock.now()
+    };
     let (owner, logs) = (replica.clone(), spec.logs.clone());
     let is_aside = repairs || waits_for_disk(&task, &replica.settings().log);
     let evicts = match &task {
@@ -480,6 +483,7 @@ fn carry_out(
     let (truncates, committed) = (task.truncates() && !repairs, log.view().high_watermark());
     // `Locate` comes first and after each error, when the log directory may not know of the last truncation.
     let is_first = matches!(task, Task::Locate);
+    let start = log.log_start_offset();
     let done = match follower_log::carry_out(log, task, leader_epoch, replica.history(), now) {
         Err(error @ Error::Corrupt(_)) if truncates => truncate_damaged(replica, log, error, now),
         done => done,
@@ -487,7 +491,7 @@ fn carry_out(
     if repairs && log.repair_offset().is_none() {
         replica.repaired(done.is_ok());
     }
-    if log.truncations() != truncations {
+    if log.truncations() != truncations || log.log_start_offset() != start {
         logs.note_folders(replica.log_dir(), &replica.name);
     }
     if done.as_ref().is_err_and(Error::is_shortage) {

@@ -7,9 +7,10 @@
 
 use bytes::Bytes;
 
-use super::position::{Beginning, EpochEnd, LeaderOffsets, LeaderRange, Position, Task};
+use super::follower_start::LeaderStart;
+use super::position::{Beginning, EpochEnd, LeaderOffsets, Position, Task};
 use crate::partition::history::{Cut, History};
-use crate::tombstones::{Gap, has_gaps};
+use crate::tombstones::{Gap, end_of_gaps};
 use vltava_log::Log;
 use vltava_log::abandoned::is_same_batch;
 use vltava_log::epochs::Epochs;
@@ -19,9 +20,13 @@ use vltava_protocol::wire::records::{BatchHeader, split};
 use vltava_runtime::faults;
 
 /// The position of a log. The leader learns from it that this replica has all records before its end. After a crash
-/// some may be missing, so the end is before them. During a repair it is before the next damaged record.
+/// some may be missing, so the end is before them. During a repair it is before the next damaged record. A log that
+/// lacks its oldest records first asks for those.
 pub(crate) fn position(log: &Log) -> Position {
     let (start, unconfirmed) = (log.log_start_offset(), log.unconfirmed());
+    if let Some(end) = log.asked_start() {
+        return Position { start, end, is_doubtful: true, ..Position::default() };
+    }
     let end = match log.repair_offset() {
         Some(damaged) => damaged,
         None => match log.gap() {
@@ -70,9 +75,14 @@ pub(crate) fn carry_out(
     history: History,
     now: Millis,
 ) -> Result<Position, Error> {
+    log.ask_for_start(leader_epoch, !history.is_complete && log.view().missing_start().is_some());
     let before = position(log);
+    let start = LeaderStart::of(&task, history, now);
+    if log.asked_start().is_some() && matches!(task, Task::Append { .. } | Task::Realign(_)) {
+        return start.settle(log).map(|()| position(log));
+    }
     if log.repair_offset().is_some() && !matches!(task, Task::Locate) {
-        let repaired = repair(log, task, &before, now);
+        let repaired = repair(log, task, &before, start);
         if repaired.is_err() {
             log.stop_repair();
         }
@@ -84,7 +94,7 @@ pub(crate) fn carry_out(
         }
         Task::Locate => sync_if_due(log, now)?,
         Task::Append { leader, .. } if before.is_apart(&leader) => {
-            log.truncate_fully_and_start_at(leader.start, now)?;
+            start.begin_anew(log, Cut::Passed)?;
         }
         Task::Append { after, records, leader } => {
             let is_expected = (before.end, before.epoch) == (after.end, after.epoch);
@@ -100,25 +110,28 @@ pub(crate) fn carry_out(
             }
             if is_expected && !history.is_complete && cannot_be_compared(log, leader, leader_epoch)
             {
-                restart_at(log, leader.start, history, now)?;
+                start.restart(log)?;
             }
             if is_expected && has_unproven_tail(log, &records, leader, leader_epoch, history) {
                 return cut_unproven_tail(log, history, now);
             }
-            let skips = is_expected && has_gaps(&records, before.end);
-            let gap = skips.then(|| gap_after(log, leader, leader_epoch, now));
-            if gap.is_some_and(|gap| log.size() > 0 && gap.is_harmful()) {
-                return copy_anew(log, history, now);
-            }
             if is_expected && !records.is_empty() {
-                let is_complete = gap.is_none_or(|gap| gap.is_vouched_for());
-                extend(log, &records, is_complete, leader, leader_epoch, now)?;
+                let gap = gap_in(log, &records, leader, leader_epoch, history, now);
+                if let Some(from) =
+                    gap.filter(|_| log.size() > 0).and_then(|it| it.fetch_again_from())
+                {
+                    return fetch_again(log, from, history, now);
+                }
+                let complete_from = gap.map_or(0, |gap| gap.inherited(log.view().complete_from()));
+                log.before_copying(complete_from, leader.removals.map_or(0, |it| it.compacted_to))?;
+                extend(log, &records, start, leader_epoch)?;
             }
             if !is_expected {
                 // The fetcher that had the partition before may have appended.
                 sync_if_due(log, now)?;
             }
-            adopt(log, leader)?;
+            adopt_high_watermark(log, leader);
+            start.adopt(log)?;
         }
         Task::Truncate(diverging) => {
             let offset = truncation(&log.view().epochs(), before.end, diverging);
@@ -126,29 +139,23 @@ pub(crate) fn carry_out(
                 "the log diverges from its leader's: truncating it");
             truncate(log, offset, history, now)?;
         }
-        Task::Realign(leader) => realign(log, before.end, leader, leader_epoch, history, now)?,
+        Task::Realign(_) => realign(log, before.end, start, leader_epoch)?,
         Task::Begin { after, .. } if (before.end, before.epoch) != (after.end, after.epoch) => {}
         Task::Begin { beginning, .. } => begin(log, *beginning, now)?,
     }
     Ok(position(log))
 }
 
-/// Appends the `records` of `leader`. Unless `is_complete`, the log may lack an earlier tombstone or marker.
+/// Appends the leader's `records`.
 fn extend(
     log: &mut Log,
     records: &Bytes,
-    is_complete: bool,
-    leader: LeaderOffsets,
+    start: LeaderStart,
     leader_epoch: LeaderEpoch,
-    now: Millis,
 ) -> Result<(), Error> {
     let end = log.log_end_offset();
-    let appended = append(log, records, leader_epoch, now);
-    if !is_complete {
-        log.view().raise_complete_from(log.log_end_offset());
-    }
     // If the append fails, still adopt the leader's log start: on a full disk only deletion frees space.
-    appended.inspect_err(|_| drop(adopt_start(log, leader.start)))?;
+    append(log, records, leader_epoch, start.now).inspect_err(|_| drop(start.adopt(log)))?;
     if log.log_end_offset() == end {
         return Err(without_effect("no record was appended"));
     }
@@ -273,28 +280,52 @@ fn cut_unproven_tail(log: &mut Log, history: History, now: Millis) -> Result<Pos
     }
 }
 
-/// The facts about a gap after the end of the log.
-fn gap_after(log: &Log, leader: LeaderOffsets, leader_epoch: LeaderEpoch, now: Millis) -> Gap {
+/// The facts about the gaps in the leader's next `records`, if they have any.
+fn gap_in(
+    log: &Log,
+    records: &Bytes,
+    leader: LeaderOffsets,
+    leader_epoch: LeaderEpoch,
+    history: History,
+    now: Millis,
+) -> Option<Gap> {
+    let end = log.log_end_offset();
+    // Compaction removes only committed records.
+    let has_committed = history.is_complete && end >= leader.high_watermark;
+    let gaps_end = end_of_gaps(records, end).filter(|_| !has_committed)?;
     let first_copy = log.first_copy().filter(|(epoch, _)| *epoch == leader_epoch);
-    Gap {
-        end: log.log_end_offset(),
+    Some(Gap {
+        end,
+        gaps_end,
+        compacted_to: log.view().compacted_to(),
+        open_before_leader: log.open_before_leader(leader_epoch),
         complete_from: leader.complete_from,
+        is_stored: leader.removals.is_some_and(|it| log.settings().compact || it.compacted_to > 0),
         high_watermark: leader.high_watermark,
         copied_ms: first_copy.map(|(_, began)| now - began),
         age_ms: log.age_of_next(now),
         delete_retention_ms: log.settings().delete_retention_ms,
-    }
+    })
 }
 
-/// Empties a log that may have missed a tombstone or a marker. The leader sends all that is left of it again.
-fn copy_anew(log: &mut Log, history: History, now: Millis) -> Result<Position, Error> {
+/// Cuts the records whose tombstone or marker the log may miss. The leader sends all that is left of them again.
+fn fetch_again(
+    log: &mut Log,
+    from: Offset,
+    history: History,
+    now: Millis,
+) -> Result<Position, Error> {
     if history.is_complete {
         // It may be elected. But it lacks committed records, so the metadata is about to change.
         return Err(without_effect("the replica is in sync, and may have missed tombstones"));
     }
     let start = log.log_start_offset();
+    if from > start {
+        history.keeping(log, (from, Cut::Refetch), now, |log| cut(log, from, now))?;
+        return Ok(position(log));
+    }
     tracing::warn!(partition = %log.topic_partition(), end = log.log_end_offset(),
-        "the leader may have removed tombstones or markers that this replica has not seen: copying the log anew. If this repeats, raise delete.retention.ms");
+        "the leader may have removed tombstones or markers that this replica has not seen: copying the log anew");
     let all = (start, Cut::Compacted);
     history.keeping(log, all, now, |log| log.truncate_fully_and_start_at(start, now))?;
     Ok(position(log))
@@ -302,18 +333,18 @@ fn copy_anew(log: &mut Log, history: History, now: Millis) -> Result<Position, E
 
 /// Goes on with the repair of a damaged segment. Nothing is cut: an error ends the repair, and the next fetch compares
 /// the ends of both logs.
-fn repair(log: &mut Log, task: Task, before: &Position, now: Millis) -> Result<(), Error> {
+fn repair(log: &mut Log, task: Task, before: &Position, start: LeaderStart) -> Result<(), Error> {
     match task {
         Task::Append { after, records, leader } => {
-            adopt_start(log, leader.start)?;
+            start.adopt(log)?;
             match (after.end, after.epoch) == (before.end, before.epoch) {
-                true => log.continue_repair(&records, leader.high_watermark, now),
+                true => log.continue_repair(&records, leader.high_watermark, start.now),
                 false => Ok(()),
             }
         }
         // The leader may have deleted the records that the repair needs next.
-        Task::Realign(leader) => {
-            adopt_start(log, leader.start)?;
+        Task::Realign(_) => {
+            start.adopt(log)?;
             match position(log).end > before.end {
                 true => Ok(()),
                 false => Err(without_effect("its offset range changes nothing")),
@@ -359,23 +390,14 @@ fn append(
     }
 }
 
-/// Adopts the leader's high watermark and log start offset, as far as this log reaches.
-fn adopt(log: &mut Log, leader: LeaderOffsets) -> Result<(), Error> {
+/// Adopts the leader's high watermark, as far as this log reaches.
+fn adopt_high_watermark(log: &mut Log, leader: LeaderOffsets) {
     let known = log.view().high_watermark();
     let committed = leader.high_watermark.min(log.log_end_offset());
     // A new leader may report a lower high watermark for a while. Records that were committed stay committed.
     if committed > known {
         log.set_high_watermark(committed);
     }
-    adopt_start(log, leader.start)
-}
-
-/// Adopts the leader's log start offset, unless it is above the high watermark here.
-fn adopt_start(log: &mut Log, start: Offset) -> Result<(), Error> {
-    if start > log.log_start_offset() && start <= log.view().high_watermark() {
-        log.delete_records(start)?;
-    }
-    Ok(())
 }
 
 /// The offset at which a log that ends at `end` is cut, so that it agrees with a leader in which `diverging` is the end
@@ -430,30 +452,23 @@ pub(crate) fn cut_last_segment(
 fn realign(
     log: &mut Log,
     end: Offset,
-    leader: LeaderRange,
+    leader: LeaderStart,
     leader_epoch: LeaderEpoch,
-    history: History,
-    now: Millis,
 ) -> Result<(), Error> {
+    let LeaderStart { history, now, .. } = leader;
     if end > leader.end {
         return truncate(log, leader.end, history, now);
     }
-    if end >= leader.start {
+    if end >= leader.offset {
         let last = log.view().latest_epoch().filter(|last| last.epoch > leader_epoch);
         let Some(invented) = last else {
             return Err(without_effect("its offset range changes nothing"));
         };
         return truncate(log, invented.start_offset, history, now);
     }
-    tracing::info!(partition = %log.topic_partition(), end, start = leader.start,
+    tracing::info!(partition = %log.topic_partition(), end, start = leader.offset,
         "the leader has deleted the next records: restarting the log at the leader's log start offset");
-    restart_at(log, leader.start, history, now)
-}
-
-/// Empties a log whose records are all before the leader's log start.
-fn restart_at(log: &mut Log, start: Offset, history: History, now: Millis) -> Result<(), Error> {
-    let all = (log.log_start_offset(), Cut::Passed);
-    history.keeping(log, all, now, |log| log.truncate_fully_and_start_at(start, now))
+    leader.restart(log)
 }
 
 #[cfg(test)]

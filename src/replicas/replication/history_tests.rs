@@ -139,7 +139,11 @@ impl Cluster {
             machine.done(job.id, job.leader_epoch, result, 0, now);
         }
         for (id, followed) in machine.take_astray() {
-            let range = LeaderRange { start: view.log_start_offset(), end: view.log_end_offset() };
+            let range = LeaderRange {
+                start: view.log_start_offset(),
+                end: view.log_end_offset(),
+                removals: None,
+            };
             machine.ranged(id, followed.leader_epoch, Ok(range), now);
         }
         match coming.take() {

@@ -6,13 +6,16 @@ use super::position::{Followed, LeaderRange};
 use super::session::Outline;
 use vltava_config::Config;
 use vltava_log::epochs::EpochEntry;
+use vltava_log::removals::Removals;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::tag;
 use vltava_protocol::types::{Millis, NodeId, TopicIdPartition};
 use vltava_protocol::wire::messages::fetch::{
     FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState,
 };
 use vltava_protocol::wire::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
+    ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
+    ListOffsetsTopic,
 };
 
 /// The newest version of Fetch that concerns partitions. Version 18 is for the metadata quorum.
@@ -142,16 +145,25 @@ impl Follower {
     }
 }
 
+fn partition_in<'a>(
+    response: &'a ListOffsetsResponse,
+    id: &TopicIdPartition,
+    followed: &Followed,
+) -> Result<&'a ListOffsetsPartitionResponse, ErrorCode> {
+    let topic = response.topics.iter().find(|topic| *topic.name == *followed.topic);
+    let mut partitions = topic.into_iter().flat_map(|topic| &topic.partitions);
+    partitions
+        .find(|one| one.partition_index == id.partition)
+        .ok_or(ErrorCode::UnknownTopicOrPartition)
+}
+
 /// The offset of one partition in a response to [`Follower::list_offsets`], with its leader epoch.
 pub(super) fn found_in(
     response: &ListOffsetsResponse,
     id: &TopicIdPartition,
     followed: &Followed,
 ) -> Result<EpochEntry, ErrorCode> {
-    let topic = response.topics.iter().find(|topic| *topic.name == *followed.topic);
-    let mut partitions = topic.into_iter().flat_map(|topic| &topic.partitions);
-    let found = partitions.find(|one| one.partition_index == id.partition);
-    let found = found.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let found = partition_in(response, id, followed)?;
     match found.error_code {
         0 if found.offset >= 0 => {
             Ok(EpochEntry { epoch: found.leader_epoch, start_offset: found.offset })
@@ -168,5 +180,9 @@ pub(crate) fn range_of(
     followed: &Followed,
 ) -> Result<LeaderRange, ErrorCode> {
     let start = found_in(earliest, id, followed)?.start_offset;
-    Ok(LeaderRange { start, end: found_in(latest, id, followed)?.start_offset })
+    let removals = partition_in(earliest, id, followed)?
+        .unknown_tags
+        .get(tag::REMOVALS)
+        .and_then(Removals::decode);
+    Ok(LeaderRange { start, end: found_in(latest, id, followed)?.start_offset, removals })
 }

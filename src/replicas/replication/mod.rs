@@ -36,6 +36,7 @@ mod damage;
 mod evicting;
 mod fetcher_actor;
 mod follower_log;
+mod follower_start;
 mod link;
 mod machine;
 pub mod manager_actor;

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::starts::adopted_start;
 use vltava_log::epochs::Epochs;
+use vltava_log::removals::Removals;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::tag;
 use vltava_protocol::types::{LeaderEpoch, NONE, Offset, TopicIdPartition};
@@ -55,7 +57,7 @@ impl Default for Position {
 }
 
 /// The offsets that a leader sends along with its records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct LeaderOffsets {
     /// The leader's log start offset.
     pub start: Offset,
@@ -64,6 +66,8 @@ pub(super) struct LeaderOffsets {
     /// The offset from which on the leader has all tombstones and markers. Kafka does not tell, and our leaders do only
     /// if the follower lags.
     pub complete_from: Option<Offset>,
+    /// Leaders from 0.4.0 on tell these with `complete_from`, and whenever their start matters.
+    pub removals: Option<Removals>,
 }
 
 impl LeaderOffsets {
@@ -71,8 +75,10 @@ impl LeaderOffsets {
     pub(super) fn of(data: &PartitionData) -> Self {
         let complete_from =
             data.unknown_tags.get(tag::COMPLETE_FROM).and_then(|it| it.try_into().ok());
+        let removals = data.unknown_tags.get(tag::REMOVALS).and_then(Removals::decode);
         Self {
-            start: data.log_start_offset,
+            start: removals.map_or(data.log_start_offset, |it| it.start),
+            removals,
             high_watermark: data.high_watermark,
             complete_from: complete_from.map(Offset::from_be_bytes),
         }
@@ -95,6 +101,8 @@ pub(super) struct LeaderRange {
     pub start: Offset,
     /// The log end offset.
     pub end: Offset,
+    /// The reasons for the start, from a leader of 0.4.0 or later.
+    pub removals: Option<Removals>,
 }
 
 /// A partition whose next records the leader has only in remote storage.
@@ -151,6 +159,11 @@ pub(super) enum Task {
 }
 
 impl Task {
+    /// Whether the task may move the log's start.
+    pub(crate) fn deletes(&self) -> bool {
+        matches!(self, Self::Append { after, leader, .. } if adopted_start(leader.start, leader.removals) > after.start)
+    }
+
     /// Whether the task removes records at the log's end.
     pub(crate) const fn truncates(&self) -> bool {
         match self {

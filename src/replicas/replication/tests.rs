@@ -95,7 +95,7 @@ impl Fetcher {
             "ranged" => {
                 let id = partition_of(&word(&mut args)?)?;
                 let (start, end) = (number(&mut args, "start", 0)?, number(&mut args, "end", 0)?);
-                let range = code.map_or(Ok(LeaderRange { start, end }), Err);
+                let range = code.map_or(Ok(LeaderRange { start, end, removals: None }), Err);
                 self.machine.ranged(id, number(&mut args, "epoch", 0)?, range, self.now);
             }
             "partition" => {

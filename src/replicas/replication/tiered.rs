@@ -188,7 +188,7 @@ async fn try_next_task(spec: &FetcherSpec, moved: &Moved, target: Target) -> Res
         let leader = LeaderOffsets {
             start: target.log_start,
             high_watermark: after.high_watermark,
-            complete_from: None,
+            ..LeaderOffsets::default()
         };
         return Ok(Task::Append { after, records, leader });
     }

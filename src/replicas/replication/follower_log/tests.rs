@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use super::super::position::LeaderRange;
 use super::*;
 use vltava_log::OpenOptions;
 use vltava_log::files::Files as _;
@@ -47,7 +48,7 @@ fn records_after_a_gap_stay_until_a_leader_has_answered() {
     let found = carry_out(&mut log, Task::Locate, 5, 0).unwrap();
     assert_eq!((found.end, found.epoch, found.is_doubtful), (1, 4, true));
     assert_eq!(log.log_end_offset(), 3, "no leader has answered");
-    let leader = LeaderOffsets { start: 0, high_watermark: 1, complete_from: None };
+    let leader = LeaderOffsets { start: 0, high_watermark: 1, ..Default::default() };
     let answer = Task::Append { after: found, records: Bytes::new(), leader };
     let cut = carry_out(&mut log, answer, 5, 0).unwrap();
     assert_eq!((cut.end, cut.epoch, cut.is_doubtful), (1, 4, false));
@@ -77,7 +78,7 @@ fn a_segment_whose_first_header_is_damaged_is_fetched_again() {
         log.recopy_from(2);
         let found = carry_out(&mut log, Task::Locate, 5, 0).unwrap();
         assert_eq!((found.end, found.is_doubtful), (start.max(2), true));
-        let leader = LeaderOffsets { start, high_watermark: 6, complete_from: None };
+        let leader = LeaderOffsets { start, high_watermark: 6, ..Default::default() };
         let answer = Task::Append { after: found, records: pair(2), leader };
         let done = carry_out(&mut log, answer, 5, 0).unwrap();
         assert_eq!((done.start, done.end, done.is_doubtful), (start, 4, false));
@@ -120,7 +121,7 @@ fn a_log_that_retention_has_emptied_keeps_its_end() {
     log.delete_records(6).unwrap();
     let found = carry_out(&mut log, Task::Locate, 5, 0).unwrap();
     // The leader has not deleted its last segment yet.
-    let leader = LeaderOffsets { start: 4, high_watermark: 6, complete_from: None };
+    let leader = LeaderOffsets { start: 4, high_watermark: 6, ..Default::default() };
     assert!(!found.is_apart(&leader));
     let answer = Task::Append { after: found, records: Bytes::new(), leader };
     let done = carry_out(&mut log, answer, 5, 0).unwrap();
@@ -138,7 +139,7 @@ fn records_that_the_leader_cannot_compare_do_not_return_after_a_crash() {
         log.set_high_watermark(2);
         let mut history = History::default();
         history.update(1, &PartitionRegistration { isr, ..Default::default() });
-        let leader = LeaderOffsets { start: 4, high_watermark: 4, complete_from: None };
+        let leader = LeaderOffsets { start: 4, high_watermark: 4, ..Default::default() };
         let answer = Task::Append { after: position(&log), records: Bytes::new(), leader };
         let done = super::carry_out(&mut log, answer, leader_epoch, history, 0).unwrap();
         assert_eq!((done.start, done.end, done.high_watermark), (4, 4, 4));
@@ -154,7 +155,7 @@ fn a_log_whose_gap_is_below_its_start_continues() {
     log.delete_records(2).unwrap();
     let found = carry_out(&mut log, Task::Locate, 5, 0).unwrap();
     assert_eq!((found.start, found.end, found.is_doubtful), (2, 2, true));
-    let leader = LeaderOffsets { start: 2, high_watermark: 3, complete_from: None };
+    let leader = LeaderOffsets { start: 2, high_watermark: 3, ..Default::default() };
     let mut batch = BatchBuilder::new().base_offset(2).partition_leader_epoch(4);
     batch.append(0, None, Some(&[0; 50]));
     let answer = Task::Append { after: found, records: batch.build(), leader };
@@ -184,7 +185,7 @@ fn a_compacted_log_keeps_its_end_if_it_may_be_elected_or_its_epoch_goes_on() {
         let mut batch = BatchBuilder::new().base_offset(2).partition_leader_epoch(epoch);
         (0..2).for_each(|_| batch.append(0, None, None));
         let (after, leader) =
-            (position(&log), LeaderOffsets { start: 0, high_watermark, complete_from: None });
+            (position(&log), LeaderOffsets { start: 0, high_watermark, ..Default::default() });
         let answer = Task::Append { after, records: batch.build(), leader };
         assert_eq!(carry_out(&mut log, answer, 5, 0).unwrap().end, end, "epoch {epoch}");
     }
@@ -202,7 +203,7 @@ fn a_compacted_log_drops_its_tail_once_though_the_leader_has_an_old_high_waterma
         (0..2).for_each(|_| later.append(0, None, None));
         let (batches, leader) = (
             [pair(0), later.build()],
-            LeaderOffsets { start: 0, high_watermark: 0, complete_from: None },
+            LeaderOffsets { start: 0, high_watermark: 0, ..Default::default() },
         );
         let found = ends.map(|_| {
             let after = position(&log);
@@ -222,7 +223,7 @@ fn a_log_with_compaction_switched_off_drops_its_tail_before_a_gap() {
         let mut batch = BatchBuilder::new().base_offset(next).partition_leader_epoch(5);
         (0..2).for_each(|_| batch.append(0, None, None));
         let (after, leader) =
-            (position(&log), LeaderOffsets { start: 0, high_watermark: 5, complete_from: None });
+            (position(&log), LeaderOffsets { start: 0, high_watermark: 5, ..Default::default() });
         let answer = Task::Append { after, records: batch.build(), leader };
         assert_eq!(carry_out(&mut log, answer, 5, 0).unwrap().end, end, "next {next}");
     }
@@ -240,7 +241,7 @@ fn a_follower_that_is_in_sync_before_a_final_gap_keeps_its_records() {
     log.update_config(Arc::new(LogSettings { compact: true, ..LogSettings::default() }));
     log.append_as_follower(&pair(0), 4, 0).unwrap();
     let (after, leader) =
-        (position(&log), LeaderOffsets { start: 0, high_watermark: told[1], complete_from: None });
+        (position(&log), LeaderOffsets { start: 0, high_watermark: told[1], ..Default::default() });
     let answer = Task::Append { after, records: Bytes::new(), leader };
     let done = carry_out(&mut log, answer, 5, 0).unwrap();
     assert_eq!((done.end, done.high_watermark), (2, 2));
@@ -254,7 +255,7 @@ fn records_that_another_fetcher_could_not_sync_are_not_reported() {
     let after = carry_out(&mut log, Task::Locate, 4, 0).unwrap();
     files.fill_at_sync_under(Some(Path::new("/t-0/00000000000000000000.log")));
     assert!(log.append_as_follower(&pair(0), 4, 0).is_err());
-    let leader = LeaderOffsets { start: 0, high_watermark: 0, complete_from: None };
+    let leader = LeaderOffsets { start: 0, high_watermark: 0, ..Default::default() };
     let answer = Task::Append { after, records: pair(0), leader };
     assert!(carry_out(&mut log, answer.clone(), 4, 0).is_err());
     files.fill_at_sync_under(None);
@@ -269,7 +270,7 @@ fn records_fetched_for_another_log_end_are_skipped() {
     let found = carry_out(&mut log, Task::Locate, 4, 0).unwrap();
     // The fetcher that had the partition before still appends.
     log.append_as_follower(&pair(2), 4, 0).unwrap();
-    let leader = LeaderOffsets { start: 0, high_watermark: 4, complete_from: None };
+    let leader = LeaderOffsets { start: 0, high_watermark: 4, ..Default::default() };
     let answer = Task::Append { after: found, records: pair(2), leader };
     let done = carry_out(&mut log, answer, 4, 0).unwrap();
     assert_eq!(done.end, 4, "the next fetch goes on from there");
@@ -343,7 +344,7 @@ fn records_after_a_gap_are_kept_if_the_leader_may_lack_them() {
     let files = MemoryFiles::new();
     let mut log = doubtful(&files);
     let last = files.read(Path::new("/t-0/00000000000000000002.log")).unwrap();
-    let leader = LeaderOffsets { start: 0, high_watermark: 1, complete_from: None };
+    let leader = LeaderOffsets { start: 0, high_watermark: 1, ..Default::default() };
     let answer = Task::Append { after: position(&log), records: Bytes::new(), leader };
     super::carry_out(&mut log, answer, 5, after_unclean_election(5), 0).unwrap();
     assert_eq!((log.log_end_offset(), kept(&files)), (1, (vec!["aside.0".to_owned()], last)));
@@ -357,7 +358,7 @@ fn records_before_the_leaders_start_are_kept_if_it_may_never_have_had_them() {
         let mut log = open(&files);
         log.append_as_follower(&pair(0), 4, 0).unwrap();
         let (task, history) = (
-            Task::Realign(LeaderRange { start: 8, end: 9 }),
+            Task::Realign(LeaderRange { start: 8, end: 9, removals: None }),
             after_unclean_election(unclean_epoch),
         );
         assert_eq!(super::carry_out(&mut log, task, 6, history, 0).unwrap().start, 8);
@@ -385,7 +386,7 @@ fn a_follower_that_may_have_missed_a_tombstone_copies_the_log_anew() {
         open(&files).append_as_follower(&pair(0), 4, 0).unwrap();
         let mut log = open(&files);
         let after = carry_out(&mut log, Task::Locate, 4, a_week).unwrap();
-        let leader = LeaderOffsets { start: 0, high_watermark: 12, complete_from };
+        let leader = LeaderOffsets { start: 0, high_watermark: 12, complete_from, removals: None };
         let answer = Task::Append { after, records: pair(10), leader };
         assert_eq!(carry_out(&mut log, answer, 4, a_week).unwrap().end, end, "{complete_from:?}");
     }

@@ -135,9 +135,11 @@ fn topic(rope: &mut Rope, topic: &TopicRef) -> Result<(), EncodeError> {
 /// Encodes a partition with empty records, then replaces those by the real length and the records. They are at the end,
 /// or before the number of tagged fields, which `data` never has beside records.
 fn partition(rope: &mut Rope, read: Read) -> Result<(), EncodeError> {
+    let removals = read.removals.as_ref().map(|removals| (tag::REMOVALS, removals.encode()));
     let tags = [
         read.sent.map(|sent| (tag::STREAM, sent.encode())),
         read.complete_from.map(|offset| (tag::COMPLETE_FROM, offset.to_be_bytes().to_vec())),
+        removals,
     ];
     let (data, slices) = read.into_parts();
     // Loaded before the length is written, so that a read error becomes the partition's error.
@@ -155,6 +157,12 @@ fn partition(rope: &mut Rope, read: Read) -> Result<(), EncodeError> {
     }
     if rope.version < 12 {
         data.current_leader = LeaderIdAndEpoch::default();
+    }
+    if let [.., Some((tag, removals))] = &tags
+        && slices.is_empty()
+        && rope.flexible
+    {
+        data.unknown_tags.push(*tag, removals);
     }
     data.write(&mut rope.writer, rope.version)?;
     if slices.is_empty() {

@@ -3,9 +3,11 @@
 
 use std::sync::Arc;
 
+use super::fetch_read::Read;
 use crate::api::context::Call;
 use crate::api::fetch_session::Wanted;
 use vltava_client::identity;
+use vltava_log::removals::Removals;
 use vltava_log::view::PartitionView;
 use vltava_metadata::support;
 use vltava_protocol::error::ErrorCode;
@@ -142,6 +144,12 @@ impl Follower {
             session: self.session,
             unanswered: self.unanswered.unwrap_or(0),
         };
+        let missing = replica.shared_view().missing_start();
+        if missing.is_some_and(|it| (0..it.end).contains(&wanted.log_start_offset))
+            && self.is_in_sync(replica)
+        {
+            replica.resign_for_start(call.context.clock.monotonic());
+        }
         match replica.follower_fetched(&progress, call.context.clock.monotonic()) {
             Ok(proposes) => {
                 if proposes {
@@ -155,6 +163,19 @@ impl Follower {
             }
             Err(code) => Err(code),
         }
+    }
+}
+
+/// Adds the reasons for the log's start to a follower's response, if it starts earlier or records are missing.
+pub(super) fn explain_start(replica: &Replica, wanted: &Wanted, read: &mut Read) {
+    let view = replica.shared_view();
+    if wanted.log_start_offset < read.data.log_start_offset || view.missing_start().is_some() {
+        let removals = read
+            .removals
+            .get_or_insert_with(|| Box::new(Removals { compacted_to: 0, ..view.removals() }));
+        // Kafka and earlier releases would delete up to any start.
+        let harmless = removals.explained_start.max(wanted.log_start_offset);
+        read.data.log_start_offset = read.data.log_start_offset.min(harmless);
     }
 }
 

@@ -21,13 +21,14 @@ use tokio::time::Instant;
 
 use super::fetch_cold::{self, Loader};
 use super::fetch_diskless::REFERENCES_BYTES_MAX;
-use super::fetch_follower::Follower;
+use super::fetch_follower::{self, Follower};
 use super::fetch_nearby;
 use super::fetch_remote::Source;
 use crate::api::context::Call;
 use crate::api::fetch_session::{Outcome, Wanted};
 use crate::api::rope::{COPIED_BYTES_MAX, COPY_BYTES_MAX};
 use vltava_log::files::page_cache::cached_only;
+use vltava_log::removals::Removals;
 use vltava_log::view::{FetchData, PartitionView, ReadRange, RecordsSlice, decrypt};
 use vltava_log::waiters::Watch;
 use vltava_metrics::{PartitionCounts, ReplicationMetrics};
@@ -139,6 +140,8 @@ pub(in crate::api) struct Read {
     pub(super) sent: Option<Sent>,
     /// For a follower that lags: see [`PartitionView::complete_from`].
     pub(super) complete_from: Option<Offset>,
+    /// For such a follower, and one that needs the reasons for the log's start.
+    pub(super) removals: Option<Box<Removals>>,
 }
 
 impl Read {
@@ -166,6 +169,7 @@ impl Read {
             topic: TopicId::ZERO,
             sent: None,
             complete_from: None,
+            removals: None,
         }
     }
 
@@ -349,7 +353,11 @@ pub(in crate::api) async fn read(
     loader: Option<Loader<'_>>,
 ) -> Read {
     let read = try_read(replica, wanted, limits, room, loader).await;
-    read.unwrap_or_else(|code| Read::refused(replica, wanted.partition, code))
+    let mut read = read.unwrap_or_else(|code| Read::refused(replica, wanted.partition, code));
+    if limits.follower.is_some() && !read.is_urgent() {
+        fetch_follower::explain_start(replica, wanted, &mut read);
+    }
+    read
 }
 
 /// Reads one partition. Checks the leader first, then a diverging log, then the offset, like Kafka's `readRecords`.
@@ -416,9 +424,16 @@ async fn try_read(
     let sent = limits.streams().then(|| sent(&view, found.next_offset));
     let complete_from = limits.follower.filter(|_| !found.is_empty());
     let complete_from = complete_from.and_then(|it| it.complete_from(replica, &view, from));
+    let removals = complete_from
+        .map(|_| Box::new(Removals { compacted_to: found.compacted_to, ..view.removals() }));
     let (slices, end) = (found.slices, Some(up_to));
-    let empty =
-        Read { sent, complete_from, next_offset: found.next_offset, ..Read::without_records(data) };
+    let empty = Read {
+        sent,
+        complete_from,
+        removals,
+        next_offset: found.next_offset,
+        ..Read::without_records(data)
+    };
     Ok(Read { slices, counted, is_behind, gap_end, leader_epoch, end, traffic, rest, ..empty })
 }
 

@@ -26,9 +26,12 @@ use crate::api::context::Call;
 use crate::api::schemas::CLIENT_PREFIX;
 use crate::api::tables::is_encrypted;
 use crate::api::{deadline, isolation, permissions};
+use vltava_client::identity;
 use vltava_log::lookup::{SearchError, TimedOffset};
+use vltava_log::removals::Removals;
 use vltava_log::view::PartitionView;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::tag;
 use vltava_protocol::types::{Offset, TopicIdPartition, Uuid};
 use vltava_protocol::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
@@ -92,7 +95,12 @@ pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffse
             } else {
                 find(&call, topic_id, wanted, isolation == Ok(true), replica_id).await
             };
-            partitions.push(answer(call.version, wanted, found));
+            let is_for_follower = found.is_ok() && wanted.timestamp == EARLIEST && replica_id >= 0;
+            let mut answer = answer(call.version, wanted, found);
+            if is_for_follower && let Some(removals) = removals(&call, topic_id, wanted) {
+                answer.unknown_tags.push(tag::REMOVALS, &removals.encode());
+            }
+            partitions.push(answer);
         }
         response.topics.push(ListOffsetsTopicResponse {
             name: topic.name.clone(),
@@ -114,6 +122,13 @@ pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffse
         }
     }
     response
+}
+
+/// The reasons for a log's start, if one of our nodes asks. Some clients send a replica id too.
+fn removals(call: &Call, topic_id: Uuid, wanted: &ListOffsetsPartition) -> Option<Removals> {
+    call.session.software.get().filter(|(name, _)| identity::is_own(name) && call.version >= 6)?;
+    let id = TopicIdPartition { topic_id, partition: wanted.partition_index };
+    Some(call.context.partitions.get(&id)?.open_view()?.removals())
 }
 
 /// Whether the answer may wait for remote storage.

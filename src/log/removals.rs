@@ -1,0 +1,258 @@
+//! What has left a log, and why: the facts by which replicas tell a deletion from a loss.
+//!
+//! They are stored in [`names::REMOVALS`], as one line: a version, four offsets and a checksum. Kafka and earlier
+//! releases would compact the log without updating that file, but they remove it when they open the log, because of
+//! its suffix. A log without the file assumes that any of its tombstones may be gone.
+//!
+//! The reason for a log's start is in Kafka's own files. Whoever moves the start also moves the first leader epoch
+//! there, so an epoch that begins before the first segment shows that segments have gone in another way.
+
+use std::io::ErrorKind;
+use std::ops::Range;
+use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
+
+use crate::files::{Durability, remove_if_there, replace};
+use crate::open::or_later;
+use crate::view::PartitionView;
+use crate::{Log, OpenOptions, names};
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{METADATA_TOPIC, Offset};
+use vltava_protocol::wire::records::checksum;
+
+/// The facts that a leader tells a follower which lags, or whose log starts earlier.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Removals {
+    /// The log start offset.
+    pub start: Offset,
+    /// The start for which the log knows a reason. The records from here to `start` are missing.
+    pub explained_start: Offset,
+    /// The records before this offset were deleted by a command, and not by one replica's retention.
+    pub ordered_start: Offset,
+    /// The log has no record that a tombstone or an abort marker before this offset would remove.
+    pub compacted_to: Offset,
+}
+
+impl Removals {
+    /// The content of the tagged field.
+    pub fn encode(self) -> Vec<u8> {
+        let Self { start, explained_start, ordered_start, compacted_to } = self;
+        [start, explained_start, ordered_start, compacted_to].map(Offset::to_be_bytes).concat()
+    }
+
+    /// Reads the tagged field. A later release may append offsets.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let offsets = bytes.as_chunks().0.first_chunk()?.map(Offset::from_be_bytes);
+        let [start, explained_start, ordered_start, compacted_to] = offsets;
+        Some(Self { start, explained_start, ordered_start, compacted_to })
+    }
+}
+
+/// The same facts, as the writer shares them with readers.
+#[derive(Debug, Default)]
+pub(crate) struct Shared {
+    complete_from: AtomicI64,
+    /// How far the logs were compacted from which this one was copied.
+    copied_compacted_to: AtomicI64,
+    /// The range of the missing offsets. It counts only while the log starts at its end.
+    missing_from: AtomicI64,
+    missing_to: AtomicI64,
+    /// The cleaner's checkpoint stores this one.
+    cleaned_to: AtomicI64,
+    /// Not stored, so that DeleteRecords needs no further sync. After a restart only a tiered log's start counts as
+    /// ordered, and a follower that has missed a command keeps its records for one more day.
+    ordered_start: AtomicI64,
+}
+
+/// The offsets in the file, in the order of [`Shared::stored`].
+pub(crate) type Stored = [Offset; 4];
+
+impl Shared {
+    const fn stored(&self) -> [&AtomicI64; 4] {
+        [&self.complete_from, &self.copied_compacted_to, &self.missing_from, &self.missing_to]
+    }
+
+    fn get(&self) -> Stored {
+        self.stored().map(|offset| offset.load(SeqCst))
+    }
+
+    fn set(&self, offsets: Stored) {
+        self.stored().into_iter().zip(offsets).for_each(|(to, offset)| to.store(offset, SeqCst));
+    }
+
+    pub(crate) fn note_order(&self, start: Offset) {
+        self.ordered_start.fetch_max(start, SeqCst);
+    }
+
+    pub(crate) fn note_truncation(&self, end: Offset) {
+        self.cleaned_to.fetch_min(end, SeqCst);
+        self.ordered_start.fetch_min(end, SeqCst);
+    }
+}
+
+fn text_of(offsets: Stored) -> String {
+    let line = format!("0 {}", offsets.map(|offset| offset.to_string()).join(" "));
+    format!("{line} {}\n", checksum(line.as_bytes()))
+}
+
+fn parse(bytes: &[u8]) -> Option<Stored> {
+    let words = std::str::from_utf8(bytes).ok()?.split(' ').skip(1).take(4);
+    let offsets = Vec::from_iter(words.map_while(|word| word.parse().ok())).try_into().ok()?;
+    (text_of(offsets).as_bytes() == bytes).then_some(offsets)
+}
+
+impl PartitionView {
+    /// The offset from which on the log has all tombstones and markers that were ever written.
+    pub fn complete_from(&self) -> Offset {
+        self.removals.complete_from.load(SeqCst)
+    }
+
+    /// Records that a tombstone or a marker before `offset` is about to go. [`Log::begin_replacing`] stores that.
+    pub(crate) fn raise_complete_from(&self, offset: Offset) {
+        self.removals.complete_from.fetch_max(offset, SeqCst);
+    }
+
+    /// See [`Removals::compacted_to`].
+    pub fn compacted_to(&self) -> Offset {
+        self.removals.cleaned_to.load(SeqCst).max(self.removals.copied_compacted_to.load(SeqCst))
+    }
+
+    /// The offsets before the log's start that nothing is known to have deleted.
+    pub fn missing_start(&self) -> Option<Range<Offset>> {
+        let missing =
+            self.removals.missing_from.load(SeqCst)..self.removals.missing_to.load(SeqCst);
+        (!missing.is_empty() && missing.end == self.log_start_offset()).then_some(missing)
+    }
+
+    /// The facts for a follower.
+    pub fn removals(&self) -> Removals {
+        // An order is noted before it moves the start, so the start is read first.
+        let start = self.log_start_offset();
+        Removals {
+            start,
+            explained_start: self.missing_start().map_or(start, |missing| missing.start),
+            ordered_start: self.removals.ordered_start.load(SeqCst),
+            compacted_to: self.compacted_to(),
+        }
+    }
+}
+
+impl Log {
+    /// Reads the file at the opening, and adds the start that Kafka's files explain. The caller has not rewritten those.
+    pub(super) fn load_removals(
+        &mut self,
+        explained: Offset,
+        options: &OpenOptions,
+    ) -> Result<(), Error> {
+        let path = self.dir().join(names::REMOVALS);
+        let stored = match self.place.files.read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            read => parse(&read.map_err(Error::io(path.display()))?).or_else(|| {
+                tracing::warn!(path = %path.display(), "the file is damaged: assuming that the log may lack any tombstone");
+                None
+            }),
+        };
+        let start = self.log_start_offset();
+        let end = self.log_end_offset();
+        let [complete_from, compacted_to, from, to] = stored.unwrap_or([end, 0, 0, 0]);
+        let explained =
+            if (explained..=start).contains(&to) { from.min(explained) } else { explained };
+        let is_missing = explained < start && self.topic_partition.topic != METADATA_TOPIC;
+        let missing = if is_missing { explained..start } else { 0..0 };
+        let shared = &self.view.removals;
+        shared.set([complete_from, compacted_to, missing.start, missing.end]);
+        shared.cleaned_to.store(options.cleaned.min(end), SeqCst);
+        shared.ordered_start.store(if self.view.is_tiered() { start } else { 0 }, SeqCst);
+        self.stored_removals = stored;
+        if is_missing {
+            tracing::error!(partition = %self.topic_partition, from = explained, start,
+                "the oldest records are missing, and neither retention nor a command has deleted them: see docs/recovery.md");
+            return or_later(self.store_removals());
+        }
+        // To lose the first version of the file is safe, so a start with many logs does not sync it.
+        match stored.is_none() && self.settings.compact {
+            true => or_later(self.write_removals(Durability::None)),
+            false => Ok(()),
+        }
+    }
+
+    /// Makes the facts durable, if they have changed. Most logs never need the file.
+    pub(super) fn store_removals(&mut self) -> Result<(), Error> {
+        let is_needed = match self.stored_removals {
+            Some(stored) => stored != self.view.removals.get(),
+            None => self.settings.compact || self.view.missing_start().is_some(),
+        };
+        if is_needed { self.write_removals(Durability::All) } else { Ok(()) }
+    }
+
+    fn write_removals(&mut self, durability: Durability) -> Result<(), Error> {
+        let files = &*self.place.files;
+        let path = self.dir().join(names::REMOVALS);
+        let offsets = self.view.removals.get();
+        self.stored_removals = match replace(files, &path, text_of(offsets).as_bytes(), durability)
+            .map_err(Error::io(path.display()))
+        {
+            // Compaction must work on a full disk, and an outdated file would promise too much.
+            Err(error) if error.is_disk_full() => {
+                remove_if_there(files, &path)?;
+                files.fsync_dir(&self.dir())?;
+                None
+            }
+            written => written.map(|()| Some(offsets))?,
+        };
+        Ok(())
+    }
+
+    /// Records that a compaction has reached `offset`.
+    pub fn note_compacted(&mut self, offset: Offset) {
+        self.view.removals.cleaned_to.fetch_max(offset, SeqCst);
+    }
+
+    /// Stores what the log will lack when it has the next records of another. That one is compacted up to
+    /// `compacted_to`, and these records may lack tombstones and markers before `complete_from`.
+    pub fn before_copying(
+        &mut self,
+        complete_from: Offset,
+        compacted_to: Offset,
+    ) -> Result<(), Error> {
+        let before = self.view.removals.get();
+        let copied = &self.view.removals.copied_compacted_to;
+        match self.active.segment.size() == 0 && self.size() == 0 {
+            true => copied.store(compacted_to, SeqCst),
+            false => drop(copied.fetch_min(compacted_to.max(self.log_end_offset()), SeqCst)),
+        }
+        self.view.raise_complete_from(complete_from);
+        if self.view.removals.get() == before {
+            return Ok(());
+        }
+        self.store_removals().inspect_err(|_| self.fail())
+    }
+
+    /// Stores that the start is explained only up to `offset`. With the start itself, no records are missing.
+    pub fn explain_start(&mut self, offset: Offset) -> Result<(), Error> {
+        let start = self.log_start_offset();
+        let missing = if offset < start { offset..start } else { 0..0 };
+        self.view.removals.missing_from.store(missing.start, SeqCst);
+        self.view.removals.missing_to.store(missing.end, SeqCst);
+        self.store_removals()
+    }
+
+    /// Takes over the facts of the log that this one is a whole copy of. `is_fresh` says that no compaction has changed
+    /// that log since the copy began.
+    pub fn adopt_removals(&mut self, source: &PartitionView, is_fresh: bool) -> Result<(), Error> {
+        let compacted_to = if is_fresh { source.compacted_to() } else { 0 };
+        self.view.removals.set([source.complete_from(), compacted_to, 0, 0]);
+        self.explain_start(source.removals().explained_start)
+    }
+
+    /// For a leader that writes after an unclean election: its copy was unfinished, and new records take the offsets.
+    pub(super) fn end_copying(&mut self) {
+        let end = self.log_end_offset();
+        let [complete_from, compacted_to, from, to] = self.view.removals.get();
+        if complete_from.max(compacted_to) > end {
+            self.view.removals.set([complete_from.min(end), compacted_to.min(end), from, to]);
+            if self.store_removals().is_err() {
+                self.fail();
+            }
+        }
+    }
+}

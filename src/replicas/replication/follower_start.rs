@@ -1,0 +1,117 @@
+//! Moves the start of a follower's log to its leader's, in either direction. [`crate::starts`] has the rules.
+
+use super::position::Task;
+use crate::partition::history::{Cut, History};
+use crate::starts::{Fate, OwnRules, adopted_start, explained_start, fate};
+use vltava_log::Log;
+use vltava_log::kept::Kind;
+use vltava_log::removals::Removals;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, Offset};
+
+/// A leader's start, with the follower's circumstances.
+#[derive(Clone, Copy)]
+pub(super) struct LeaderStart {
+    pub(super) offset: Offset,
+    reasons: Option<Removals>,
+    /// The end of the leader's records, as far as the follower knows.
+    pub(super) end: Offset,
+    pub(super) history: History,
+    pub(super) now: Millis,
+}
+
+impl LeaderStart {
+    /// The start that a task names. That of other tasks is 0, which moves nothing.
+    pub(super) const fn of(task: &Task, history: History, now: Millis) -> Self {
+        let (offset, reasons, end) = match task {
+            Task::Append { leader, .. } => (leader.start, leader.removals, leader.high_watermark),
+            Task::Realign(leader) => (leader.start, leader.removals, leader.end),
+            Task::Locate | Task::Truncate(_) | Task::Begin { .. } => (0, None, 0),
+        };
+        Self { offset, reasons, end, history, now }
+    }
+
+    /// Adopts the start as far as it has a reason, unless it is above the high watermark here.
+    pub(super) fn adopt(self, log: &mut Log) -> Result<(), Error> {
+        let start = adopted_start(self.offset, self.reasons);
+        if start <= log.log_start_offset() || start > log.view().high_watermark() {
+            return Ok(());
+        }
+        if let Some(kind) = self.kind_for(log, start) {
+            match log.keep_outside(start, Offset::MAX, kind, self.now) {
+                // On a full disk only deletion frees space.
+                Err(error) if kind == Kind::Tail && error.is_disk_full() => {}
+                kept => drop(kept?),
+            }
+        }
+        self.move_to(log, start)
+    }
+
+    fn move_to(self, log: &mut Log, start: Offset) -> Result<(), Error> {
+        // If this replica leads next, its followers must get the same reasons.
+        let is_ordered = !log.settings().only_compacts();
+        let ordered =
+            self.reasons.map_or(if is_ordered { start } else { 0 }, |it| it.ordered_start);
+        log.delete_records(ordered.min(start))?;
+        log.advance_start(start)
+    }
+
+    /// Empties a log whose records are all before the start.
+    pub(super) fn restart(self, log: &mut Log) -> Result<(), Error> {
+        let why = self.kind_for(log, log.log_end_offset()).map_or(Cut::Passed, Cut::Whole);
+        self.begin_anew(log, why)
+    }
+
+    /// Ends the doubt of a log that lacks its oldest records: it is emptied if the leader has any of them.
+    pub(super) fn settle(self, log: &mut Log) -> Result<(), Error> {
+        let own = log.view().removals();
+        if (0..own.start).contains(&self.offset) && !self.history.is_complete {
+            tracing::warn!(partition = %log.topic_partition(), from = self.offset, start = own.start,
+                "the leader has the records that are missing before the start: copying the log anew");
+            self.begin_anew(log, Cut::Whole(Kind::Tail))?;
+        } else {
+            log.explain_start(explained_start(
+                own.start,
+                own.explained_start,
+                self.offset,
+                self.reasons,
+            ))?;
+        }
+        log.stop_asking_for_start();
+        Ok(())
+    }
+
+    /// Makes the log an empty one that begins at the start, for the same reasons as the leader's.
+    pub(super) fn begin_anew(self, log: &mut Log, why: Cut) -> Result<(), Error> {
+        let empty = |log: &mut Log| log.truncate_fully_and_start_at(self.offset, self.now);
+        self.history.keeping(log, (log.log_start_offset(), why), self.now, empty)?;
+        self.move_to(log, self.offset)?;
+        log.explain_start(adopted_start(self.offset, self.reasons))
+    }
+
+    /// The kind of folder that keeps the records before `end`; none if they may be deleted.
+    fn kind_for(self, log: &Log, end: Offset) -> Option<Kind> {
+        let own = || match log.would_retain(end, self.end, self.now) {
+            // A mirror follows its source's start, and its leader keeps what needs keeping.
+            _ if self.history.is_mirrored => OwnRules::Delete,
+            false => OwnRules::Delete,
+            true if log.settings().only_compacts() => OwnRules::KeepAll,
+            true if log.settings().tier.is_some_and(|tier| tier.is_copying) => OwnRules::KeepTiered,
+            true => OwnRules::Keep,
+        };
+        let partition = log.topic_partition();
+        match fate(end, self.reasons, own) {
+            Fate::Deleted => None,
+            Fate::Delayed => {
+                tracing::warn!(%partition, start = self.offset,
+                    "the leader's retention has deleted records that this broker's would keep: they stay on the disk for a day");
+                Some(Kind::Tail)
+            }
+            Fate::SetAside => {
+                tracing::error!(%partition, start = self.offset,
+                    "the leader lacks its oldest records for no known reason, so they are set aside: see docs/recovery.md");
+                Some(Kind::Aside)
+            }
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Decides what a follower does if its log starts before or after its leader's. Pure.
+//!
+//! A start needs a reason: retention, a command, or remote storage. A log that opens without one has lost its oldest
+//! records ([`vltava_log::removals`]). As a follower it copies the log anew before it joins the in-sync set. As a leader
+//! it moves no follower's start, and hands over to one that has the records.
+
+use vltava_log::removals::Removals;
+use vltava_protocol::types::Offset;
+
+/// The fate of a follower's records before its leader's start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    /// They are deleted.
+    Deleted,
+    /// They stay on the disk for a day: the leader's retention has deleted them, and the follower's would not. That is
+    /// usual while a setting changes, and so no alarm.
+    Delayed,
+    /// They are set aside with an alarm: nothing should have deleted them.
+    SetAside,
+}
+
+/// The verdict of a follower's own settings on those records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OwnRules {
+    /// Its retention would delete them too.
+    Delete,
+    /// Its retention would keep them.
+    Keep,
+    /// It would keep them, and the topic is tiered: the leader's retention counts as a command there.
+    KeepTiered,
+    /// The topic is only compacted, so it has neither retention nor DeleteRecords.
+    KeepAll,
+}
+
+/// The start to which a leader at `start` may move a follower's. Kafka and earlier releases give no `reasons`.
+pub(crate) fn adopted_start(start: Offset, reasons: Option<Removals>) -> Offset {
+    reasons.map_or(start, |reasons| reasons.explained_start.min(start))
+}
+
+/// The fate of a follower's records before `end`, which its leader does not have.
+pub(crate) fn fate(end: Offset, reasons: Option<Removals>, own: impl FnOnce() -> OwnRules) -> Fate {
+    if reasons.is_some_and(|reasons| end <= reasons.ordered_start) {
+        return Fate::Deleted;
+    }
+    match (own(), reasons) {
+        (OwnRules::Delete, _) => Fate::Deleted,
+        (OwnRules::KeepAll, _) => Fate::SetAside,
+        // Such a leader's DeleteRecords looks like any other start.
+        (_, None) => Fate::Deleted,
+        (OwnRules::Keep, Some(reasons)) if end <= reasons.explained_start => Fate::Delayed,
+        _ => Fate::SetAside,
+    }
+}
+
+/// How far a follower's start at `own` is explained, if it was up to `explained` before its leader answered. A replica
+/// that has copied a log with missing records lacks them too.
+pub(crate) fn explained_start(
+    own: Offset,
+    explained: Offset,
+    leader_start: Offset,
+    reasons: Option<Removals>,
+) -> Offset {
+    explained.max(adopted_start(leader_start, reasons)).min(own)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_command_deletes_what_a_follower_would_keep() {
+        let told =
+            Some(Removals { start: 30, explained_start: 20, ordered_start: 10, compacted_to: 0 });
+        let table = [
+            (10, told, OwnRules::KeepAll, Fate::Deleted),
+            (20, told, OwnRules::Keep, Fate::Delayed),
+            (20, told, OwnRules::KeepTiered, Fate::SetAside),
+            (30, told, OwnRules::Keep, Fate::SetAside),
+            (30, told, OwnRules::Delete, Fate::Deleted),
+            (30, None, OwnRules::Keep, Fate::Deleted),
+            (30, None, OwnRules::KeepAll, Fate::SetAside),
+        ];
+        for (end, reasons, own, expected) in table {
+            assert_eq!(fate(end, reasons, || own), expected, "{end} {reasons:?} {own:?}");
+        }
+    }
+}
