@@ -162,7 +162,8 @@ impl Digest {
     fn add_record(&mut self, record: &Record<'_>, keys: Keys) -> bool {
         let key_hash = XxHash3_64::oneshot(record.key.unwrap_or_default());
         if key_hash.checked_rem(keys.shares) != Some(keys.share)
-            || record.offset >= self.scope.stable
+            // The map has no room for the earlier records of the first batch, and they replace none that counts.
+            || !(self.next..self.scope.stable).contains(&record.offset)
         {
             return true;
         }

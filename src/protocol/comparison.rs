@@ -86,6 +86,9 @@ pub struct Extent {
     pub bytes: u64,
     /// Whether it has been compacted, whatever the topic's policy is now.
     pub was_compacted: bool,
+    /// Whether it knows of no reason for its start. Releases up to 0.3.0 do not tell.
+    #[serde(default)]
+    pub has_unexplained_start: bool,
 }
 
 /// The answer to a [`Question`].

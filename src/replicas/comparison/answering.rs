@@ -25,12 +25,19 @@ impl Comparer {
         if replica.leads() && !replica.knows_committed() {
             return Ok(Answer::Unknown("it has only just begun to lead".into()));
         }
+        let removals = view.removals();
+        // The second rule finds a loss that Kafka or an earlier release has opened the log with.
+        let explained = match replica.settings().log.only_compacts() {
+            false => removals.explained_start,
+            true => removals.ordered_start,
+        };
         Ok(Answer::Extent(Extent {
             start: view.local_start_offset(),
             stable: view.last_stable_offset(),
             committed: view.high_watermark(),
             bytes: view.size(),
             was_compacted: self.logs.cleaned(replica.log_dir(), &replica.name).is_some(),
+            has_unexplained_start: removals.start > explained,
         }))
     }
 

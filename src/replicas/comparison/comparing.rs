@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::Comparer;
 use super::machine::{self, Outcome};
-use super::{Comparer, Finding};
 use crate::partition::replica::Replica;
 use vltava_metadata::support;
 use vltava_metadata::topics::PartitionRegistration;
@@ -21,11 +21,14 @@ const ATTEMPTS: usize = 3;
 const PAUSE: Duration = Duration::from_secs(1);
 /// The most shares into which the keys of a log are divided.
 const SHARES_MAX: u64 = 1 << 12;
+const CHANGED: &str = "the replicas have changed meanwhile";
 
 /// A comparison under way. Its errors are the reasons why its result is unknown.
 struct Comparison<'a> {
     comparer: &'a Arc<Comparer>,
-    id: TopicIdPartition,
+    replica: &'a Replica,
+    /// The partition when the comparison began.
+    partition: PartitionRegistration,
     nodes: Vec<NodeId>,
     is_compacted: bool,
     is_urgent: bool,
@@ -41,42 +44,23 @@ struct Comparison<'a> {
 impl Comparer {
     /// Compares the replicas of a partition that are in sync, and keeps the result.
     pub(super) async fn compare(self: &Arc<Self>, replica: &Replica, is_urgent: bool) -> Answer {
-        let Some(before) = self.registration(replica.id) else {
-            return Answer::Unknown("the partition is gone".into());
-        };
-        let image = self.peers.image.load_full();
-        let mut nodes = before.isr.clone();
-        nodes.retain(|node| support::COMPARISON.is_on_broker(&image, *node));
-        nodes.sort_unstable();
-        drop(image);
-        let mut comparison = Comparison {
-            comparer: self,
-            id: replica.id,
-            nodes,
-            is_compacted: replica.settings().log.compact,
-            is_urgent,
-            next: 0,
-            shares: (1, 0),
-            end: None,
-            found: None,
-        };
-        let ended = comparison.run().await;
-        let is_unchanged = self
-            .registration(replica.id)
-            .is_some_and(|it| it.partition_epoch == before.partition_epoch)
-            && replica.settings().log.compact == comparison.is_compacted;
-        let answer = match (comparison.found, ended) {
-            // Damage makes its replica leave the in-sync set.
-            (Some(found), _) if is_unchanged || found.kind == Kind::Damage => {
-                Answer::Different(found)
+        let mut answer = Answer::Unknown("its leader or its in-sync set keeps changing".into());
+        for _ in 0..ATTEMPTS {
+            let Some(partition) = self.registration(replica.id) else {
+                return Answer::Unknown("the partition is gone".into());
+            };
+            if let Some(verdict) = Comparison::new(self, replica, partition, is_urgent).run().await
+            {
+                answer = verdict;
+                break;
             }
-            (_, Err(why)) => Answer::Unknown(why),
-            (None, Ok(())) => Answer::Equal(comparison.nodes),
-            (Some(_), Ok(())) => {
-                Answer::Unknown("its leader or its in-sync set has changed meanwhile".into())
-            }
+        }
+        let result = match &answer {
+            Answer::Equal(_) => 0,
+            Answer::Different(_) => 1,
+            _ => 2,
         };
-        self.keep(replica, &before, &answer);
+        self.counts.lock()[result] += 1;
         answer
     }
 
@@ -84,57 +68,131 @@ impl Comparer {
         self.peers.image.load().topics.partition_by_id(id.topic_id, id.partition).cloned()
     }
 
-    fn keep(&self, replica: &Replica, partition: &PartitionRegistration, answer: &Answer) {
-        let (mut findings, name) = (self.findings.lock(), replica.name.clone());
-        let partition_epoch = partition.partition_epoch;
-        let result = match answer {
-            Answer::Equal(equal) => {
-                // A replica that was left out may still have its difference.
-                let is_open = |known: &Finding| {
-                    let mut involved = known.difference.groups.iter().flatten();
-                    involved.any(|node| partition.is_replica(*node) && !equal.contains(node))
-                };
-                match findings.get_mut(&replica.id).filter(|known| is_open(known)) {
-                    Some(known) => known.partition_epoch = partition_epoch,
-                    None => drop(findings.remove(&replica.id)),
-                }
-                0
+    /// Clears a finding, unless it names a replica that is not among the `equal` ones.
+    pub(super) async fn note_equal(
+        &self,
+        id: TopicIdPartition,
+        partition: &PartitionRegistration,
+        equal: &[NodeId],
+    ) {
+        let known = self.findings.lock().get(&id).map(|(difference, _)| difference.clone());
+        let open = known.filter(|known| {
+            known
+                .groups
+                .iter()
+                .flatten()
+                .any(|node| partition.is_replica(*node) && !equal.contains(node))
+        });
+        self.set_finding(id, open.map(|difference| (difference, partition.partition_epoch))).await;
+    }
+
+    /// Repeats a question until `node` has an answer.
+    pub(super) async fn ask(
+        self: &Arc<Self>,
+        node: NodeId,
+        question: Question,
+        is_urgent: bool,
+    ) -> Answer {
+        loop {
+            let answer = match node == self.node_id {
+                true => self.answer(question).await,
+                false => self.peers.ask(node, &question.request()).await.map_or_else(
+                    |code| Answer::Unknown(format!("it does not answer ({code})")),
+                    |response| {
+                        Answer::of(&response)
+                            .unwrap_or_else(|why| Answer::Unknown(format!("it {why}")))
+                    },
+                ),
+            };
+            if answer != Answer::Pending {
+                return answer;
             }
-            Answer::Different(difference) => {
-                tracing::error!(partition = %name, %difference, "the replicas differ: see docs/recovery.md");
-                let difference = difference.clone();
-                findings.insert(replica.id, Finding { name, difference, partition_epoch });
-                1
+            if !is_urgent {
+                tokio::time::sleep(PAUSE).await;
             }
-            other => {
-                tracing::debug!(partition = %name, ?other, "the replicas could not be compared");
-                2
-            }
-        };
-        self.counts.lock()[result] += 1;
+        }
     }
 }
 
-impl Comparison<'_> {
-    async fn run(&mut self) -> Result<(), String> {
+impl<'a> Comparison<'a> {
+    fn new(
+        comparer: &'a Arc<Comparer>,
+        replica: &'a Replica,
+        partition: PartitionRegistration,
+        is_urgent: bool,
+    ) -> Self {
+        let image = comparer.peers.image.load();
+        let mut nodes = partition.isr.clone();
+        nodes.retain(|node| support::COMPARISON.is_on_broker(&image, *node));
+        nodes.sort_unstable();
+        Self {
+            comparer,
+            replica,
+            partition,
+            nodes,
+            is_compacted: replica.settings().log.compact,
+            is_urgent,
+            next: 0,
+            shares: (1, 0),
+            end: None,
+            found: None,
+        }
+    }
+
+    /// The result; none if a difference has shown only after the partition had changed.
+    async fn run(mut self) -> Option<Answer> {
+        let id = self.replica.id;
         let mut failures = 0;
-        while self.nodes.len() > 1 {
-            match self.step().await {
-                Ok(true) => break,
-                Ok(false) => failures = 0,
-                Err(why) if failures + 1 == ATTEMPTS => return Err(why),
-                Err(_) => {
-                    failures += 1;
-                    tokio::time::sleep(PAUSE).await;
+        let mut is_done = self.nodes.len() < 2;
+        while !is_done {
+            let before = self.found.clone();
+            let stepped = self.step().await;
+            // The rest may take hours, or be given up, so a difference is kept at once.
+            if let Some(difference) = self.found.clone().filter(|_| self.found != before) {
+                // Damage makes its replica leave the in-sync set.
+                if self.has_changed() && difference.kind != Kind::Damage {
+                    return before.map(Answer::Different);
                 }
+                tracing::error!(partition = %self.replica.name, %difference, "the replicas differ: see docs/recovery.md");
+                self.comparer
+                    .set_finding(id, Some((difference, self.partition.partition_epoch)))
+                    .await;
+            }
+            failures = if stepped.is_ok() { 0 } else { failures + 1 };
+            match stepped {
+                Ok(was_last) => is_done = was_last,
+                Err(why) if failures == ATTEMPTS => {
+                    return Some(self.found.map_or(Answer::Unknown(why), Answer::Different));
+                }
+                Err(_) => tokio::time::sleep(PAUSE).await,
             }
         }
-        Ok(())
+        if self.found.is_none() {
+            self.comparer.note_equal(id, &self.partition, &self.nodes).await;
+        }
+        Some(self.found.map_or(Answer::Equal(self.nodes), Answer::Different))
+    }
+
+    fn has_changed(&self) -> bool {
+        let now = self.comparer.registration(self.replica.id);
+        now.is_none_or(|now| now.partition_epoch != self.partition.partition_epoch)
+            || self.replica.settings().log.compact != self.is_compacted
     }
 
     /// Compares the next range of offsets, or the next share of keys. True if nothing is left.
     async fn step(&mut self) -> Result<bool, String> {
         let extents = self.extents().await?;
+        if let Some(missing) = machine::missing_start(&self.nodes, &extents) {
+            // A follower adopts its leader's start with its next fetch.
+            tokio::time::sleep(PAUSE).await;
+            if machine::missing_start(&self.nodes, &self.extents().await?).as_ref()
+                != Some(&missing)
+            {
+                return Err(CHANGED.into());
+            }
+            self.found.get_or_insert(missing);
+            return Ok(true);
+        }
         let common = machine::common(&extents, self.is_compacted, self.is_urgent);
         // New records may come faster than they are compared.
         let end = *self.end.get_or_insert(common.to);
@@ -143,14 +201,21 @@ impl Comparison<'_> {
         scope.keys = scope.keys.map(|keys| Keys { shares, share, ..keys });
         match self.judge(scope, common.from).await? {
             Outcome::Unequal(rough) => {
-                let first = self.narrow(scope, common.from, rough.first, |it| it.first).await?;
-                let last = self.narrow(scope, common.from, rough.last, |it| it.last).await?;
+                let first = self.narrow(scope, common.from, rough.first, |it| it.first).await;
+                let last = self.narrow(scope, common.from, rough.last, |it| it.last).await;
+                let is_confirmed = first.or(last).is_some()
+                    || matches!(self.judge(scope, common.from).await?, Outcome::Unequal(_));
+                if !is_confirmed {
+                    return Err(CHANGED.into());
+                }
+                let first = first.unwrap_or(rough.first);
+                let last = last.unwrap_or(rough.last);
                 let found = self.found.get_or_insert(Difference { first, last, ..rough });
                 (found.first, found.last) = (found.first.min(first), found.last.max(last));
             }
             Outcome::Faulty(found) => {
                 if self.judge(scope, common.from).await? != Outcome::Faulty(found.clone()) {
-                    return Err("the replicas have changed meanwhile".into());
+                    return Err(CHANGED.into());
                 }
                 self.found = Some(found);
                 return Ok(true);
@@ -176,17 +241,15 @@ impl Comparison<'_> {
         start: Offset,
         mut near: Offset,
         side: fn(&Difference) -> Offset,
-    ) -> Result<Offset, String> {
+    ) -> Option<Offset> {
         loop {
             let len = scope.part_len();
             let from = near - (near - scope.from) % len;
             scope = Scope { from, to: scope.to.min(from + len), ..scope };
-            let Outcome::Unequal(closer) = self.judge(scope, start).await? else {
-                return Err("the replicas have changed meanwhile".into());
-            };
+            let Ok(Outcome::Unequal(closer)) = self.judge(scope, start).await else { return None };
             near = side(&closer);
             if scope.part_len() == 1 {
-                return Ok(near);
+                return Some(near);
             }
         }
     }
@@ -207,30 +270,13 @@ impl Comparison<'_> {
     }
 
     async fn ask_all(&self, subject: Subject) -> Vec<(NodeId, Answer)> {
-        let question =
-            Question { topic_id: self.id.topic_id, partition: self.id.partition, subject };
-        together(self.nodes.iter().map(async |node| (*node, self.ask(*node, question).await))).await
-    }
-
-    async fn ask(&self, node: NodeId, question: Question) -> Answer {
-        let Comparer { node_id, peers, .. } = &**self.comparer;
-        loop {
-            let answer = match node == *node_id {
-                true => self.comparer.answer(question).await,
-                false => peers.ask(node, &question.request()).await.map_or_else(
-                    |code| Answer::Unknown(format!("it does not answer ({code})")),
-                    |response| {
-                        Answer::of(&response)
-                            .unwrap_or_else(|why| Answer::Unknown(format!("it {why}")))
-                    },
-                ),
-            };
-            if answer != Answer::Pending {
-                return answer;
-            }
-            if !self.is_urgent {
-                tokio::time::sleep(PAUSE).await;
-            }
-        }
+        let TopicIdPartition { topic_id, partition } = self.replica.id;
+        let question = Question { topic_id, partition, subject };
+        together(
+            self.nodes.iter().map(async |node| {
+                (*node, self.comparer.ask(*node, question, self.is_urgent).await)
+            }),
+        )
+        .await
     }
 }

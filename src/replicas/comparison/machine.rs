@@ -24,6 +24,22 @@ pub(super) fn common(extents: &[Extent], is_compacted: bool, is_urgent: bool) ->
     }
 }
 
+/// The offsets that some of `nodes` have, and that others lack before their start without a reason.
+pub(super) fn missing_start(nodes: &[NodeId], extents: &[Extent]) -> Option<Difference> {
+    let first = extents.iter().map(|it| it.start).min()?;
+    let lacks = |extent: &Extent| extent.has_unexplained_start && extent.start > first;
+    let last = extents.iter().filter(|it| lacks(it)).map(|it| it.start - 1).max()?;
+    let group = |lacking| {
+        nodes
+            .iter()
+            .zip(extents)
+            .filter(|(_, it)| lacks(it) == lacking)
+            .map(|(node, _)| *node)
+            .collect()
+    };
+    Some(Difference { kind: Kind::Records, first, last, groups: vec![group(true), group(false)] })
+}
+
 /// The part of `common` for the next digest, which begins at `next` unless retention has passed that.
 pub(super) fn window(common: Scope, extents: &[Extent], next: Offset) -> Scope {
     if common.keys.is_some() {
@@ -50,6 +66,7 @@ pub(super) enum Outcome {
 /// Compares the brokers' answers for `scope`. `start` is the first offset that all replicas have.
 pub(super) fn judge(scope: &Scope, start: Offset, answers: &[(NodeId, Answer)]) -> Outcome {
     let mut alike: BTreeMap<&[u64], Vec<NodeId>> = BTreeMap::new();
+    let mut useless = None;
     for (node, answer) in answers {
         let faulty = |kind, offset| {
             let (same, others): (Vec<_>, Vec<_>) = answers.iter().partition(|it| it.1 == *answer);
@@ -67,18 +84,17 @@ pub(super) fn judge(scope: &Scope, start: Offset, answers: &[(NodeId, Answer)]) 
                 return faulty(Kind::Marker, *offset);
             }
             Answer::OpenTransaction(_) => {
-                return Outcome::Unknown(format!(
-                    "broker {node} has a transaction open before its log's start"
-                ));
+                useless =
+                    Some(format!("broker {node} has a transaction open before its log's start"));
             }
             Answer::TooManyKeys => return Outcome::TooManyKeys,
-            other => return Outcome::Unknown(unknown(*node, other)),
+            other => useless = Some(unknown(*node, other)),
         }
     }
     let differs =
         |part: &usize| alike.keys().zip(alike.keys().skip(1)).any(|(a, b)| a[*part] != b[*part]);
     let (Some(first), Some(last)) = ((0..PARTS).find(differs), (0..PARTS).rfind(differs)) else {
-        return Outcome::Equal;
+        return useless.map_or(Outcome::Equal, Outcome::Unknown);
     };
     let begin =
         |part: usize| scope.from.saturating_add(scope.part_len().saturating_mul(part as Offset));
@@ -100,8 +116,14 @@ pub(super) fn unknown(node: NodeId, answer: &Answer) -> String {
 mod tests {
     use super::*;
 
-    const EXTENT: Extent =
-        Extent { start: 0, stable: 320, committed: 330, bytes: 1_000, was_compacted: false };
+    const EXTENT: Extent = Extent {
+        start: 0,
+        stable: 320,
+        committed: 330,
+        bytes: 1_000,
+        was_compacted: false,
+        has_unexplained_start: false,
+    };
 
     fn digest(changed: &[usize]) -> Answer {
         Answer::Digest(Vec::from_iter((0..PARTS).map(|part| changed.contains(&part).into())))
@@ -121,6 +143,25 @@ mod tests {
         assert!(
             once.keys.is_some_and(|keys| keys.with_keyless) && window(once, &[other], 99) == once
         );
+    }
+
+    #[test]
+    fn a_later_start_is_a_difference_unless_it_has_a_reason() {
+        let later = Extent { start: 200, ..EXTENT };
+        let lacking = Extent { has_unexplained_start: true, ..later };
+        let found =
+            |extents: [Extent; 2]| missing_start(&[1, 2], &extents).map(|it| it.to_string());
+        assert_eq!([found([EXTENT, later]), found([lacking, lacking])], [None, None]);
+        assert_eq!(
+            found([EXTENT, lacking]).unwrap(),
+            "offsets from 0 to 199 differ between broker 2 and broker 1"
+        );
+    }
+
+    #[test]
+    fn an_answer_that_is_missing_hides_no_difference() {
+        let answers = [(1, Answer::Unknown("x".into())), (2, digest(&[])), (3, digest(&[1]))];
+        assert!(matches!(judge(&common(&[EXTENT], false, true), 0, &answers), Outcome::Unequal(_)));
     }
 
     #[test]

@@ -6,16 +6,18 @@
 //!
 //! 1. `machine` decides which digests to ask for, and what the answers mean. `comparing` asks.
 //! 2. `answering` is a replica's side.
-//! 3. `rounds` is the work in the background.
+//! 3. `rounds` is the work in the background, and `findings` keeps the results.
 //!
 //! # What must stay true
 //!
 //! * A difference changes no log. Only a batch with a wrong checksum is reported for repair, as by any reader.
 //! * A difference counts only if it was seen twice, and the partition's leader and in-sync set have not changed.
-//! * An answer that is missing makes the result unknown, never equal.
+//!   If they have, the comparison is repeated. Only another comparison clears a finding.
+//! * An answer that is missing never makes the result equal, and hides no difference between the other replicas.
 
 mod answering;
 mod comparing;
+mod findings;
 mod machine;
 mod rounds;
 
@@ -27,11 +29,13 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
+pub use findings::Finding;
+
 use crate::coordinator_runtime::peers::Peers;
 use crate::partition::table::PartitionTable;
 use vltava_log::manager::LogManager;
-use vltava_protocol::comparison::{Answer, Difference, Question, Subject};
-use vltava_protocol::types::{NodeId, TopicIdPartition, TopicPartition};
+use vltava_protocol::comparison::{Answer, Question, Subject};
+use vltava_protocol::types::{NodeId, TopicIdPartition};
 use vltava_runtime::task;
 
 /// The most questions that a broker works on, of tools and of brokers each.
@@ -49,17 +53,6 @@ struct Job {
     asked_at: Instant,
 }
 
-/// A difference that this broker has found.
-#[derive(Clone, Debug)]
-pub struct Finding {
-    /// The partition.
-    pub name: TopicPartition,
-    /// The difference.
-    pub difference: Difference,
-    /// The partition's epoch at the last comparison. A repair changes it.
-    partition_epoch: i32,
-}
-
 /// One broker's part in the comparison of replicas.
 pub struct Comparer {
     node_id: NodeId,
@@ -70,7 +63,7 @@ pub struct Comparer {
     /// The permit for a digest in the background. There is one, so that their pace limits the whole node.
     background: Semaphore,
     urgent: Semaphore,
-    findings: Mutex<BTreeMap<TopicIdPartition, Finding>>,
+    findings: Mutex<BTreeMap<TopicIdPartition, findings::Known>>,
     /// The number of comparisons that have ended as equal, different and unknown.
     counts: Mutex<[u64; 3]>,
 }
@@ -94,13 +87,6 @@ impl Comparer {
             findings: Mutex::default(),
             counts: Mutex::default(),
         })
-    }
-
-    /// The differences that this broker has found, and that no later comparison has cleared.
-    pub fn findings(&self) -> Vec<Finding> {
-        let mut findings = self.findings.lock();
-        findings.retain(|id, _| self.table.get(id).is_some());
-        findings.values().cloned().collect()
     }
 
     /// The number of this broker's comparisons with each result.

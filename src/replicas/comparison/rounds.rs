@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::Comparer;
+use vltava_protocol::comparison::{Answer, Question, Subject};
 use vltava_protocol::random::entropy;
 use vltava_protocol::types::TopicIdPartition;
 
@@ -20,6 +21,7 @@ impl Comparer {
     /// The work of the actor. Never returns.
     pub async fn run_rounds(self: Arc<Self>) {
         let (mut since, mut wait_max) = (Instant::now(), FIRST_AFTER);
+        self.load_findings().await;
         loop {
             sleep(LOOK_EVERY).await;
             self.look_again().await;
@@ -39,7 +41,9 @@ impl Comparer {
                 if let Some(replica) = self.table.get(&id).filter(|_| self.interval().is_some()) {
                     tokio::select! {
                         biased;
-                        _ = self.compare(&replica, false) => {}
+                        answer = self.compare(&replica, false) => if let Answer::Unknown(why) = answer {
+                            tracing::warn!(partition = %replica.name, why, "the replicas could not be compared in this round");
+                        },
                         () = self.until_unwanted(id) => {}
                     }
                 }
@@ -66,12 +70,31 @@ impl Comparer {
     /// broker may not lead them any more.
     async fn look_again(self: &Arc<Self>) {
         let findings = self.findings.lock().clone();
-        for (id, known) in findings {
-            let has_changed = self.registration(id).is_some_and(|now| {
-                now.partition_epoch != known.partition_epoch && now.isr.len() == now.replicas.len()
-            });
-            if let Some(replica) = self.table.get(&id).filter(|_| has_changed) {
+        for (id, (_, compared_in)) in findings {
+            let Some(now) = self.registration(id) else {
+                // Before the broker has replicas, its metadata may not be loaded yet.
+                if !self.table.all().is_empty() {
+                    self.set_finding(id, None).await;
+                }
+                continue;
+            };
+            if now.partition_epoch == compared_in || now.isr.len() != now.replicas.len() {
+                continue;
+            }
+            if let Some(replica) = self.table.get(&id) {
                 self.compare(&replica, false).await;
+                continue;
+            }
+            // The replica has left this broker, so the leader takes the finding over.
+            let question = Question {
+                topic_id: id.topic_id,
+                partition: id.partition,
+                subject: Subject::Verdict,
+            };
+            match self.ask(now.leader, question, false).await {
+                Answer::Equal(equal) => self.note_equal(id, &now, &equal).await,
+                Answer::Different(_) => self.set_finding(id, None).await,
+                _ => {}
             }
         }
     }

@@ -101,3 +101,45 @@ fn a_digest_of_keys_is_the_same_however_far_a_log_is_compacted() {
         assert!(matches!(of_batches.step().unwrap(), Answer::Unknown(_)));
     }
 }
+
+#[test]
+fn a_digest_of_keys_may_begin_at_any_offset_of_a_large_batch() {
+    let mut log = reopen(&memory(), 0);
+    let mut batch =
+        vltava_protocol::wire::records::BatchBuilder::new().partition_leader_epoch(EPOCH);
+    (0..100).for_each(|key| batch.append(NOW, Some(&[key]), Some(&[])));
+    log.append_as_follower(&batch.build(), EPOCH, NOW).unwrap();
+    let sum = |from, to| {
+        let scope =
+            Scope { from, to, stable: 100, committed: 100, keys: ALL_KEYS, is_urgent: true };
+        finish(Digest::begin(log.view().clone(), scope, 0).unwrap())
+            .into_iter()
+            .fold(0, u64::wrapping_add)
+    };
+    for middle in 0..100 {
+        assert_eq!(sum(0, middle).wrapping_add(sum(middle, 100)), sum(0, 100));
+    }
+}
+
+#[test]
+fn a_log_knows_after_a_power_failure_how_far_tombstones_were_removed() {
+    let (files, mut log, _) = written(1);
+    assert_eq!(reopen(&files, 0).view().complete_from(), 0);
+    clean_thoroughly(&mut log, |_| ());
+    let removed_to = log.view().complete_from();
+    log.skip_to(log.log_end_offset() + 1, NOW).unwrap();
+    sync(&mut log);
+    assert!((1..log.log_end_offset()).contains(&removed_to));
+    let path = log.dir().join(crate::names::REMOVALS);
+    for seed in 0..10 {
+        let files = files.after_power_loss(seed);
+        assert_eq!(reopen(&files, 0).view().complete_from(), removed_to);
+        // One digit changes, or Kafka removes the file.
+        match seed % 2 {
+            0 => files.open(&path).unwrap().write_at(b"0", 2).unwrap(),
+            _ => files.remove(&path).unwrap(),
+        }
+        let opened = reopen(&files, 0);
+        assert_eq!(opened.view().complete_from(), opened.log_end_offset());
+    }
+}
