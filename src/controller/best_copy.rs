@@ -28,10 +28,10 @@ use vltava_runtime::faults;
 const START_MS: Millis = 3_000;
 
 /// The latest report of each broker.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Answers(BTreeMap<NodeId, Answer>);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Answer {
     broker_epoch: i64,
     /// The times of the first and the latest heartbeat in that epoch.
@@ -52,9 +52,9 @@ impl Answers {
 pub(crate) struct Candidate {
     pub(crate) id: NodeId,
     /// None until its broker has answered.
-    holding: Option<Holding>,
+    pub(crate) holding: Option<Holding>,
     /// Whether its broker has run for [`START_MS`].
-    has_waited: bool,
+    pub(crate) has_waited: bool,
     /// Whether it is in sync or eligible.
     pub(crate) is_complete: bool,
     /// Whether its broker and its log directory serve.

@@ -71,7 +71,7 @@ impl TokenSettings {
 }
 
 /// Token ids by HMAC, which is how clients name tokens. Derived from the metadata image.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct TokenIds(BTreeMap<Vec<u8>, String>);
 
 impl fmt::Debug for TokenIds {

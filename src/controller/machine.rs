@@ -90,6 +90,7 @@ impl Settings {
 
 /// The active controller's state.
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone))]
 #[doc(alias("QuorumController", "ReplicationControlManager", "ClusterControlManager"))]
 pub struct Machine {
     pub(crate) settings: Settings,

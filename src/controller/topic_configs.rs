@@ -71,7 +71,7 @@ impl Machine {
     }
 
     /// A topic's value of a setting: its own, or the brokers'.
-    fn topic_setting(&self, topic: &str, name: &str) -> Option<String> {
+    pub(crate) fn topic_setting(&self, topic: &str, name: &str) -> Option<String> {
         match self.image().configs.value(ResourceType::TOPIC, topic, name) {
             Some(value) => Some(value.to_owned()),
             None => {

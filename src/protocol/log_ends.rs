@@ -12,9 +12,13 @@ use crate::wire::codec::UnknownTags;
 /// Topic id, partition, leader epoch, kind, last epoch and end offset.
 const ENTRY_BYTES: usize = 16 + 4 + 4 + 1 + 4 + 8;
 
+/// How many earlier epochs [`Inherited`] names. An older one matters only if a crash takes the records of all these
+/// leaders from every replica.
+const EARLIER_MAX: usize = 16;
+
 /// The end of a log. The greater one is the better copy: a later leader had all that was committed before it.
 /// [`Inherited`] covers the records that were committed after it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogEnd {
     /// The leader epoch of the last record; −1 without records.
     pub epoch: LeaderEpoch,
@@ -34,21 +38,53 @@ impl LogEnd {
 /// Records of an earlier epoch that a leader commits. The leaders in between may have written others at those offsets,
 /// and their logs would seem the better copies (figure 8 in the Raft paper). Raft's leaders write an empty record
 /// against that, but here it would take an offset. So the partition's metadata has this instead.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Inherited {
     /// The epoch of the leader.
     pub leader_epoch: LeaderEpoch,
     /// The end of its log when it was elected.
     pub end: LogEnd,
+    /// The epochs in that log before the last one, newest first, and then −1. They tell which copy is right if a crash
+    /// takes the log's end. Version 0.3.0 writes none, and skips them when it reads.
+    earlier: [LeaderEpoch; EARLIER_MAX],
 }
 
 impl Inherited {
+    /// The records of a log that has the epochs `before` its last one, newest first.
+    pub fn new(
+        leader_epoch: LeaderEpoch,
+        end: LogEnd,
+        before: impl IntoIterator<Item = LeaderEpoch>,
+    ) -> Self {
+        let mut earlier = [NONE; EARLIER_MAX];
+        let mut next = end.epoch;
+        for (place, epoch) in earlier.iter_mut().zip(before) {
+            if !(0..next).contains(&epoch) {
+                break;
+            }
+            *place = epoch;
+            next = epoch;
+        }
+        Self { leader_epoch, end, earlier }
+    }
+
+    /// Whether the log is known to go from an epoch before this one straight to an epoch after it.
+    pub fn skips(&self, epoch: LeaderEpoch) -> bool {
+        let nearest = self.earlier().find(|earlier| *earlier <= epoch);
+        epoch < self.end.epoch && nearest.is_some_and(|nearest| nearest < epoch)
+    }
+
+    fn earlier(&self) -> impl Iterator<Item = LeaderEpoch> {
+        self.earlier.into_iter().take_while(|epoch| *epoch != NONE)
+    }
+
     /// The value in tagged fields, if they have one.
     pub fn of(tags: &UnknownTags) -> Option<Self> {
         let mut body = tags.get(tag::INHERITED)?;
         let leader_epoch = body.try_get_i32().ok()?;
         let end = LogEnd { epoch: body.try_get_i32().ok()?, offset: body.try_get_i64().ok()? };
-        (end.offset > 0).then_some(Self { leader_epoch, end })
+        let before = std::iter::from_fn(|| body.try_get_i32().ok());
+        (end.offset > 0).then(|| Self::new(leader_epoch, end, before))
     }
 
     /// Tagged fields with only this value.
@@ -57,6 +93,7 @@ impl Inherited {
         body.put_i32(self.leader_epoch);
         body.put_i32(self.end.epoch);
         body.put_i64(self.end.offset);
+        self.earlier().for_each(|epoch| body.put_i32(epoch));
         tags.push(tag::INHERITED, &body);
         tags
     }

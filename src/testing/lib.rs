@@ -4,6 +4,7 @@
 //! to be reviewed in the diff.
 
 pub mod json;
+pub mod search;
 
 use std::error::Error;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -94,7 +94,7 @@ fn a_leaders_inherited_records_are_stored_once_and_outlast_it() {
     let mut cluster = Cluster::after_power_failure();
     assert_eq!([cluster.report(1, log(0, 9)), cluster.report(2, log(0, 5))], [NONE, 1]);
     let leader_epoch = cluster.state().leader_epoch;
-    let inherited = Inherited { leader_epoch, end: LogEnd { epoch: 0, offset: 9 } };
+    let inherited = Inherited::new(leader_epoch, LogEnd { epoch: 0, offset: 9 }, []);
     let mut changes = |unknown_tags| {
         let partition_epoch = cluster.state().partition_epoch;
         let wanted = PartitionData {
@@ -115,9 +115,9 @@ fn a_leaders_inherited_records_are_stored_once_and_outlast_it() {
     };
     assert!(changes(Default::default()), "the leader has recovered");
     assert!(changes(inherited.to_tags()) && !changes(inherited.to_tags()));
-    assert!(!changes(Inherited { leader_epoch: 99, ..inherited }.to_tags()));
+    assert!(!changes(Inherited::new(99, inherited.end, []).to_tags()));
     assert!(!changes(
-        Inherited { leader_epoch, end: LogEnd { epoch: 0, offset: i64::MIN } }.to_tags()
+        Inherited::new(leader_epoch, LogEnd { epoch: 0, offset: i64::MIN }, []).to_tags()
     ));
     cluster.restart(1, 3);
     assert_eq!((cluster.state().leader, cluster.state().inherited), (NONE, Some(inherited)));

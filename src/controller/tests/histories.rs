@@ -169,7 +169,7 @@ pub(super) fn set_elr(cluster: &mut Cluster, max_version_level: i16) {
 }
 
 /// Begins a reassignment of the first partition, or cancels it.
-pub(super) fn reassign(cluster: &mut Cluster, random: &mut Random, name: String) {
+fn reassign(cluster: &mut Cluster, random: &mut Random, name: String) {
     let mut target: Vec<NodeId> = (1..=4).filter(|_| random.below(2) == 0).collect();
     random.shuffle(&mut target);
     cluster.send(reassignment(&name, &[(random.below(3) > 0).then_some(target)]), 1);

@@ -38,7 +38,7 @@ fn any_record(dice: &mut Random, image: &Image) -> MetadataRecord {
             record.eligible_leader_replicas = Some(some_nodes(dice));
             if dice.below(2) == 0 {
                 let end = LogEnd { epoch: 5, offset: 1 + dice.below(9) as i64 };
-                record.unknown_tags = Inherited { leader_epoch: 7, end }.to_tags();
+                record.unknown_tags = Inherited::new(7, end, [3, 0]).to_tags();
             }
             MetadataRecord::Partition(record)
         }

@@ -7,14 +7,18 @@
 //! broker 2     4  6     led in epoch 6, and is away since: its log counts as if it ended before offset 1
 //! ```
 //!
+//! A crash may take the newest records from all replicas, and the older ones must still win then. So a report also
+//! names the earlier epochs of the leader's log. It needs no report before it, and replaces that.
+//!
 //! None of this holds for a mirror, whose records have the epochs of another cluster.
 
 use vltava_log::epochs::Epochs;
 use vltava_protocol::log_ends::{Inherited, LogEnd};
 use vltava_protocol::types::{LeaderEpoch, NONE, Offset};
+use vltava_runtime::faults;
 
 /// The records that the leader of `leader_epoch` must name before it commits them. `known` is in the metadata so far.
-pub(super) fn to_report(
+pub fn to_report(
     epochs: &Epochs,
     leader_epoch: LeaderEpoch,
     high_watermark: Offset,
@@ -25,33 +29,51 @@ pub(super) fn to_report(
     let oldest = epochs.epoch_for_offset(high_watermark).unwrap_or(NONE);
     let may_have_rivals = high_watermark < epoch_start && oldest < leader_epoch - 1;
     // After an unclean election, the metadata must not go on overruling the leader's own records.
-    let is_overruled = without_overruled(epochs, end, known) != end;
-    (may_have_rivals || is_overruled).then_some(Inherited { leader_epoch, end })
+    let own = epochs.entries().iter().rev().map(|entry| entry.epoch);
+    let is_overruled = own.clone().any(|epoch| overrules(known, epochs, epoch));
+    let is_due = (may_have_rivals || is_overruled) && !faults::is_planted("inherited-not-reported");
+    let before =
+        own.filter(|epoch| *epoch < end.epoch && !faults::is_planted("only-last-epoch-reported"));
+    is_due.then(|| Inherited::new(leader_epoch, end, before))
 }
 
-/// The `end` of a log without the records in whose place a later leader has committed older ones.
-pub(super) fn without_overruled(epochs: &Epochs, end: LogEnd, known: Option<Inherited>) -> LogEnd {
-    let Some(Inherited { leader_epoch, end: committed }) = known else { return end };
-    let is_between = committed.epoch < end.epoch && end.epoch < leader_epoch;
-    let differs =
-        epochs.epoch_for_offset(committed.offset - 1).is_some_and(|it| it != committed.epoch);
-    match epochs.entries().iter().find(|entry| entry.epoch > committed.epoch) {
-        Some(first) if is_between && differs => LogEnd {
-            epoch: epochs.epoch_for_offset(first.start_offset - 1).unwrap_or(NONE),
-            offset: first.start_offset,
-        },
-        _ => end,
+/// The `end` of a log without the records in whose place a later leader has committed others.
+pub fn without_overruled(epochs: &Epochs, mut end: LogEnd, known: Option<Inherited>) -> LogEnd {
+    for entry in epochs.entries().iter().rev() {
+        if entry.epoch == end.epoch && overrules(known, epochs, entry.epoch) {
+            let offset = entry.start_offset;
+            end = LogEnd { epoch: epochs.epoch_for_offset(offset - 1).unwrap_or(NONE), offset };
+        }
     }
+    end
+}
+
+/// Whether the `known` records contradict those of `epoch` in a log with these `epochs`.
+fn overrules(known: Option<Inherited>, epochs: &Epochs, epoch: LeaderEpoch) -> bool {
+    let Some(known) = known else { return false };
+    let is_between = known.end.epoch < epoch && epoch < known.leader_epoch;
+    let differs =
+        epochs.epoch_for_offset(known.end.offset - 1).is_some_and(|it| it != known.end.epoch);
+    is_between && differs || known.skips(epoch)
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use super::*;
+    use vltava_protocol::extensions::tag;
+    use vltava_protocol::wire::codec::UnknownTags;
 
-    const KNOWN: Inherited = Inherited { leader_epoch: 8, end: LogEnd { epoch: 5, offset: 3 } };
+    /// As 0.3.0 writes it: the leader of epoch 8 has inherited three records, the last of epoch 5.
+    const RELEASED: &str = "00000008000000050000000000000003";
+
+    fn decoded(hex: &str) -> Option<Inherited> {
+        let mut tags = UnknownTags::default();
+        tags.push(tag::INHERITED, &vltava_testing::bytes(hex));
+        Inherited::of(&tags)
+    }
 
     /// The epochs of a log that is given by the epoch of each record.
-    pub(in crate::partition) fn epochs_of(log: &[LeaderEpoch]) -> Epochs {
+    fn epochs_of(log: &[LeaderEpoch]) -> Epochs {
         let mut epochs = Epochs::default();
         for (offset, epoch) in (0..).zip(log) {
             epochs.assign(*epoch, offset);
@@ -59,7 +81,7 @@ pub(super) mod tests {
         epochs
     }
 
-    pub(in crate::partition) fn rank(log: &[LeaderEpoch], known: Option<Inherited>) -> LogEnd {
+    fn rank(log: &[LeaderEpoch], known: Option<Inherited>) -> LogEnd {
         let end = LogEnd { epoch: *log.last().unwrap_or(&NONE), offset: log.len() as Offset };
         without_overruled(&epochs_of(log), end, known)
     }
@@ -76,8 +98,33 @@ pub(super) mod tests {
             (&[4, 5, 5, 8], 4),
             (&[4, 6, 9], 3),
         ] {
-            assert_eq!(rank(log, Some(KNOWN)), rank(&log[..counted], None), "{log:?}");
+            assert_eq!(rank(log, decoded(RELEASED)), rank(&log[..counted], None), "{log:?}");
         }
+    }
+
+    #[test]
+    fn a_report_overrules_the_epochs_that_its_log_skips() {
+        let known = to_report(&epochs_of(&[1, 3, 5]), 8, 2, 3, None);
+        for (log, counted) in [(&[1, 2, 4, 6][..], 1), (&[1, 3, 4], 2), (&[1, 3, 3], 3), (&[0], 1)]
+        {
+            assert_eq!(rank(log, known), rank(&log[..counted], None), "{log:?}");
+        }
+        let elected = epochs_of(&[1, 2, 9]);
+        assert!(to_report(&elected, 10, 3, 3, known).is_some(), "epoch 2 counts again");
+    }
+
+    #[test]
+    fn a_report_begins_as_in_earlier_releases_and_has_a_limit() {
+        let report = to_report(&epochs_of(&[1, 3, 5]), 8, 2, 3, None).unwrap();
+        let hex = format!("{RELEASED}0000000300000001");
+        assert_eq!(report.to_tags().get(tag::INHERITED).unwrap(), vltava_testing::bytes(&hex));
+        for rest in ["", "00", "0000000200000000", "80000000"] {
+            assert_eq!(decoded(&format!("{hex}{rest}")), Some(report), "{rest}");
+        }
+        let long: Vec<_> = (0..=100).step_by(2).collect();
+        let report = to_report(&epochs_of(&long), 102, 0, 51, None).unwrap();
+        assert_eq!(report.to_tags().get(tag::INHERITED).unwrap().len(), 80);
+        assert!((0..110).filter(|epoch| report.skips(*epoch)).eq((69..100).step_by(2)));
     }
 
     #[test]
@@ -88,6 +135,6 @@ pub(super) mod tests {
         assert!(!reports(7, 1, None), "no other leader was in between");
         assert!(!reports(9, 2, None), "all is committed");
         assert!(reports(8, 1, None) && reports(7, 0, None));
-        assert!(reports(9, 2, Some(KNOWN)), "an overruled log was elected uncleanly");
+        assert!(reports(9, 2, decoded(RELEASED)), "an overruled log was elected uncleanly");
     }
 }

@@ -12,13 +12,14 @@
 //! * A follower is proposed when it has everything up to the high watermark and up to the beginning of this leader's
 //!   epoch, and only under the broker epoch with which it has fetched (KIP-903).
 //! * The high watermark does not move while fewer replicas are in sync than `min.insync.replicas` asks for (KIP-966).
-//! * After a crash of all replicas, the best copy has all committed records. So [`Inherited`] records are committed
-//!   only when the controller knows of them, or together with a record of this epoch.
+//! * After a crash of all replicas, the best copy has all committed records that any has. So [`Inherited`] records are
+//!   committed only when the controller knows of them. A record of this epoch is no substitute: the crash may take it.
 
 mod leadership_check;
+pub mod testing;
 
 use leadership_check::RoundTrips;
-pub use leadership_check::SessionPlace;
+pub use leadership_check::{LeadershipCheck, SessionPlace};
 
 use vltava_metadata::topics::{LeaderRecoveryState, PartitionRegistration};
 use vltava_protocol::error::ErrorCode;
@@ -120,7 +121,7 @@ impl Follower {
 }
 
 /// The state of the log when this leader's epoch began.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 struct Begun {
     high_watermark: Offset,
     /// The first offset of the epoch.
@@ -132,7 +133,7 @@ struct Begun {
 }
 
 /// A new in-sync set for the controller.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Proposal {
     /// The epoch of this leader.
     pub leader_epoch: LeaderEpoch,
@@ -156,7 +157,7 @@ pub struct Altered {
 }
 
 /// The leader's state machine for the high watermark and the in-sync set.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 #[doc(alias("AlterPartitionManager", "ISR"))]
 pub struct Machine {
     leader_epoch: LeaderEpoch,
@@ -283,7 +284,7 @@ impl Machine {
     }
 
     /// Proposes the same in-sync set, to report the inherited records, if that is due. True if there is a new proposal.
-    pub(super) fn check_inherited(&mut self, written: Offset, now: Millis, limits: Limits) -> bool {
+    pub fn check_inherited(&mut self, written: Offset, now: Millis, limits: Limits) -> bool {
         let is_due = self.is_report_due(written, now, limits);
         if is_due && let Some(begun) = &mut self.begun {
             begun.is_replicated = true;
@@ -301,7 +302,9 @@ impl Machine {
 
     fn note_reported(&mut self, reported: Option<Inherited>) {
         if let Some(begun) = &mut self.begun {
-            begun.unreported.take_if(|it| Some(*it) == reported);
+            // A controller of 0.3.0 stores a report without its earlier epochs.
+            let epoch = reported.map(|it| it.leader_epoch);
+            begun.unreported.take_if(|it| Some(it.leader_epoch) == epoch);
         }
     }
 
@@ -460,7 +463,9 @@ impl Machine {
     /// The end offset of the records that may be committed.
     fn committable(&self, written: Offset, now: Millis, limits: Limits) -> Option<Offset> {
         let end = self.replicated(written, now, limits)?;
-        self.begun?.unreported.is_none_or(|it| end > it.end.offset).then_some(end)
+        let is_planted =
+            |it: Inherited| end > it.end.offset && faults::is_planted("committed-before-report");
+        self.begun?.unreported.is_none_or(is_planted).then_some(end)
     }
 
     /// The end offset of the records that every electable replica has.

@@ -47,6 +47,7 @@ pub mod quota;
 pub mod session;
 mod syncing;
 mod targets;
+pub mod testing;
 mod tiered;
 
 #[cfg(test)]

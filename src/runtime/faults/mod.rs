@@ -2,7 +2,8 @@
 //!
 //! [`is_planted`] checks for one of [`PLANTED`], deliberate bugs that the simulator must find, to prove that it can
 //! find any. `points` has panics and delays for the tests of single nodes. Debug builds have both kinds; the feature
-//! `faults` brings the bugs into an optimised build.
+//! `faults` brings the bugs into an optimised build. Bugs that only the search of all states must find are not in the
+//! list: its tests name them.
 
 mod points;
 

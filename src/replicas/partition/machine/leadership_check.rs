@@ -46,8 +46,8 @@ impl RoundTrips {
 }
 
 /// A check whether a leader still leads.
-#[derive(Debug)]
-pub(in crate::partition) struct LeadershipCheck {
+#[derive(Clone, Debug)]
+pub struct LeadershipCheck {
     leader_epoch: LeaderEpoch,
     /// The round-trip count that the check needs from each follower.
     wanted: Vec<(NodeId, u64)>,
@@ -55,7 +55,7 @@ pub(in crate::partition) struct LeadershipCheck {
 
 impl Machine {
     /// Begins to check whether this node still leads; none if it does not by its own metadata.
-    pub(in crate::partition) fn check_leadership(&mut self) -> Option<LeadershipCheck> {
+    pub fn check_leadership(&mut self) -> Option<LeadershipCheck> {
         let (leader_epoch, wanted) = (self.leader_epoch, self.await_fetches());
         self.leads().then_some(LeadershipCheck { leader_epoch, wanted })
     }
@@ -75,7 +75,7 @@ impl Machine {
     }
 
     /// Whether this node still led when the check began; none while that is undecided.
-    pub(in crate::partition) fn has_led_at(&self, check: &LeadershipCheck) -> Option<bool> {
+    pub fn has_led_at(&self, check: &LeadershipCheck) -> Option<bool> {
         if !self.leads() || self.leader_epoch != check.leader_epoch {
             return Some(false);
         }

@@ -1,12 +1,7 @@
-//! Single steps, and random histories of a whole partition: a controller, leaders that change, and followers that
-//! fetch, lag and restart. After each step every replica that may be elected has all committed records.
+//! Single steps of a leader. The controller's tests have the histories of a whole partition.
 
-use super::leadership_check::LeadershipCheck;
 use super::*;
-use crate::partition::inherited::tests::{epochs_of, rank};
-use crate::partition::inherited::to_report;
 use vltava_protocol::log_ends::LogEnd;
-use vltava_protocol::random::Random;
 
 const LIMITS: Limits = Limits { isr_min: 2, lag_max_ms: 100 };
 
@@ -70,8 +65,8 @@ fn the_high_watermark_waits_for_all_replicas_in_sync() {
 }
 
 #[test]
-fn inherited_records_wait_for_the_controller_or_for_a_record_of_the_leaders_epoch() {
-    let inherited = Some(Inherited { leader_epoch: 5, end: LogEnd { epoch: 3, offset: 20 } });
+fn inherited_records_wait_for_the_controller() {
+    let inherited = Some(Inherited::new(5, LogEnd { epoch: 3, offset: 20 }, [1]));
     let waiting = || {
         let mut machine = leader(&[1, 2]);
         machine.begin(10, 20, inherited);
@@ -98,7 +93,12 @@ fn inherited_records_wait_for_the_controller_or_for_a_record_of_the_leaders_epoc
 
     let mut machine = waiting();
     fetch(&mut machine, 2, 21, 1);
-    assert_eq!(machine.commit(30, 1, LIMITS), Some(21), "producers need no controller");
+    assert_eq!(machine.commit(30, 1, LIMITS), Some(10), "a crash may take the new record");
+    let inherited = inherited.map(|it| Inherited::new(5, it.end, []));
+    let stored =
+        PartitionRegistration { partition_epoch: 6, inherited, ..partition(1, 5, &[1, 2]) };
+    machine.update(1, 1, &stored);
+    assert_eq!(machine.commit(30, 1, LIMITS), Some(21), "a controller of 0.3.0 has stored it");
 }
 
 /// Reports request `number` of node 2's stream. Nine earlier ones were unanswered, and each brings one record.
@@ -295,273 +295,6 @@ fn older_metadata_do_not_undo_an_answer_of_the_controller() {
     assert!(machine.has_enough(3));
     machine.update(1, 2, &partition(2, 6, &[1, 2]));
     assert_eq!(machine.commit(99, 2, LIMITS), None);
-}
-
-/// A simulated partition. A replica's log is just its records' leader epochs, so equal logs are equal vectors.
-struct World {
-    random: Random,
-    now: Millis,
-    /// The controller's state.
-    partition: PartitionRegistration,
-    logs: [Vec<LeaderEpoch>; 3],
-    high_watermarks: [Offset; 3],
-    machines: [Machine; 3],
-    /// The leader epoch that each node knows.
-    known_epochs: [LeaderEpoch; 3],
-    broker_epochs: [i64; 3],
-    /// The committed records: the prefix that some leader has declared.
-    committed: Vec<LeaderEpoch>,
-    /// Proposals on their way to the controller, and its answers on the way back.
-    sent: Vec<(NodeId, Proposal)>,
-    answers: Vec<(NodeId, Proposal, Result<Altered, ErrorCode>)>,
-    /// The leaders of all epochs, from 1 on.
-    leaders: Vec<NodeId>,
-    /// Each node's running leadership check, and whether the node really led when the check began.
-    checks: [Option<(LeadershipCheck, bool)>; 3],
-    /// The number of fetches so far.
-    fetches: i32,
-    confirmed: usize,
-}
-
-fn at(node: NodeId) -> usize {
-    usize::try_from(node - 1).unwrap()
-}
-
-impl World {
-    fn new(seed: u64) -> Self {
-        Self {
-            random: Random::new(seed),
-            now: 0,
-            partition: partition(1, 1, &[1, 2, 3]),
-            logs: Default::default(),
-            high_watermarks: [0; 3],
-            machines: Default::default(),
-            known_epochs: [0; 3],
-            broker_epochs: [1; 3],
-            committed: Vec::new(),
-            sent: Vec::new(),
-            answers: Vec::new(),
-            leaders: vec![1],
-            checks: Default::default(),
-            fetches: 0,
-            confirmed: 0,
-        }
-    }
-
-    fn pick(&mut self) -> NodeId {
-        1 + NodeId::try_from(self.random.below(3)).unwrap()
-    }
-
-    /// A node learns the controller's present state.
-    fn learn(&mut self, node: NodeId) {
-        let (machine, now) = (&mut self.machines[at(node)], self.now);
-        machine.update(node, now, &self.partition);
-        self.known_epochs[at(node)] = self.partition.leader_epoch;
-        if machine.needs_begin(self.partition.leader_epoch) {
-            let end = self.logs[at(node)].len() as Offset;
-            let (epochs, committed) =
-                (epochs_of(&self.logs[at(node)]), self.high_watermarks[at(node)]);
-            let PartitionRegistration { leader_epoch, inherited, .. } = self.partition;
-            machine.begin(
-                committed,
-                end,
-                to_report(&epochs, leader_epoch, committed, end, inherited),
-            );
-        }
-    }
-
-    fn write(&mut self, node: NodeId) {
-        let epoch = self.machines[at(node)].leader_epoch;
-        if self.machines[at(node)].begun.is_some() {
-            self.logs[at(node)].push(epoch);
-        }
-        self.commit(node);
-    }
-
-    fn commit(&mut self, node: NodeId) {
-        let end = self.logs[at(node)].len() as Offset;
-        let machine = &mut self.machines[at(node)];
-        if machine.check_inherited(end, self.now, LIMITS) {
-            self.sent.extend(machine.proposal().map(|proposal| (node, proposal)));
-        }
-        let Some(to) = machine.commit(end, self.now, LIMITS) else { return };
-        self.high_watermarks[at(node)] = to;
-        let log = &self.logs[at(node)][..usize::try_from(to).unwrap()];
-        if log.len() > self.committed.len() {
-            assert!(log.starts_with(&self.committed), "{log:?} for {:?}", self.committed);
-            self.committed = log.to_vec();
-        }
-    }
-
-    /// `node` fetches from the leader, if both know the present epoch.
-    fn fetch(&mut self, node: NodeId) {
-        self.fetches += 1;
-        let (leader, epoch) = (self.partition.leader, self.partition.leader_epoch);
-        let knows = |node: NodeId| self.known_epochs[at(node)] == epoch;
-        if leader == node || !knows(leader) || !knows(node) {
-            return;
-        }
-        let theirs = self.logs[at(leader)].clone();
-        let own = &mut self.logs[at(node)];
-        let common = own.iter().zip(&theirs).take_while(|(a, b)| a == b).count();
-        if common < own.len() {
-            return own.truncate(common);
-        }
-        let is_eligible = self.random.below(5) > 0;
-        let progress = Progress {
-            follower: node,
-            broker_epoch: self.broker_epochs[at(node)],
-            log_start: 0,
-            log_end: common as Offset,
-            leader_epoch: epoch,
-            leader_end: theirs.len() as Offset,
-            is_eligible,
-            session: (node, self.fetches),
-            unanswered: 0,
-        };
-        let machine = &mut self.machines[at(leader)];
-        if machine.fetched(&progress, self.now) == Ok(true) {
-            self.sent.extend(machine.proposal().map(|proposal| (leader, proposal)));
-        }
-        let some = self.random.below(4).min(theirs.len() - common);
-        self.logs[at(node)].extend_from_slice(&theirs[common..common + some]);
-        let end = self.logs[at(node)].len() as Offset;
-        let known = self.high_watermarks[at(leader)].min(end);
-        self.high_watermarks[at(node)] = self.high_watermarks[at(node)].max(known);
-        self.commit(leader);
-    }
-
-    /// `node` begins a leadership check, or polls its result. A deposed leader must never be told that it leads.
-    fn check_leadership(&mut self, node: NodeId) {
-        let machine = &mut self.machines[at(node)];
-        match &self.checks[at(node)] {
-            Some((check, has_led)) => {
-                let Some(leads) = machine.has_led_at(check) else { return };
-                assert!(!leads || *has_led, "{node} led no longer");
-                self.confirmed += usize::from(leads);
-                self.checks[at(node)] = None;
-            }
-            None => {
-                let known = usize::try_from(machine.leader_epoch).unwrap();
-                let has_led = self.leaders.iter().skip(known.max(1) - 1).all(|id| *id == node);
-                self.checks[at(node)] = machine.check_leadership().map(|check| (check, has_led));
-            }
-        }
-    }
-
-    /// The controller handles a proposal as `controller/alter_partition.rs` does.
-    fn decide(&mut self) {
-        if self.sent.is_empty() {
-            return;
-        }
-        let at_random = self.random.below(self.sent.len());
-        let (leader, proposal) = self.sent.swap_remove(at_random);
-        let known = &mut self.partition;
-        let is_stale =
-            |(id, epoch): &(NodeId, i64)| *epoch != -1 && *epoch != self.broker_epochs[at(*id)];
-        let result = if proposal.leader_epoch != known.leader_epoch {
-            Err(ErrorCode::FencedLeaderEpoch)
-        } else if proposal.partition_epoch != known.partition_epoch {
-            Err(ErrorCode::InvalidUpdateVersion)
-        } else if proposal.isr.iter().any(is_stale) {
-            Err(ErrorCode::IneligibleReplica)
-        } else {
-            known.partition_epoch += 1;
-            known.inherited = proposal.inherited.or(known.inherited);
-            known.isr = proposal.isr.iter().map(|(id, _)| *id).collect();
-            let (leader_epoch, partition_epoch) = (known.leader_epoch, known.partition_epoch);
-            Ok(Altered { leader_epoch, partition_epoch, isr: known.isr.clone() })
-        };
-        match self.random.below(4) {
-            0 => self.answers.push((leader, proposal, Err(ErrorCode::NetworkException))),
-            _ => self.answers.push((leader, proposal, result)),
-        }
-    }
-
-    fn answer(&mut self) {
-        if let Some((leader, proposal, result)) = self.answers.pop() {
-            if self.machines[at(leader)].altered(&proposal, result) {
-                self.sent.extend(self.machines[at(leader)].proposal().map(|next| (leader, next)));
-            }
-            self.commit(leader);
-        }
-    }
-
-    /// A leader is lost or replaced. Only a replica in sync may follow it.
-    fn elect(&mut self) {
-        let isr = self.partition.isr.clone();
-        let to = *self.random.one(&isr);
-        self.partition.leader = to;
-        self.leaders.push(to);
-        self.partition.leader_epoch += 1;
-        self.partition.partition_epoch += 1;
-    }
-
-    /// Restarts a broker without its last records. The controller first removes it from the ISR, unless it is alone.
-    fn restart(&mut self, node: NodeId) {
-        if self.partition.isr == [node] || self.partition.leader == node {
-            return;
-        }
-        self.broker_epochs[at(node)] += 1;
-        if self.partition.isr.contains(&node) {
-            self.partition.isr.retain(|id| *id != node);
-            self.partition.partition_epoch += 1;
-        }
-        let keep = self.random.below(1 + self.logs[at(node)].len());
-        self.logs[at(node)].truncate(keep);
-        let end = keep as Offset;
-        self.high_watermarks[at(node)] = self.high_watermarks[at(node)].min(end);
-        (self.machines[at(node)], self.known_epochs[at(node)]) = (Machine::default(), 0);
-    }
-
-    fn step(&mut self) {
-        let node = self.pick();
-        self.now += self.random.below(20) as Millis;
-        match self.random.below(26) {
-            0 => self.elect(),
-            1 => self.restart(node),
-            2..4 => {
-                let end = self.logs[at(node)].len() as Offset;
-                if self.machines[at(node)].check_lag(end, self.now, LIMITS) {
-                    let proposal = self.machines[at(node)].proposal();
-                    self.sent.extend(proposal.map(|proposal| (node, proposal)));
-                }
-            }
-            4..7 => self.learn(node),
-            7..11 => self.write(node),
-            11..19 => self.fetch(node),
-            19..22 => self.decide(),
-            22..24 => self.check_leadership(node),
-            _ => self.answer(),
-        }
-    }
-
-    fn check(&self) {
-        for node in &self.partition.isr {
-            let log = &self.logs[at(*node)];
-            assert!(log.starts_with(&self.committed), "{node} lacks committed records: {log:?}");
-            let rank = |log: &[LeaderEpoch]| rank(log, self.partition.inherited);
-            for other in self.logs.iter().filter(|other| !other.starts_with(&self.committed)) {
-                assert!(rank(other) < rank(log), "after a crash {other:?} would win over {log:?}");
-            }
-        }
-    }
-}
-
-#[test]
-fn every_replica_that_may_be_elected_has_all_committed_records() {
-    let (mut committed, mut confirmed) = (0, 0);
-    for seed in 0..2_000 {
-        let mut world = World::new(seed);
-        for _ in 0..300 {
-            world.step();
-            world.check();
-        }
-        committed += world.committed.len();
-        confirmed += world.confirmed;
-    }
-    assert!(confirmed > 1_000, "only {confirmed} leaders were sure that they lead");
-    assert!(committed > 2_000, "only {committed} records were committed in all");
 }
 
 #[test]
