@@ -48,7 +48,7 @@ impl Surveyor {
             report.extend(earlier.map(|entry| (replica.id, *entry)));
             let end = replica.open_view().map(|view| view.log_end_offset());
             let is_same = matches!(earlier, Some((_, Holding::Log(it))) if Some(it.offset) == end);
-            if !is_same || replica.obstacle(&self.table, &self.logs).is_some() {
+            if !is_same || !self.serves_all(replica) {
                 unknown.push((earlier.is_some(), replica));
             }
         }
@@ -61,6 +61,11 @@ impl Surveyor {
         }
         let is_whole = report.len() == replicas.len();
         (report, is_whole)
+    }
+
+    /// Whether a replica could serve all records before its end. That decides between copies with the same end.
+    fn serves_all(&self, replica: &Replica) -> bool {
+        replica.obstacle(&self.table, &self.logs).is_none() && !replica.has_damage()
     }
 
     async fn ask(&self, replica: &Replica) -> (LeaderEpoch, Holding) {
@@ -76,10 +81,9 @@ impl Surveyor {
         // An unusable log that is known to be the best must not be passed over without an operator.
         let is_useless = status == Status::Offline(Cause::Unusable) && !replica.may_be_elected();
         let holding = match asked {
-            Ok(Ok(end)) if !replica.is_offline() => match replica.obstacle(&self.table, &self.logs)
-            {
-                None => Holding::Log(end),
-                Some(_) => Holding::Unserved(end),
+            Ok(Ok(end)) if !replica.is_offline() => match self.serves_all(replica) {
+                true => Holding::Log(end),
+                false => Holding::Unserved(end),
             },
             _ if is_missing || is_useless || replica.history().lacks_kept => Holding::Nothing,
             _ => Holding::Unknown,
@@ -100,4 +104,37 @@ fn end_of(log: &Log, leader_epoch: LeaderEpoch, inherited: Option<Inherited>) ->
         epochs.earliest().map(|it| it.epoch).filter(|it| offset > 0 && *it <= leader_epoch);
     let epoch = epochs.epoch_for_offset(offset - 1).or(emptied).unwrap_or(NONE);
     without_overruled(&epochs, LogEnd { epoch, offset }, inherited)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition::testing::{log_manager, running};
+    use vltava_log::files::memory::MemoryFiles;
+    use vltava_protocol::error::Error;
+
+    /// What a replica reports that was whole at the survey before, until `harm` came.
+    fn holding_after(harm: impl AsyncFnOnce(&Replica)) -> Holding {
+        actix_rt::System::new().block_on(async {
+            let (replica, _top) = running().await;
+            replica.set_leadership(NONE, false, 1);
+            let start = |log: &mut Log| log.truncate_fully_and_start_at(5, 0);
+            replica.with_log(start).await.unwrap().unwrap();
+            let logs = Arc::new(log_manager(MemoryFiles::new()));
+            let surveyor = Surveyor { table: Arc::default(), logs };
+            let replicas = std::slice::from_ref(&replica);
+            let before = surveyor.survey(replicas, &Report::new()).await.0;
+            assert!(matches!(before[&replica.id].1, Holding::Log(_)), "{before:?}");
+            harm(&replica).await;
+            surveyor.survey(replicas, &before).await.0[&replica.id].1
+        })
+    }
+
+    #[test]
+    fn a_damaged_copy_yields_to_an_equal_one() {
+        let holding = holding_after(async |replica| {
+            replica.report_damage(5, &Error::Corrupt("a bit has flipped".to_owned()));
+        });
+        assert_eq!(holding, Holding::Unserved(LogEnd { epoch: NONE, offset: 5 }));
+    }
 }
