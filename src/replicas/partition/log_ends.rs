@@ -65,7 +65,9 @@ impl Surveyor {
 
     /// Whether a replica could serve all records before its end. That decides between copies with the same end.
     fn serves_all(&self, replica: &Replica) -> bool {
-        replica.obstacle(&self.table, &self.logs).is_none() && !replica.has_damage()
+        replica.obstacle(&self.table, &self.logs).is_none()
+            && !replica.has_damage()
+            && replica.shared_view().missing_start().is_none()
     }
 
     async fn ask(&self, replica: &Replica) -> (LeaderEpoch, Holding) {
@@ -128,6 +130,14 @@ mod tests {
             harm(&replica).await;
             surveyor.survey(replicas, &before).await.0[&replica.id].1
         })
+    }
+
+    #[test]
+    fn a_copy_without_its_oldest_records_yields_to_an_equal_one() {
+        let holding = holding_after(async |replica| {
+            replica.with_log(|log| log.explain_start(0)).await.unwrap().unwrap();
+        });
+        assert_eq!(holding, Holding::Unserved(LogEnd { epoch: NONE, offset: 5 }));
     }
 
     #[test]
