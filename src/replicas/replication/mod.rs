@@ -53,4 +53,6 @@ mod tiered;
 #[cfg(test)]
 mod history_tests;
 #[cfg(test)]
+mod models;
+#[cfg(test)]
 mod tests;
