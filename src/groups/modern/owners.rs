@@ -19,10 +19,11 @@ impl<P: Ord> Owners<P> {
         self.0.get(part)
     }
 
-    /// Assigns partitions or tasks to an owner, unless another one has them.
+    /// Assigns partitions or tasks to an owner. The later claim counts: in a log that is replayed, compaction may have
+    /// removed the record in which the former owner gave them up.
     pub(crate) fn claim(&mut self, parts: impl Iterator<Item = P>, owner: &Arc<str>) {
         for part in parts {
-            self.0.entry(part).or_insert_with(|| owner.clone());
+            self.0.insert(part, owner.clone());
         }
     }
 

@@ -67,3 +67,28 @@ fn a_compacted_log_that_begins_with_the_offsets_of_a_group_can_be_loaded() {
     assert_eq!(recorded(&loaded), recorded(&shard.machine));
     assert!(loaded.offsets.of_group("g").is_some());
 }
+
+/// A follower that was away has its old records, and then those that the leader's compaction has left.
+#[test]
+fn a_partition_keeps_its_owner_if_compaction_has_removed_the_release_by_the_former_one() {
+    let mut shard = Shard::with_topics(&[("a", 2), ("b", 1)]);
+    let mut former = Client::new("former", &["a"]);
+    let mut next = Client::new("next", &["a"]);
+    former.beat("g", &mut shard);
+    let away_from = shard.log.len();
+    for _ in 0..3 {
+        next.beat("g", &mut shard);
+        former.beat("g", &mut shard);
+    }
+    assert_eq!(next.owned.len(), 1);
+    former.topics.push("b".to_owned());
+    former.beat("g", &mut shard);
+    for (time, record) in shard.log.split_off(away_from) {
+        let replaced = shard.log[away_from..].iter().position(|(_, it)| it.key == record.key);
+        if let Some(at) = replaced {
+            shard.log.remove(away_from + at);
+        }
+        shard.log.push((time, record));
+    }
+    assert_eq!(recorded(&shard.successor()), recorded(&shard.machine));
+}
