@@ -423,6 +423,7 @@ impl Machine for GroupMachine {
         step.wake(Timer::Expiry, self.settings.retention_check_interval_ms);
         self.note_receipts();
         self.find_topics_deleted_before();
+        self.rejoin_readers_of_namesakes(&mut step);
         self.find_deleted_topics(since);
         self.expire_deleted_topics(&mut step);
         self.topics_restored(since, &mut step);

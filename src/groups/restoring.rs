@@ -85,6 +85,15 @@ impl GroupMachine {
         }
     }
 
+    /// After loading: offsets that are left of a namesake show that no coordinator has seen how it was replaced.
+    pub(super) fn rejoin_readers_of_namesakes(&mut self, step: &mut Step) {
+        for topic in Vec::from_iter(self.deleted_topics.keys().cloned()) {
+            if self.image.topics.id(&topic).is_some_and(|id| self.has_replaced_namesake(id)) {
+                self.rejoin_readers(&topic, step);
+            }
+        }
+    }
+
     /// Whether a request names a topic that has returned in the place of a namesake.
     pub(super) fn names_replaced_topic(&self, request: &OffsetFetchRequestGroup) -> bool {
         let mut ids =
