@@ -9,6 +9,7 @@ use crate::{Mirrors, dispatching, link_coordinator, settling};
 use vltava_metadata::mirrors;
 use vltava_protocol::mirrors::link::Link;
 use vltava_requests::api::context::Context;
+use vltava_runtime::relay::relayed;
 
 /// Waits for the end of a task, and passes its panic on, so that the supervisor starts the actor again.
 pub(super) async fn watch_over(tasks: &mut JoinSet<()>) {
@@ -23,7 +24,7 @@ pub(super) async fn watch_over(tasks: &mut JoinSet<()>) {
 pub async fn run(context: Arc<Context>) {
     let (mut shown, mut tasks) = (context.shown.subscribe(), JoinSet::new());
     let mut running: BTreeMap<String, (Link, [AbortHandle; 2])> = BTreeMap::new();
-    tasks.spawn_local(settling::run(context.clone()));
+    tasks.spawn_local(relayed(settling::run(context.clone())));
     loop {
         follow(&context, &mut running, &mut tasks);
         tokio::select! {
@@ -49,8 +50,8 @@ fn follow(
     for link in links {
         running.entry(link.name.clone()).or_insert_with(|| {
             let handles = [
-                tasks.spawn_local(dispatching::run(context.clone(), link.clone())),
-                tasks.spawn_local(link_coordinator::run(context.clone(), link.clone())),
+                tasks.spawn_local(relayed(dispatching::run(context.clone(), link.clone()))),
+                tasks.spawn_local(relayed(link_coordinator::run(context.clone(), link.clone()))),
             ];
             (link, handles)
         });

@@ -13,6 +13,9 @@ pub mod pause;
 // The calls that differ between operating systems.
 pub mod system;
 
+// The order in which a simulation wakes its tasks.
+pub mod wake_order;
+
 // Wakes the tasks of another thread in groups.
 pub mod relay;
 

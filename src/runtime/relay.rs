@@ -17,6 +17,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::wake_order;
+
 /// After this time a busy thread wakes the others between two tasks.
 const DELAY_MAX: Duration = Duration::from_micros(250);
 /// Copying this many bytes takes several times as long as waking a thread.
@@ -135,8 +137,8 @@ pub struct Relayed<T> {
 }
 
 /// Wraps all that a local task does: the result keeps the first waker that it gets.
-pub fn relayed<T>(future: impl Future<Output = T> + 'static) -> Relayed<T> {
-    Relayed { future: Box::pin(future), waker: None }
+pub fn relayed<T: 'static>(future: impl Future<Output = T> + 'static) -> Relayed<T> {
+    Relayed { future: wake_order::ordered(Box::pin(future)), waker: None }
 }
 
 impl<T> Future for Relayed<T> {

@@ -394,7 +394,7 @@ impl Cache {
             };
             cache.finish(key, number, outcome.as_ref().ok());
             drop(running);
-            sender.send_replace(Some(outcome));
+            vltava_runtime::wake_order::in_order(|| sender.send_replace(Some(outcome)));
         });
     }
 
