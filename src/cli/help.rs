@@ -240,7 +240,7 @@ pub(super) const SIM: Program = Program::new("vltava sim",
     ])
     .options(&[
         ("Runs", &[
-            opt("--seed N", "The first seed. A seed repeats a run. (default: 0)"),
+            opt("--seed N", "The first seed. With the same program and options, a seed repeats a run. (default: 0)"),
             opt("--seeds N", "The number of seeds. Each has a run with faults, and a short one with a disaster. (default: 1)"),
             opt("--steps N", "The steps of each run until all faults end. (default: 60)"),
             opt("--jobs N", "The runs at the same time. (default: one for each core)"),

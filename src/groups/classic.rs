@@ -21,6 +21,7 @@ use vltava_protocol::types::Millis;
 use vltava_protocol::wire::messages::join_group::{
     JoinGroupRequestProtocol, JoinGroupResponseMember,
 };
+use vltava_runtime::faults;
 
 pub(crate) const CONSUMER: &str = "consumer";
 
@@ -375,7 +376,11 @@ impl ClassicGroup {
             return Ok(());
         }
         self.check_member(member_id, instance_id)?;
-        if generation == self.generation { Ok(()) } else { Err(ErrorCode::IllegalGeneration) }
+        if generation == self.generation || faults::is_planted("group-old-generation-commits") {
+            Ok(())
+        } else {
+            Err(ErrorCode::IllegalGeneration)
+        }
     }
 
     /// Whether members consume `topic`. A consumer group with unknown topics counts as consuming all.

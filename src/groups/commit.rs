@@ -16,6 +16,7 @@ use vltava_protocol::wire::messages::offset_fetch::{
     OffsetFetchRequestGroup, OffsetFetchResponseGroup, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopics,
 };
+use vltava_runtime::faults;
 
 use crate::classic::State;
 use crate::commit_messages::{CommitRequest, CommitResponse, SentOffset};
@@ -148,7 +149,9 @@ impl GroupMachine {
             if require_stable && self.offsets.is_unstable(&request.group_id, topic, partition) {
                 return partition_response(partition, None, ErrorCode::UnstableOffsetCommit);
             }
-            let found = offsets.and_then(|topics| topics.get(topic)?.get(&partition));
+            let is_mixed_up = faults::is_planted("group-offset-of-other-partition");
+            let stored = if is_mixed_up { 0 } else { partition };
+            let found = offsets.and_then(|topics| topics.get(topic)?.get(&stored));
             let deleted = self.deleted_topics.get(topic);
             let found = found.filter(|known| !deleted.is_some_and(|it| it.takes(known.topic_id)));
             partition_response(

@@ -9,12 +9,16 @@ use vltava_protocol::random::Random;
 /// The parts of a run that only some seeds have, so that a run stays cheap.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Features {
+    /// A consumer group of each protocol has members.
+    pub(super) groups: bool,
     /// A share group reads some topics.
     pub(super) share_group: bool,
     /// Each node has two log directories, and replicas move between them.
     pub(super) directories: bool,
     /// Transactions write to a compacted topic.
     pub(super) compaction: bool,
+    /// The compacted topic has many tombstones, which go soon, and more keys, so that a deleted one stays deleted.
+    pub(super) tombstones: bool,
     /// Some batches are so large that segments fill, and messages come in pieces.
     pub(super) large_batches: bool,
     /// Some topics are tiered, and keep little on the disks.

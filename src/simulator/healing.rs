@@ -17,6 +17,7 @@ impl World {
     /// Ends all faults, and waits until the cluster is healthy.
     pub(super) async fn heal(&mut self) {
         self.event_log.note("all faults end");
+        self.shared.groups.borrow_mut().is_calm = true;
         self.network.repair();
         self.homes.iter().for_each(Home::repair_disks);
         self.homes.iter().for_each(Home::repair_store);

@@ -11,7 +11,7 @@ use actix_rt::Arbiter;
 
 use crate::clients::{PLUMS, worker};
 use crate::course::Features;
-use crate::{deliveries, tables, tiering};
+use crate::{deliveries, groups, tables, tiering};
 use vltava_config::Config;
 use vltava_log::files::Files;
 use vltava_log::files::memory::{MemoryFiles, Quirks};
@@ -488,6 +488,8 @@ fn config(id: NodeId, site: &Site) -> Config {
         settings.chain(tables::SETTINGS.iter().copied().filter(|_| site.features.tables));
     let settings =
         settings.chain(SINGLE_NODE.iter().copied().filter(|_| site.features.single_node));
+    let settings =
+        settings.chain(groups::SETTINGS.iter().copied().filter(|_| site.features.groups));
     Config::from_map(settings).expect("the settings of a simulated node are valid")
 }
 

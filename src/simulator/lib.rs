@@ -25,6 +25,8 @@
 //!   Committed metadata never changes, and a topic whose creation was acknowledged is there.
 //! * The offsets that a coordinator gives never go back, unless it is cut off and does not know of its successor. A
 //!   transaction takes effect once, or not at all, and nobody sees its records before it ends.
+//! * In a consumer group of either protocol a fenced member commits nothing, and no record is skipped. After all faults
+//!   the group settles: see `groups`.
 //! * A compacted topic has the last committed value of each key, on every replica, and shows no aborted one and
 //!   no deleted one. The brokers' own comparison finds no difference, and no intact log counts as damaged.
 //! * A share group gets each committed record until it is accepted, rejected or at the delivery limit, and no aborted
@@ -41,18 +43,25 @@
 //! * In the end every replica has all records of its partition. No producer id is handed out twice.
 //!
 //! The tests also run a single node, where no other replica can hide a mistake. Its process dies in the middle of
-//! writes, and members join its groups. There every error must be retriable, and every start must succeed.
+//! writes. There every error must be retriable, and every start must succeed.
 //!
 //! `founding_tests` starts nodes with empty disks, which must never begin two clusters.
 //!
 //! There are two more kinds of runs. [`run_disaster`] has faults beyond those that a cluster tolerates: see
 //! `disasters`. [`run_mirrors`] has two clusters: see `regions`.
 //!
+//! # What is not simulated
+//!
+//! * Logins, TLS, ACLs, quotas, encryption at rest, masks, the schema registry, and all HTTP listeners.
+//! * Threads: races between them, and the queue for long requests of `requests/api/long.rs`.
+//! * Static members, groups with members of both protocols, subscriptions by pattern, and streams groups.
+//! * Kafka's clients, and nodes of Kafka or of earlier releases.
+//!
 //! # How far a seed repeats a run
 //!
-//! Time, randomness and the order of tasks follow from the seed. The order of the standard library's hash maps does
-//! not, nor does the order in which tokio wakes the tasks that wait for one value. Where a run depends on them, a seed
-//! may need several attempts.
+//! With the same program and options, a seed gives the same history, and `repetition_tests` checks that. Time and
+//! randomness follow from the seed, and [`vltava_runtime::wake_order`] fixes the order of tasks. Two things take no
+//! seed, so no request or write may depend on them: the order of a hash map, and a `select!` without `biased`.
 
 mod absences;
 mod aimed;
@@ -65,6 +74,7 @@ mod directories;
 mod disasters;
 mod event_log;
 mod faults;
+mod groups;
 mod healing;
 mod home;
 mod known;
@@ -82,6 +92,8 @@ mod world;
 
 #[cfg(test)]
 mod founding_tests;
+#[cfg(test)]
+mod repetition_tests;
 #[cfg(test)]
 mod tests;
 

@@ -29,6 +29,13 @@ pub struct Plan {
     pub planted: Option<&'static str>,
 }
 
+impl Plan {
+    /// Whether consumer groups take part. They would only slow the search for a mistake that is planted elsewhere.
+    fn has_groups(self) -> bool {
+        self.planted.is_none_or(|name| name.starts_with("group-"))
+    }
+}
+
 /// The violated invariants of a run.
 #[derive(Clone, Debug)]
 pub struct Finding {
@@ -45,7 +52,7 @@ pub struct Finding {
 /// # Errors
 /// The violated invariants.
 pub fn run(plan: Plan) -> Result<Counts, Finding> {
-    follow(plan, Course::draw(plan.seed, plan.steps))
+    follow_with_groups(plan, Course::draw(plan.seed, plan.steps))
 }
 
 /// Like `run`, with one more client, which deletes topics and records, and undoes that.
@@ -55,7 +62,7 @@ pub fn run(plan: Plan) -> Result<Counts, Finding> {
 pub fn run_undo(plan: Plan) -> Result<Counts, Finding> {
     let mut course = Course::draw(plan.seed, plan.steps);
     course.features.undo = true;
-    follow(plan, course)
+    follow_with_groups(plan, course)
 }
 
 /// Like `run`, with an Iceberg table for each topic.
@@ -63,7 +70,7 @@ pub fn run_undo(plan: Plan) -> Result<Counts, Finding> {
 /// # Errors
 /// The violated invariants.
 pub fn run_tables(plan: Plan) -> Result<Counts, Finding> {
-    follow(plan, Course::with_tables(plan.seed, plan.steps))
+    follow_with_groups(plan, Course::with_tables(plan.seed, plan.steps))
 }
 
 /// Like `run`, for a short run with one disaster. It takes no random steps.
@@ -72,7 +79,7 @@ pub fn run_tables(plan: Plan) -> Result<Counts, Finding> {
 /// The violated invariants.
 pub fn run_disaster(plan: Plan) -> Result<Counts, Finding> {
     watch(plan, async move |event_log: EventLog| {
-        Disaster::new(plan.seed, event_log).live().await;
+        Disaster::new(plan.seed, plan.has_groups(), event_log).live().await;
     })
 }
 
@@ -96,6 +103,11 @@ pub fn find_planted(plan: Plan, mut seeds: impl Iterator<Item = u64>) -> Option<
         _ => run,
     };
     seeds.find_map(|seed| run(Plan { seed, ..plan }).err())
+}
+
+fn follow_with_groups(plan: Plan, mut course: Course) -> Result<Counts, Finding> {
+    course.features.groups = plan.has_groups();
+    follow(plan, course)
 }
 
 /// Runs one cluster through a given scenario.

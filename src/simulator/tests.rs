@@ -207,7 +207,8 @@ fn tables_survive_their_faults() {
 fn clusters_survive_their_faults() {
     for_seeds("", 2, |seed| {
         let plan = Plan { seed, steps: 40, is_loud: false, planted: None };
-        run(plan).unwrap_or_else(|finding| panic!("{}", text(&finding)));
+        let counts = run(plan).unwrap_or_else(|finding| panic!("{}", text(&finding)));
+        assert_eq!(counts.of(Event::SettledGroup), 2);
     });
 }
 
@@ -243,7 +244,12 @@ fn mirrors_survive_their_faults() {
 }
 
 /// Plants a mistake, and repeats `round` in some clusters. One of them must have a finding with `sign`.
-fn must_find(planted: &'static str, features: Features, round: &'static [Step], sign: &str) {
+pub(super) fn must_find(
+    planted: &'static str,
+    features: Features,
+    round: &'static [Step],
+    sign: &str,
+) {
     let mut findings = (0..10).filter_map(|seed| {
         let mut steps = round.iter().copied().cycle().take(24);
         let course = Course { features, steps: Box::new(move |_| steps.next()) };
@@ -274,8 +280,8 @@ fn planted_snapshot_with_one_batch_is_found() {
 
 #[test]
 fn planted_tombstones_that_go_by_time_are_found() {
-    let features = Features { compaction: true, ..Features::default() };
-    let round = &[Step::StayAway, Step::Wait, Step::Wait, Step::Wait, Step::Wait, Step::Wait];
+    let features = Features { compaction: true, tombstones: true, ..Features::default() };
+    let round = &[Step::Wait, Step::Wait, Step::Wait, Step::Wait, Step::StayAway, Step::Wait];
     must_find("tombstones-go-by-time", features, round, "ledger");
 }
 

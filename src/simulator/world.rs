@@ -119,6 +119,10 @@ impl World {
         self.join(clients.first).await;
         self.shared.is_fed.set(true);
         self.join(vec![clients.copier]).await;
+        if self.site.features.groups {
+            self.settle_groups().await;
+            clients.members.iter().for_each(JoinHandle::abort);
+        }
         // The followers learn what is committed with their next fetch.
         self.pass(Duration::from_secs(1)).await;
         self.replicas.check_again(&self.homes);

@@ -17,6 +17,7 @@ use vltava_metadata::Image;
 use vltava_protocol::error::ApiError;
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::stored::group::{GroupKey, GroupValue};
+use vltava_runtime::faults;
 
 /// A [`GroupOf`] without the type of its protocol.
 pub(crate) trait ModernGroup: Any {
@@ -134,6 +135,9 @@ impl<P: Protocol> ModernGroup for GroupOf<P> {
     }
 
     fn watch_all(&self, image: &Image, step: &mut Step) {
+        if faults::is_planted("group-loaded-without-sessions") {
+            return;
+        }
         let settings = P::settings(&step.settings).of_group(P::KIND, image, &self.id);
         for member in self.members.values() {
             let classic_ms = P::classic_session_ms(&member.profile);

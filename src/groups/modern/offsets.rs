@@ -6,6 +6,7 @@
 use super::any::ModernGroup;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{PartitionId, TopicId};
+use vltava_runtime::faults;
 
 /// A client that commits offsets.
 #[derive(Clone, Copy, Debug)]
@@ -47,6 +48,9 @@ pub(crate) fn check_commit<'a>(
     // Before version 3 of TxnOffsetCommit the request does not name the member.
     let is_unnamed = by.epoch == -1 && by.member_id.is_empty() && by.instance_id.is_none();
     if by.version.is_none() && is_unnamed {
+        return Ok(());
+    }
+    if faults::is_planted("group-removed-member-commits") && group.reader(by.member_id).is_none() {
         return Ok(());
     }
     let member = group.reader(by.member_id).ok_or(ErrorCode::UnknownMemberId)?;

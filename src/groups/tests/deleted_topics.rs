@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::builders::commit_of;
-use super::shard::Shard;
+use super::builders::{commit_of, context_of, join_of, sync_of};
+use super::shard::{Shard, full_name, subscription};
 use crate::request::{GroupReply, GroupRequest};
 use crate::settings::GroupSettings;
 use vltava_metadata::delta::Delta;
@@ -99,4 +99,29 @@ fn check_receipts(act: String) {
     let both = [0, 1].map(|partition| ("topic".to_owned(), partition, id(1)));
     assert_eq!(noted_on_load(deleted.clone(), &deleted), both);
     assert_eq!(noted_on_load(cluster(2), &deleted), [], "the window has ended");
+}
+
+#[test]
+fn members_leave_a_namesake_that_was_replaced_while_they_had_no_coordinator() {
+    let namesake = Some(id(1));
+    let source = vltava_protocol::undo::Source { namesake, ..Default::default() };
+    let change = Change::Restored("topic".into(), source);
+    let act = Act { time: 0, who: String::new(), change, undoes: None, account: None };
+    let record = own_settings::record(undo::source_key(id(2)), Some(encode(&act)));
+    let mut delta = Delta::new(&cluster(2));
+    delta.replay(&MetadataRecord::Config(record)).unwrap();
+    let restored = Arc::new(delta.apply(Default::default()).0);
+    let mut shard = shard();
+    let mut members_after_load = |name: &str| {
+        let request = join_of("", "range", subscription(&["topic"]));
+        shard.ask(GroupRequest::Join { request, context: context_of(3) });
+        shard.advance(5_000);
+        let generation = shard.machine.classic("g").unwrap().generation;
+        shard.ask(GroupRequest::Sync(sync_of("g", &full_name(name), generation)));
+        shard.ground.image = restored.clone();
+        shard.reload_since(&restored);
+        shard.machine.groups["g"].member_count()
+    };
+    assert_eq!(members_after_load("c-1"), 0);
+    assert_eq!(members_after_load("c-2"), 1, "this one has never read the namesake");
 }

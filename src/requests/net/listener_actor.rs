@@ -158,8 +158,10 @@ async fn accept(
             accepted
         };
         let accepted = tokio::select! {
-            accepted = next => accepted,
+            // Poll the branches in a fixed order, so that a simulation can repeat a run.
+            biased;
             _ = stopping.wait_for(|stopping| *stopping) => return drained(&spec.socket, alive).await,
+            accepted = next => accepted,
         };
         match accepted {
             Ok((stream, peer)) => {
@@ -188,6 +190,7 @@ async fn accept(
 async fn may(spec: &ListenerSpec, wanted: Admission, stopping: &mut watch::Receiver<bool>) -> bool {
     let mut admission = spec.admission.clone();
     tokio::select! {
+        biased;
         // An error means that the wanted admission level is never reached, because the node stops.
         admitted = admission.wait_for(|admission| *admission >= wanted) => admitted.is_ok(),
         _ = stopping.wait_for(|stopping| *stopping) => false,
@@ -301,6 +304,7 @@ async fn serve(
 ) {
     let watched = crate::api::injected::watch(&stream);
     let greeted = tokio::select! {
+        biased;
         greeted = greet(stream, &spec) => greeted,
         _ = shutdown.wait_for(|stopping| *stopping) => return,
     };

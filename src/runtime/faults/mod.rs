@@ -13,9 +13,10 @@ use std::cell::Cell;
 pub use points::{Held, hold, pass, plant};
 
 /// Every deliberate bug that tests can enable. Those that begin with `mirror-` need a run with two clusters,
-/// those with `disaster-` one with a disaster, and those with `table-` one with tables.
+/// those with `disaster-` one with a disaster, those with `table-` one with tables, and those with `group-` one
+/// with consumer groups.
 #[cfg(any(debug_assertions, feature = "faults"))]
-pub const PLANTED: [&str; 50] = [
+pub const PLANTED: [&str; 54] = [
     "acknowledged-before-replicated",
     "no-deduplication-after-election",
     "high-watermark-ahead",
@@ -47,6 +48,10 @@ pub const PLANTED: [&str; 50] = [
     "short-read-is-end",
     "snapshot-has-one-batch",
     "tombstones-go-by-time",
+    "group-old-generation-commits",
+    "group-removed-member-commits",
+    "group-offset-of-other-partition",
+    "group-loaded-without-sessions",
     "table-committed-twice",
     "table-living-file-deleted",
     "disaster-last-leader-leads",

@@ -67,11 +67,13 @@ async fn write(
 ) -> Result<Vec<Entry>, ClientError> {
     let mut batch = BatchBuilder::new().producer(id, epoch, sequence).transactional(true);
     let mut records = Vec::new();
+    let factor = if client.shared.site.features.tombstones { 4 } else { 1 };
     for _ in 0..=client.random.below(3) {
-        let keys = 1 + client.random.below(KEYS);
+        let keys = 1 + client.random.below(factor * KEYS);
         let key = client.random.below(keys) as u8;
         *next_value += 1;
-        let value = (client.random.below(10) > 0).then(|| format!("{}/{next_value}", client.name));
+        let value =
+            (client.random.below(10) >= factor).then(|| format!("{}/{next_value}", client.name));
         batch.append(client.clock.now(), Some(&[key]), value.as_deref().map(str::as_bytes));
         records.push((key, value.unwrap_or_default()));
     }

@@ -5,6 +5,7 @@
 pub(super) mod administrator;
 mod bookkeeper;
 mod committer;
+mod consumer;
 mod copier;
 mod member;
 pub(super) mod mover;
@@ -32,6 +33,7 @@ use tokio::task::JoinHandle;
 use crate::course::Features;
 use crate::deliveries::Deliveries;
 use crate::event_log::EventLog;
+use crate::groups::Groups;
 use crate::home::{BEGINNING, Site};
 use crate::known::Known;
 use crate::ledger::Ledger;
@@ -67,6 +69,7 @@ pub(super) struct Shared {
     pub(super) known: Rc<RefCell<Known>>,
     pub(super) ledger: Rc<RefCell<Ledger>>,
     pub(super) deliveries: Rc<RefCell<Deliveries>>,
+    pub(super) groups: Rc<RefCell<Groups>>,
     host: Host,
     pub(super) site: Rc<Site>,
     pub(super) changes: Rc<RefCell<tuner::Changes>>,
@@ -93,6 +96,7 @@ impl Shared {
             deliveries: Rc::new(RefCell::new(Deliveries::new(event_log.clone()))),
             host: network.host(site.ip_of(CLIENTS)),
             site: Rc::new(site.clone()),
+            groups: Rc::default(),
             changes: Rc::default(),
             kept: Rc::default(),
             producer_ids: Rc::default(),
@@ -315,6 +319,8 @@ pub(super) struct Running {
     pub(super) first: Vec<JoinHandle<()>>,
     /// The client that transactionally copies the records that the clients in `first` have written.
     pub(super) copier: JoinHandle<()>,
+    /// The members of the consumer groups, which run until their groups have settled.
+    pub(super) members: Vec<JoinHandle<()>>,
     /// The members of the share group, which also read the copied records.
     pub(super) workers: Vec<JoinHandle<()>>,
 }
@@ -356,5 +362,7 @@ pub(super) fn start(random: &mut Random, shared: &Shared) -> Running {
     }
     let workers = ["worker-1", "worker-2"].into_iter().filter(|_| features.share_group);
     let workers = workers.map(|name| task::spawn(worker::run(client(name)))).collect();
-    Running { first, copier: task::spawn(copier::run(client(copier::ID))), workers }
+    let copier = task::spawn(copier::run(client(copier::ID)));
+    let members = if features.groups { consumer::start(random, shared) } else { Vec::new() };
+    Running { first, copier, members, workers }
 }

@@ -91,6 +91,11 @@ fn creation(
     (topic, count, replicas): (&str, i32, i16),
 ) -> CreateTopicsRequest {
     let settings: &[_] = match topic {
+        LEDGER if client.shared.site.features.tombstones => &[
+            ("cleanup.policy", "compact"),
+            ("segment.ms", "1500"),
+            ("delete.retention.ms", "3000"),
+        ],
         LEDGER => &[
             ("cleanup.policy", "compact"),
             ("segment.ms", *client.random.one(&["1500", "4000", "12000"])),

@@ -16,6 +16,7 @@
 //! * The last copy of the metadata survives restarts. No producer id is handed out twice.
 //!
 //! Some disasters that leave a whole copy of everything also have the clients of an ordinary run, with its verdict.
+//! Power failures and wrong clocks then have its consumer groups too.
 
 mod census;
 mod histories;
@@ -111,12 +112,16 @@ fn places() -> impl Iterator<Item = TopicPartition> {
 
 impl Disaster {
     /// Draws the cluster. Its machines are switched off.
-    pub(super) fn new(seed: u64, event_log: EventLog) -> Self {
+    pub(super) fn new(seed: u64, has_groups: bool, event_log: EventLog) -> Self {
         let (kind, mut random) = (Kind::of(seed), Random::new(seed.rotate_left(32) ^ 0x5eed));
         let mut has = |percent| random.below(100) < percent;
         let has_applications = has(25) && !matches!(kind, Kind::ForcedElection | Kind::Refusals);
         let features = Features {
             disaster: true,
+            // Nothing may be written in a false history, and a coordinator writes when a session ends.
+            groups: has_groups
+                && has_applications
+                && matches!(kind, Kind::Blackout | Kind::WrongClock),
             directories: !has_applications && has(25),
             compaction: has_applications && has(25),
             tiering: (has_applications || kind == Kind::Refusals) && has(25),

@@ -3,15 +3,19 @@
 //! Faults may destroy what is kept, and then undo must refuse or warn. But after "Done" without a warning, and again
 //! after the same command a second time, each acknowledged record is back at its offset, and none that was deleted by
 //! an earlier act. The group has its offset, a namesake's records have moved, and a transaction is whole.
+//!
+//! In most deletions the members of the consumer groups read the topic all along, and must skip no record of it.
 
 mod operator;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
 use super::{Client, topics, transactions};
 use crate::counts::Event;
+use crate::groups::Undone;
 use vltava_client::admin::{self, partitions, settings};
 use vltava_client::offsets::{self, Committer};
 use vltava_client::requests;
@@ -25,6 +29,8 @@ use vltava_runtime::task;
 
 /// The time that the controller has for a change, in milliseconds.
 const CHANGE_MS: i32 = 5_000;
+/// The time in which members mostly get a partition, and consume from it.
+const MEMBERS_WAIT: Duration = Duration::from_secs(4);
 const GROUP: &str = "fig-eaters";
 
 type Records = BTreeMap<Offset, String>;
@@ -37,6 +43,7 @@ pub(super) async fn run(mut client: Client) {
         if one_round(&mut client, &name).await.is_none() {
             client.shared.event_log.count(Event::NotUndone, 1);
         }
+        client.shared.groups.borrow_mut().undone = None;
         client.succeeded();
         if client.is_over() {
             return;
@@ -123,6 +130,12 @@ async fn delete_topic(
     {
         client.pause(500).await;
     }
+    let has_members = client.shared.site.features.groups && client.random.below(4) > 0;
+    if has_members {
+        let undone = Undone { place: place.clone(), records: records.clone() };
+        client.shared.groups.borrow_mut().undone = Some(undone);
+        client.pause(4_000).await;
+    }
     let transaction = begin_transaction(client, name).await;
     // By its id: a copy of the request that arrives late must not hit a later topic of this name.
     while client.cluster.topic_id(name).is_none() {
@@ -142,6 +155,9 @@ async fn delete_topic(
         Some((offset, ending)) => ending.await.ok()?.map(|is_committed| (offset, is_committed)),
         None => None,
     };
+    if has_members && namesake.is_some() {
+        tokio::time::sleep(MEMBERS_WAIT).await;
+    }
     operator::undo(client, name, ": deleted").await?;
     for event in [Event::UndoneTopic, Event::UndoneAgain] {
         check(client, name, start, records, event).await;
@@ -153,6 +169,10 @@ async fn delete_topic(
             check_transaction(client, &place, offset, is_committed).await;
         }
         operator::repeat(client, name).await;
+    }
+    if has_members {
+        tokio::time::sleep(MEMBERS_WAIT).await;
+        client.shared.event_log.count(Event::UndoneWithMembers, 1);
     }
     Some(())
 }

@@ -1,0 +1,196 @@
+//! How a member gets its offsets, consumes and commits. It reports skipped records, and commits of fenced members.
+
+use tokio::time::Instant;
+
+use super::{Member, Part, Position};
+use crate::clients::{TIME_LIMIT_MS, records};
+use crate::counts::Event;
+use crate::groups::{Membership, Protocol, TOPIC};
+use vltava_client::{ClientError, fetch, partition, requests};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Offset, TopicPartition};
+
+/// The first version of OffsetCommit and of OffsetFetch with topic ids, and that of Fetch.
+const OFFSETS_BY_ID: i16 = 10;
+const FETCH_BY_ID: i16 = 13;
+/// The metadata of a commit that must be refused.
+const FENCED: &str = "fenced";
+
+impl Member {
+    /// Consumes the next records of a partition. Only a failure of the coordinator is an error.
+    pub(super) async fn consume(&mut self, part: Part) -> Result<(), ClientError> {
+        let position = match self.owned.get(&part).cloned().flatten() {
+            Some(position) => Some(position),
+            None => self.committed(part).await?,
+        };
+        let Some(mut position) = position else { return Ok(()) };
+        if self.read(&mut position).await.is_none() {
+            self.client.cluster.forget_leader(&position.place);
+        }
+        self.owned.insert(part, Some(position));
+        Ok(())
+    }
+
+    /// The position at the group's committed offset; none while the member or the coordinator lacks the topic.
+    async fn committed(&mut self, part: Part) -> Result<Option<Position>, ClientError> {
+        let (topic_id, partition) = part;
+        let is_it = |name: &&String| self.client.cluster.topic_id(name) == Some(topic_id);
+        let Some(name) = self.topics.iter().find(is_it) else { return Ok(None) };
+        let place = TopicPartition::new(name, partition);
+        let mut request = requests::committed(self.protocol.group(), "");
+        let group = &mut request.groups[0];
+        if self.protocol == Protocol::Consumer {
+            group.member_id = Some(self.membership.id.clone());
+            group.member_epoch = self.membership.epoch;
+        }
+        for topic in group.topics.iter_mut().flatten() {
+            topic.topic_id = topic_id;
+            topic.partition_indexes = vec![partition];
+        }
+        let answer = self.ask(&request, OFFSETS_BY_ID, TIME_LIMIT_MS).await?;
+        ClientError::check(answer.groups[0].error_code, None)?;
+        let mut partitions = answer.groups[0].topics.iter().flat_map(|it| &it.partitions);
+        let Some(found) = partitions.find(|it| it.error_code == 0) else { return Ok(None) };
+        if found.metadata.as_deref() == Some(FENCED) {
+            self.report(&format!("has stored a fenced commit for {place}"));
+        }
+        self.client.shared.event_log.count(Event::AssignedPartition, 1);
+        let offset = found.committed_offset.max(0);
+        let name = self.client.name;
+        self.client.shared.event_log.note(format!("{name} takes {place} over at {offset}"));
+        Ok(Some(Position { place, topic_id, offset, is_committed: false }))
+    }
+
+    /// Fetches once. If the position is ahead of the group, the fetch begins earlier, to show what is skipped.
+    async fn read(&mut self, position: &mut Position) -> Option<()> {
+        let shared = self.client.shared.clone();
+        let place = position.place.clone();
+        let undone = match &*place.topic {
+            TOPIC => None,
+            _ => {
+                Some(shared.groups.borrow().undone.clone().filter(|it| it.place == place)?.records)
+            }
+        };
+        let start = undone.as_ref().and_then(|all| all.keys().next().copied()).unwrap_or(0);
+        let next = shared.groups.borrow_mut().progress(self.protocol, &place).next();
+        let found = self.fetch(position, position.offset.min(next).max(start)).await?;
+        let mut groups = shared.groups.borrow_mut();
+        let consumed = &mut groups.progress(self.protocol, &place).consumed;
+        for (offset, value) in found {
+            let counts = undone.as_ref().is_none_or(|all| all.get(&offset) == Some(&value));
+            if offset < position.offset {
+                if counts && !consumed.contains(&offset) {
+                    self.report(&format!(
+                        "skips {place}@{offset}, and goes on at {}",
+                        position.offset
+                    ));
+                    break;
+                }
+                continue;
+            }
+            position.offset = offset + 1;
+            position.is_committed = false;
+            consumed.extend(counts.then_some(offset));
+            if undone.is_none() {
+                shared.known.borrow_mut().learn(&place, offset, &value, "consumed in a group");
+                shared.event_log.count(Event::GroupRecord, 1);
+            } else if counts {
+                // One record in a round, so that some are left at the deletion, and a namesake's position is ahead.
+                break;
+            }
+        }
+        Some(())
+    }
+
+    async fn fetch(&mut self, position: &Position, from: Offset) -> Option<Vec<(Offset, String)>> {
+        let place = &position.place;
+        let target = partition::Target::from(place).with_id(position.topic_id);
+        let request = fetch::request([target.read_from(from, 1 << 20)]);
+        let answer = self.client.ask_leader(place, &request, FETCH_BY_ID).await.ok()?;
+        let data = fetch::partitions(answer).ok()?.pop().filter(|it| it.error_code == 0)?;
+        let report = |error| self.report(&format!("cannot read {place}@{from}: {error}"));
+        Some(records::read(&data, from).map_err(report).ok()?.0)
+    }
+
+    /// Commits the positions that are new, until a response is missing.
+    pub(super) async fn commit_positions(&mut self) {
+        let membership = self.membership.clone();
+        for (part, position) in self.owned.clone() {
+            let Some(position) = position.filter(|it| !it.is_committed) else { continue };
+            if position.place.topic == TOPIC {
+                self.last_commits.insert(part.1, (membership.clone(), position.clone()));
+            }
+            let Ok(is_committed) = self.commit(&membership, &position).await else { return };
+            self.owned.insert(part, Some(Position { is_committed, ..position }));
+        }
+    }
+
+    /// Repeats commits of earlier epochs for partitions that others have taken over, as a slow thread would.
+    pub(super) async fn repeat_old_commits(&mut self) {
+        for (partition, (former, position)) in self.last_commits.clone() {
+            // In its present epoch a member may commit for any partition, as in Kafka.
+            if former.epoch < self.membership.epoch && self.is_fenced(&former, &position.place) {
+                self.last_commits.remove(&partition);
+                drop(self.commit(&former, &position).await);
+            }
+        }
+    }
+
+    fn is_fenced(&self, by: &Membership, place: &TopicPartition) -> bool {
+        let mut groups = self.client.shared.groups.borrow_mut();
+        place.topic == TOPIC && groups.progress(self.protocol, place).is_fenced(by)
+    }
+
+    /// Sends one commit, and returns whether it is accepted.
+    async fn commit(&mut self, by: &Membership, position: &Position) -> Result<bool, ClientError> {
+        let Position { place, offset, .. } = position;
+        let is_fenced = self.is_fenced(by, place);
+        let mut request = requests::commit(self.protocol.group(), &place.topic, *offset);
+        request.member_id.clone_from(&by.id);
+        request.generation_id_or_member_epoch = by.epoch;
+        let topic = &mut request.topics[0];
+        topic.topic_id = position.topic_id;
+        topic.partitions[0].partition_index = place.partition;
+        topic.partitions[0].committed_metadata = is_fenced.then(|| FENCED.to_owned());
+        // In the consumer protocol the name is enough: the coordinator knows whether the member has a namesake.
+        let version = OFFSETS_BY_ID - i16::from(self.protocol == Protocol::Consumer);
+        let sent = Instant::now();
+        let answer = self.ask(&request, version, TIME_LIMIT_MS).await?;
+        let code = answer.topics[0].partitions[0].error_code;
+        let shared = &self.client.shared;
+        match ErrorCode::from_code(code) {
+            Some(ErrorCode::None) if is_fenced => {
+                self.report(&format!(
+                    "has accepted a fenced commit for {place} in epoch {}",
+                    by.epoch
+                ));
+            }
+            Some(ErrorCode::None) => {
+                shared
+                    .groups
+                    .borrow_mut()
+                    .progress(self.protocol, place)
+                    .confirm(by, sent, *offset);
+                shared.event_log.count(Event::MemberCommit, 1);
+            }
+            Some(
+                ErrorCode::UnknownMemberId
+                | ErrorCode::IllegalGeneration
+                | ErrorCode::StaleMemberEpoch,
+            ) if is_fenced => {
+                let event = match self.protocol {
+                    Protocol::Classic => Event::FencedClassicCommit,
+                    Protocol::Consumer => Event::FencedConsumerCommit,
+                };
+                shared.event_log.count(event, 1);
+            }
+            _ => {}
+        }
+        Ok(code == 0)
+    }
+
+    fn report(&self, what: &str) {
+        let group = self.protocol.group();
+        self.client.shared.event_log.find(format!("{}: {group} {what}", self.client.name));
+    }
+}

@@ -1,0 +1,189 @@
+//! What the members of consumer groups were told, and the three demands on their coordinator.
+//!
+//! * **A fenced member commits nothing.** No clock tells whether a member is fenced, because each new coordinator gives
+//!   it a new session. The proof is another member's commit for its partition, which was sent after its assignment had
+//!   arrived, and was acknowledged. A commit without a response proves nothing.
+//! * **No record is skipped.** Each record below a member's position was consumed by some member. Records may come
+//!   twice: a commit can be lost or late, and a coordinator that is cut off has old offsets.
+//! * **The group settles.** After all faults its members stay in one epoch, each partition has one of them, and they
+//!   have consumed and committed all records.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::clients::topics;
+use crate::counts::Event;
+use crate::known::Known;
+use crate::world::{END_MAX, World};
+use vltava_protocol::types::{Offset, TopicPartition};
+
+/// The topic that all members read. Nothing deletes or compacts its records.
+pub(super) const TOPIC: &str = "apples";
+/// The number of members in each group.
+pub(super) const MEMBERS: usize = 3;
+/// Sessions are so short that many end in a run.
+pub(super) const SETTINGS: &[(&str, &str)] = &[
+    ("group.consumer.min.session.timeout.ms", "6000"),
+    ("group.consumer.session.timeout.ms", "6000"),
+];
+/// A settled group stays as it is for this time, in which each member sends a heartbeat.
+const STEADY: Duration = Duration::from_millis(2_500);
+const LOOK: Duration = Duration::from_millis(500);
+
+/// The protocols. Each has one group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Protocol {
+    Classic,
+    /// KIP-848.
+    Consumer,
+}
+
+impl Protocol {
+    pub(super) const ALL: [Self; 2] = [Self::Classic, Self::Consumer];
+
+    pub(super) const fn group(self) -> &'static str {
+        match self {
+            Self::Classic => "classic-group",
+            Self::Consumer => "consumer-group",
+        }
+    }
+}
+
+/// The identity under which a member commits.
+#[derive(Clone, Debug)]
+pub(super) struct Membership {
+    /// Empty before the member joins.
+    pub(super) id: String,
+    /// The generation or the member epoch; 0 while the member has to join.
+    pub(super) epoch: i32,
+    /// When the assignment arrived.
+    pub(super) since: Instant,
+}
+
+impl Membership {
+    pub(super) fn new(id: String, epoch: i32) -> Self {
+        Self { id, epoch, since: Instant::now() }
+    }
+}
+
+/// One group's progress in one partition.
+#[derive(Default)]
+pub(super) struct Progress {
+    pub(super) consumed: BTreeSet<Offset>,
+    /// The highest offset whose commit was acknowledged.
+    committed: Offset,
+    /// When each member id has sent its last commit that was acknowledged.
+    commits: BTreeMap<String, Instant>,
+}
+
+impl Progress {
+    /// The offset after the last consumed record.
+    pub(super) fn next(&self) -> Offset {
+        self.consumed.last().map_or(0, |last| last + 1)
+    }
+
+    /// Records that a commit was acknowledged.
+    pub(super) fn confirm(&mut self, member: &Membership, sent: Instant, offset: Offset) {
+        self.commits.insert(member.id.clone(), sent);
+        self.committed = self.committed.max(offset);
+    }
+
+    /// Whether it is proved that another member has taken the partition over.
+    pub(super) fn is_fenced(&self, member: &Membership) -> bool {
+        self.commits.iter().any(|(id, sent)| *id != member.id && *sent > member.since)
+    }
+}
+
+/// A further topic for the members, which is about to be deleted and brought back.
+#[derive(Clone)]
+pub(super) struct Undone {
+    pub(super) place: TopicPartition,
+    /// The records that must not be skipped. Those of a namesake may be, as in Kafka.
+    pub(super) records: BTreeMap<Offset, String>,
+}
+
+/// The epoch and the partitions of each member whose last round has succeeded, by its name.
+type Assignments = BTreeMap<&'static str, (i32, Vec<TopicPartition>)>;
+
+/// The state that the members of both groups share with the checks.
+#[derive(Default)]
+pub(super) struct Groups {
+    progress: BTreeMap<(Protocol, TopicPartition), Progress>,
+    assignments: [Assignments; 2],
+    pub(super) undone: Option<Undone>,
+    /// Set when all faults end. From then on no member stalls or leaves.
+    pub(super) is_calm: bool,
+}
+
+impl Groups {
+    pub(super) fn progress(&mut self, protocol: Protocol, place: &TopicPartition) -> &mut Progress {
+        self.progress.entry((protocol, place.clone())).or_default()
+    }
+
+    pub(super) const fn assignments(&mut self, protocol: Protocol) -> &mut Assignments {
+        &mut self.assignments[protocol as usize]
+    }
+
+    /// The epoch in which a group has settled, or what it still lacks.
+    fn settled(
+        &mut self,
+        protocol: Protocol,
+        places: &[TopicPartition],
+        known: &Known,
+    ) -> Result<i32, String> {
+        let members = self.assignments(protocol);
+        let epoch = members.values().next().map_or(0, |(epoch, _)| *epoch);
+        let agreeing = members.values().filter(|(other, _)| *other == epoch).count();
+        let mut owned = Vec::from_iter(members.values().flat_map(|(_, owned)| owned.clone()));
+        owned.sort_unstable();
+        if agreeing < MEMBERS || owned != places {
+            return Err(format!("its members have {members:?}"));
+        }
+        for place in places {
+            let Progress { consumed, committed, .. } = self.progress(protocol, place);
+            if let Some(offset) = known.kept(place).find(|it| !consumed.contains(it)) {
+                return Err(format!("nobody has consumed {place}@{offset}"));
+            }
+            if *committed < known.end(place) {
+                return Err(format!("{place} is committed only up to {committed}"));
+            }
+        }
+        Ok(epoch)
+    }
+}
+
+impl World {
+    /// Waits until both groups have settled. The producers must have ended.
+    pub(super) async fn settle_groups(&mut self) {
+        let mut places = topics::partitions(&self.site);
+        places.retain(|place| place.topic == TOPIC);
+        let began = Instant::now();
+        let mut changed = began;
+        let mut before = Ok(Vec::new());
+        while !self.event_log.has_findings() {
+            let settled = |protocol: Protocol| {
+                let mut groups = self.shared.groups.borrow_mut();
+                let epoch = groups.settled(protocol, &places, &self.shared.known.borrow());
+                epoch.map_err(|why| format!("{} does not settle: {why}", protocol.group()))
+            };
+            let epochs = Result::<Vec<_>, _>::from_iter(Protocol::ALL.map(settled));
+            if epochs != before {
+                changed = Instant::now();
+            }
+            if epochs.is_ok() && changed.elapsed() >= STEADY {
+                return self.event_log.count(Event::SettledGroup, Protocol::ALL.len());
+            }
+            if began.elapsed() >= END_MAX {
+                let restless = || "a group does not settle: it keeps rebalancing".to_owned();
+                return self.event_log.find(epochs.err().unwrap_or_else(restless));
+            }
+            before = epochs;
+            self.pass(LOOK).await;
+        }
+    }
+}
