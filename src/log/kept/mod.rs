@@ -134,7 +134,8 @@ impl Kept {
                 Some(found) => is_same_batch(&found.header, kept, is_compacted),
                 None => is_compacted && epochs.epoch_for_offset(offset) == Some(epoch),
             };
-            is_same && offset < committed
+            // The segments before the start are about to go.
+            is_same && (log.log_start_offset()..committed).contains(&offset)
         };
         let mut has_all = true;
         for entry in files.list(&self.path)? {
