@@ -137,7 +137,7 @@ impl PartitionView {
 }
 
 impl Log {
-    /// Reads the file at the opening, and adds the start that Kafka's files explain. The caller has not rewritten those.
+    /// Reads the file at the opening, and adds the start that Kafka's files explain, before those are rewritten.
     pub(super) fn load_removals(
         &mut self,
         explained: Offset,

@@ -1,8 +1,8 @@
 //! Decides what a follower does if its log starts before or after its leader's. Pure.
 //!
 //! A start needs a reason: retention, a command, or remote storage. A log that opens without one has lost its oldest
-//! records ([`vltava_log::removals`]). As a follower it copies the log anew before it joins the in-sync set. As a leader
-//! it moves no follower's start, and hands over to one that has the records.
+//! records ([`vltava_log::removals`]). As a follower it copies the log anew before it joins the in-sync set. As a
+//! leader it moves no follower's start, and hands over to one that has the records.
 
 use vltava_log::removals::Removals;
 use vltava_protocol::types::Offset;

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from confluent_kafka import Producer
 
 from drills.mirror_cluster import Batch, batches_of
 from drills.undo_drill import running
@@ -17,14 +16,12 @@ from support.dev_test import produce_request
 from support.gcs_server import crc32c
 from support.messages import Connection
 from support.node import until
+from support.replicas import COMPACTED, HASTY, compare, put, restart, status, stored, transact, transactional
 from support.stores import new_store
 from support.tiered_cluster import BROKER, EARLIEST_LOCAL, TIERED, Cluster, Topic, value
 from support.web import tool
 
 PLAIN = {"retention.ms": -1}
-COMPACTED = {"cleanup.policy": "compact"}
-# Compacts after each write, and keeps tombstones for a moment only.
-HASTY = COMPACTED | {"segment.ms": 1, "min.cleanable.dirty.ratio": 0, "delete.retention.ms": 100}
 # On a busy machine, a comparison in the background pauses for up to half a minute after each of its steps.
 BACKGROUND_SECONDS = 500
 
@@ -37,45 +34,6 @@ def nodes(tmp_path: Path) -> Iterator[Cluster]:
 
 def with_checksum(batch: bytes) -> bytes:
     return batch[:17] + base64.b64decode(crc32c(batch[21:])) + batch[21:]
-
-
-def put(topic: Topic, producer: Producer, key: str, text: str | None) -> None:
-    producer.produce(topic.name, text, key, topic.partition)
-    assert producer.flush(60) == 0
-
-
-def transact(topic: Topic, producer: Producer, text: str, commits: bool) -> None:
-    producer.begin_transaction()
-    put(topic, producer, text, text)
-    (producer.commit_transaction if commits else producer.abort_transaction)(60)
-
-
-def transactional(nodes: Cluster) -> Producer:
-    producer = nodes.producer(transactional_id="writer")
-    producer.init_transactions(60)
-    return producer
-
-
-def stored(nodes: Cluster, topic: Topic, broker: int) -> bytes:
-    try:
-        return b"".join(file.read_bytes() for file in nodes.segments(topic, broker))
-    except FileNotFoundError:
-        return stored(nodes, topic, broker)
-
-
-def restart(nodes: Cluster, topic: Topic, broker: int) -> None:
-    nodes.servers[broker].start()
-    nodes.until_up(broker)
-    until("all replicas are in sync", lambda: len(topic.state()["isr_nodes"]) == len(topic.state()["replica_nodes"]))
-
-
-def status(nodes: Cluster) -> str:
-    return tool("cluster", "status", "-b", nodes.address).stdout
-
-
-def compare(nodes: Cluster, topic: Topic) -> tuple[int, str]:
-    done = tool("replica-verification", "--broker-list", nodes.address, "--topics-include", topic.name, "--compare")
-    return done.returncode, done.stdout + done.stderr
 
 
 def until_equal(nodes: Cluster, topic: Topic) -> None:

@@ -97,41 +97,12 @@ pub(crate) fn carry_out(
             start.begin_anew(log, Cut::Passed)?;
         }
         Task::Append { after, records, leader } => {
-            let is_expected = (before.end, before.epoch) == (after.end, after.epoch);
-            match log.unconfirmed() {
-                Some(last) if is_expected && log.gap().is_none() => {
-                    return confirm(log, &last, &records, leader, history, now);
-                }
-                Some(_) => {}
-                None => log.trust()?,
+            if (before.end, before.epoch) == (after.end, after.epoch) {
+                return follow(log, &before, &records, leader, leader_epoch, start);
             }
-            if is_expected && before.is_doubtful {
-                cut_doubtful(log, &before, history, now)?;
-            }
-            if is_expected && !history.is_complete && cannot_be_compared(log, leader, leader_epoch)
-            {
-                start.restart(log)?;
-            }
-            if is_expected && has_unproven_tail(log, &records, leader, leader_epoch, history) {
-                return cut_unproven_tail(log, history, now);
-            }
-            if is_expected && !records.is_empty() {
-                let gap = gap_in(log, &records, leader, leader_epoch, history, now);
-                if let Some(from) =
-                    gap.filter(|_| log.size() > 0).and_then(|it| it.fetch_again_from())
-                {
-                    return fetch_again(log, from, history, now);
-                }
-                let complete_from = gap.map_or(0, |gap| gap.inherited(log.view().complete_from()));
-                log.before_copying(complete_from, leader.removals.map_or(0, |it| it.compacted_to))?;
-                extend(log, &records, start, leader_epoch)?;
-            }
-            if !is_expected {
-                // The fetcher that had the partition before may have appended.
-                sync_if_due(log, now)?;
-            }
-            adopt_high_watermark(log, leader);
-            start.adopt(log)?;
+            // The fetcher that had the partition before may have appended.
+            sync_if_due(log, now)?;
+            adopt(log, leader, start)?;
         }
         Task::Truncate(diverging) => {
             let offset = truncation(&log.view().epochs(), before.end, diverging);
@@ -146,20 +117,47 @@ pub(crate) fn carry_out(
     Ok(position(log))
 }
 
-/// Appends the leader's `records`.
-fn extend(
+/// Appends the leader's `records` at the position `before`, unless they show that the log must be cut first.
+fn follow(
     log: &mut Log,
+    before: &Position,
     records: &Bytes,
-    start: LeaderStart,
+    leader: LeaderOffsets,
     leader_epoch: LeaderEpoch,
-) -> Result<(), Error> {
-    let end = log.log_end_offset();
-    // If the append fails, still adopt the leader's log start: on a full disk only deletion frees space.
-    append(log, records, leader_epoch, start.now).inspect_err(|_| drop(start.adopt(log)))?;
-    if log.log_end_offset() == end {
-        return Err(without_effect("no record was appended"));
+    start: LeaderStart,
+) -> Result<Position, Error> {
+    let LeaderStart { history, now, .. } = start;
+    match log.unconfirmed() {
+        Some(last) if log.gap().is_none() => {
+            return confirm(log, &last, records, leader, history, now);
+        }
+        Some(_) => {}
+        None => log.trust()?,
     }
-    Ok(())
+    if before.is_doubtful {
+        cut_doubtful(log, before, history, now)?;
+    }
+    if !history.is_complete && cannot_be_compared(log, leader, leader_epoch) {
+        start.restart(log)?;
+    }
+    if has_unproven_tail(log, records, leader, leader_epoch, history) {
+        return cut_unproven_tail(log, history, now);
+    }
+    if !records.is_empty() {
+        let gap = gap_in(log, records, leader, leader_epoch, history, now);
+        if let Some(from) = gap.filter(|_| log.size() > 0).and_then(|it| it.fetch_again_from()) {
+            return fetch_again(log, from, history, now);
+        }
+        let complete_from = gap.map_or(0, |gap| gap.inherited(log.view().complete_from()));
+        log.before_copying(complete_from, leader.removals.map_or(0, |it| it.compacted_to))?;
+        let end = log.log_end_offset();
+        // If the append fails, still adopt the leader's log start: on a full disk only deletion frees space.
+        append(log, records, leader_epoch, now).inspect_err(|_| drop(start.adopt(log)))?;
+        if log.log_end_offset() == end {
+            return Err(without_effect("no record was appended"));
+        }
+    }
+    adopt(log, leader, start).map(|()| position(log))
 }
 
 /// Compares the `last` batch of a log from an abandoned history with the leader's `records` at that offset. If both are
@@ -390,14 +388,15 @@ fn append(
     }
 }
 
-/// Adopts the leader's high watermark, as far as this log reaches.
-fn adopt_high_watermark(log: &mut Log, leader: LeaderOffsets) {
+/// Adopts the leader's high watermark and log start offset, as far as this log reaches.
+fn adopt(log: &mut Log, leader: LeaderOffsets, start: LeaderStart) -> Result<(), Error> {
     let known = log.view().high_watermark();
     let committed = leader.high_watermark.min(log.log_end_offset());
     // A new leader may report a lower high watermark for a while. Records that were committed stay committed.
     if committed > known {
         log.set_high_watermark(committed);
     }
+    start.adopt(log)
 }
 
 /// The offset at which a log that ends at `end` is cut, so that it agrees with a leader in which `diverging` is the end

@@ -8,7 +8,6 @@ use crate::api::context::Call;
 use crate::api::fetch_session::Wanted;
 use vltava_client::identity;
 use vltava_log::removals::Removals;
-use vltava_log::view::PartitionView;
 use vltava_metadata::support;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, NodeId, Offset};
@@ -77,19 +76,22 @@ impl Follower {
         replica.is_in_sync(self.id)
     }
 
-    /// The offset from which on the log has all tombstones and markers, if the follower at `from` needs to know. Called
-    /// after the records were read, since compaction raises it before it replaces them.
-    pub(super) fn complete_from(
+    /// Tells a follower at `from` that lags how far tombstones and markers are gone. Called after the records were
+    /// read, since compaction raises that offset before it replaces them.
+    pub(super) fn explain_gaps(
         &self,
         replica: &Replica,
-        view: &PartitionView,
         from: Offset,
-    ) -> Option<Offset> {
+        compacted_to: Offset,
+        read: &mut Read,
+    ) {
+        let view = replica.shared_view();
         // A follower counts as in sync before the gap at the end of a log, so it must not cut its own because of that.
-        if view.behind_gap(from) > from {
-            return Some(from);
+        let is_in_final_gap = view.behind_gap(from) > from;
+        if is_in_final_gap || from < view.high_watermark() || !self.is_in_sync(replica) {
+            read.complete_from = Some(if is_in_final_gap { from } else { view.complete_from() });
+            read.removals = Some(Box::new(Removals { compacted_to, ..view.removals() }));
         }
-        (from < view.high_watermark() || !self.is_in_sync(replica)).then(|| view.complete_from())
     }
 
     /// Whether the leader needs no further progress report from this follower until the partition changes.

@@ -422,18 +422,11 @@ async fn try_read(
     let rest = if found.is_empty() && !is_cut { Rest::Nothing } else { Rest::Unknown };
     let gap_end = if found.is_empty() { found.next_offset } else { NONE.into() };
     let sent = limits.streams().then(|| sent(&view, found.next_offset));
-    let complete_from = limits.follower.filter(|_| !found.is_empty());
-    let complete_from = complete_from.and_then(|it| it.complete_from(replica, &view, from));
-    let removals = complete_from
-        .map(|_| Box::new(Removals { compacted_to: found.compacted_to, ..view.removals() }));
+    let mut empty = Read { sent, next_offset: found.next_offset, ..Read::without_records(data) };
+    if let Some(follower) = limits.follower.filter(|_| !found.is_empty()) {
+        follower.explain_gaps(replica, from, found.compacted_to, &mut empty);
+    }
     let (slices, end) = (found.slices, Some(up_to));
-    let empty = Read {
-        sent,
-        complete_from,
-        removals,
-        next_offset: found.next_offset,
-        ..Read::without_records(data)
-    };
     Ok(Read { slices, counted, is_behind, gap_end, leader_epoch, end, traffic, rest, ..empty })
 }
 

@@ -1,0 +1,146 @@
+"""What a replica lacks is decided by stored facts: its oldest segments, a tombstone, or a transaction's first batch."""
+
+import os
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from confluent_kafka import KafkaException
+
+from drills.undo_drill import running
+from support.node import until
+from support.replicas import COMPACTED, HASTY, compare, put, restart, status, stored, transact, transactional
+from support.tiered_cluster import BEGIN, BROKER, EARLIEST, LATEST, Cluster, Topic, value, values
+
+# Each segment has two records.
+SEGMENTED = {"retention.ms": -1, "segment.ms": 1500}
+
+
+@pytest.fixture
+def nodes(tmp_path: Path) -> Iterator[Cluster]:
+    with running(tmp_path, 3, **{"log.cleaner.backoff.ms": 50, "undo.window.ms": 0}) as nodes:
+        yield nodes
+
+
+def remove_segments(nodes: Cluster, topic: Topic, broker: int, which: slice = slice(2)) -> None:
+    for segment in nodes.segments(topic, broker)[which]:
+        for file in segment.parent.glob(f"{segment.stem}.*"):
+            file.unlink()
+
+
+def kept(nodes: Cluster, topic: Topic, broker: int, kind: str) -> bytes:
+    folder = nodes.segments(topic, broker)[0].parent
+    return b"".join(file.read_bytes() for file in folder.glob(f"{kind}.*/*.log"))
+
+
+def with_distinct_keys(nodes: Cluster) -> Topic:
+    """A compacted topic on the brokers 2 and 3, with four segments of one batch."""
+    topic = nodes.create([2, 3], settings=COMPACTED | SEGMENTED | {"min.compaction.lag.ms": 86_400_000})
+    producer = nodes.producer(batch_num_messages=100, linger_ms=10_000)
+    for number in range(400):
+        producer.produce(topic.name, value(number), str(number), 0, timestamp=BEGIN + number // 100 * 2000)
+    assert producer.flush(60) == 0
+    return topic
+
+
+def test_a_follower_fetches_its_oldest_segments_again(nodes: Cluster) -> None:
+    topic = nodes.create([2, 3], settings=SEGMENTED).produce(0, 8)
+    nodes.servers[3].stop()
+    remove_segments(nodes, topic, 3)
+    restart(nodes, topic, 3)
+    topic.move([3, 2])
+    assert topic.read() == values(0, 8)
+
+
+def test_a_leader_without_its_oldest_segments_hands_over_also_after_another_restart(nodes: Cluster) -> None:
+    topic = nodes.create([2, 3], settings=SEGMENTED).produce(0, 8)
+    nodes.servers[2].stop()
+    topic.until_led_by(3)
+    nodes.servers[3].stop()
+    remove_segments(nodes, topic, 3)
+    nodes.servers[3].start()
+    topic.until_led_by(3)
+    assert topic.offset(EARLIEST) == 4
+    nodes.servers[3].stop()
+    nodes.servers[3].start()
+    restart(nodes, topic, 2)
+    topic.until_offset(EARLIEST, 0, broker=3)
+    topic.move([3, 2])
+    assert topic.read() == values(0, 8)
+
+
+def test_a_loss_from_before_the_upgrade_is_reported_and_followers_set_their_records_aside(nodes: Cluster) -> None:
+    topic = with_distinct_keys(nodes)
+    nodes.servers[3].stop()
+    remove_segments(nodes, topic, 3)
+    # Kafka and earlier releases move the first epoch to the first segment when they open the log.
+    nodes.segments(topic, 3)[0].with_name("leader-epoch-checkpoint").write_text("0\n1\n0 200\n")
+    restart(nodes, topic, 3)
+    until("it is found", lambda: "0 to 199 differ between broker 3 and broker 2" in compare(nodes, topic)[1])
+    topic.move([3, 2])
+    until("the records are set aside", lambda: "are set aside" in status(nodes))
+    assert all(value(number) in kept(nodes, topic, 2, "aside") for number in range(200))
+
+
+def test_followers_keep_what_only_the_leaders_retention_deletes_but_obey_a_command(nodes: Cluster) -> None:
+    topic = nodes.create([2, 3], settings={"segment.ms": 1500}).produce(0, 8)
+    topic.delete_records(2)
+    assert kept(nodes, topic, 3, "tail") == kept(nodes, topic, 3, "aside") == b""
+    changed = {"name": "log.retention.ms", "config_operation": 0, "value": "1000"}
+    resource = {"resource_type": BROKER, "resource_name": "2", "configs": [changed]}
+    nodes.ask("IncrementalAlterConfigs", 1, {"resources": [resource]}, 2)
+    topic.until_offset(EARLIEST, 8, broker=3)
+    assert all(value(number) in kept(nodes, topic, 3, "tail") for number in range(2, 8))
+
+
+def test_a_missing_segment_among_large_batches_is_found_and_outlasts_a_restart(nodes: Cluster) -> None:
+    topic = with_distinct_keys(nodes)
+    nodes.servers[3].stop()
+    remove_segments(nodes, topic, 3, slice(1, 2))
+    restart(nodes, topic, 3)
+    line = "offsets from 100 to 199 differ"
+    until("it is found", lambda: line in compare(nodes, topic)[1])
+    nodes.servers[2].stop()
+    restart(nodes, topic, 2)
+    until("it is still shown", lambda: line in status(nodes))
+
+
+def test_an_old_disk_misses_no_tombstone_whatever_the_settings_are_now(nodes: Cluster, tmp_path: Path) -> None:
+    def is_tombstone_gone() -> bool:
+        put(topic, producer, "clock", "tick")
+        return b"deleted" not in stored(nodes, topic, 2)
+
+    topic = nodes.create([2, 3], settings=HASTY)
+    producer = nodes.producer()
+    put(topic, producer, "deleted", "a deleted value")
+    nodes.servers[3].stop()
+    disk = nodes.segments(topic, 3)[0].parent
+    shutil.copytree(disk, tmp_path / "backup")
+    restart(nodes, topic, 3)
+    put(topic, producer, "deleted", None)
+    until("the tombstone goes", is_tombstone_gone)
+    topic.alter({"delete.retention.ms": 86_400_000})
+    nodes.servers[3].stop()
+    shutil.rmtree(disk)
+    shutil.copytree(tmp_path / "backup", disk)
+    restart(nodes, topic, 3)
+    topic.move([3, 2])
+    assert set(topic.read()) == {b"tick"}
+
+
+def test_a_transaction_whose_first_batch_is_lost_after_an_abort_does_not_commit(nodes: Cluster) -> None:
+    topic = nodes.create([2], settings={"retention.ms": -1})
+    producer = transactional(nodes)
+    transact(topic, producer, "earlier", commits=False)
+    topic.until_offset(LATEST, 2)
+    size = len(stored(nodes, topic, 2))
+    producer.begin_transaction()
+    put(topic, producer, "debit", "debit")
+    nodes.servers[2].kill()
+    os.truncate(nodes.segments(topic, 2)[-1], size)
+    restart(nodes, topic, 2)
+    producer.produce(topic.name, "credit")
+    with pytest.raises(KafkaException, match="(?i)order"):
+        producer.commit_transaction(60)
+    assert b"credit" not in stored(nodes, topic, 2)
