@@ -177,7 +177,7 @@ mod tests {
     use super::*;
     use vltava_protocol::types::LeaderEpoch;
     use vltava_protocol::wire::records::{BatchBuilder, RecordHeader};
-    use vltava_replicas::tombstones::has_gaps;
+    use vltava_replicas::tombstones::end_of_gaps;
 
     const AT: Point = Point { offset: 10, epoch: 5 };
 
@@ -250,9 +250,10 @@ mod tests {
     #[test]
     fn gaps_are_found_before_between_and_within_batches() {
         let whole = compacted(b"a", &[10, 11, 12]);
-        assert!(!has_gaps(&[whole.clone(), batch(13, 5)].concat(), 10));
-        assert!(has_gaps(&whole, 9) && has_gaps(&[whole, batch(14, 5)].concat(), 10));
-        assert!(has_gaps(&compacted(b"a", &[10, 12]), 10));
+        assert_eq!(end_of_gaps(&[whole.clone(), batch(13, 5)].concat(), 10), None);
+        assert_eq!(end_of_gaps(&whole, 9), Some(10));
+        assert_eq!(end_of_gaps(&[whole, batch(14, 5)].concat(), 10), Some(14));
+        assert_eq!(end_of_gaps(&compacted(b"a", &[10, 12]), 10), Some(13));
     }
 
     #[test]

@@ -105,8 +105,7 @@ fn a_digest_of_keys_is_the_same_however_far_a_log_is_compacted() {
 #[test]
 fn a_digest_of_keys_may_begin_at_any_offset_of_a_large_batch() {
     let mut log = reopen(&memory(), 0);
-    let mut batch =
-        vltava_protocol::wire::records::BatchBuilder::new().partition_leader_epoch(EPOCH);
+    let mut batch = BatchBuilder::new().partition_leader_epoch(EPOCH);
     (0..100).for_each(|key| batch.append(NOW, Some(&[key]), Some(&[])));
     log.append_as_follower(&batch.build(), EPOCH, NOW).unwrap();
     let sum = |from, to| {
