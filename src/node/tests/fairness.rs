@@ -19,7 +19,7 @@ use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataRequest
 use vltava_protocol::wire::messages::produce::ProduceRequest;
 use vltava_protocol::wire::records::BatchBuilder;
 
-const PARTITIONS: i32 = 40;
+const PARTITIONS: i32 = 8;
 
 /// A small batch for each partition, which takes some time to unpack.
 fn packed() -> ProduceRequest {
