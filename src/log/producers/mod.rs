@@ -229,7 +229,9 @@ impl Producers {
         match candidate.marker {
             Some(marker) => {
                 let (epoch, version) = (marker.coordinator_epoch, candidate.transaction_version);
-                entry.may_leave_gap = entry.epoch == NO_PRODUCER_EPOCH
+                // A marker of a later epoch ends `was_away`, though the epoch's batches went to the namesake.
+                entry.may_leave_gap |= entry.epoch == NO_PRODUCER_EPOCH
+                    || was_away
                     || marker.aborted && entry.epoch == header.producer_epoch;
                 let first = entry.end_transaction(header, epoch, version, candidate.origin)?;
                 self.completed.extend(first.map(|first_offset| CompletedTxn {

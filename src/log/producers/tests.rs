@@ -389,3 +389,20 @@ fn a_gap_after_an_abort_is_refused_unless_the_topic_was_just_restored() {
         assert_eq!(staged.unwrap_err().code, ErrorCode::OutOfOrderSequenceNumber);
     }
 }
+
+#[test]
+fn a_producer_goes_on_in_a_restored_topic_that_got_the_marker_of_its_namesake() {
+    let mut producers = Producers::default();
+    producers.replay(&header(1, 2, 0, 0, 1), None);
+    let commit = Marker { aborted: false, coordinator_epoch: 0 };
+    for (header, marker) in [(header(1, 3, -1, 1, 1), Some(commit)), (header(1, 3, 16, 2, 1), None)]
+    {
+        let restored = Candidate {
+            restored_end: 1,
+            gaps_until: Some(Millis::MAX),
+            marker,
+            ..candidate(&header)
+        };
+        assert_eq!(producers.stage(&restored).map_err(|error| error.code), Ok(Staged::Fresh));
+    }
+}

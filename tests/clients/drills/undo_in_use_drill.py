@@ -32,7 +32,7 @@ def insist(call: Callable[[], None]) -> None:
         try:
             return call()
         except KafkaException as error:
-            if not error.args[0].retriable():
+            if error.args[0].fatal() or not error.args[0].retriable():
                 raise
 
 
