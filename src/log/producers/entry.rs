@@ -165,14 +165,13 @@ impl ProducerEntry {
         (header.producer_epoch == self.epoch && is_earlier).then_some(*first)
     }
 
-    /// Whether the batch leaves out only sequence numbers of an ended transaction. librdkafka does that after it has
-    /// lost a partition, and ends if it is refused. But a gap is also the only sign that a crash has taken the first
-    /// batches of a transaction. So a topic that was not restored allows none after a batch of its own.
+    /// Whether the batch may leave out only sequence numbers that went to another topic of this name. A crash that has
+    /// taken the first batches of a transaction looks the same, so the batch is refused. But the usual error would end
+    /// librdkafka's producer, while `UNKNOWN_PRODUCER_ID` makes it abort, and go on in a new epoch.
     pub(super) fn leaves_gap(&self, candidate: &Candidate<'_>) -> bool {
         let header = candidate.header;
         self.may_leave_gap
             && candidate.gaps_until.is_some_and(|until| self.last_timestamp <= until)
-            && (candidate.restored_end > 0 || self.batches().is_empty())
             && header.producer_epoch == self.epoch
             && header.base_sequence > self.last_sequence().saturating_add(1)
     }

@@ -245,12 +245,20 @@ impl Producers {
             None if header.is_control() => return Ok(Staged::Fresh),
             None => {
                 self.check_verification_guard(candidate, &entry)?;
-                let is_unknown = entry.epoch == NO_PRODUCER_EPOCH || entry.leaves_gap(candidate);
+                let is_unknown = entry.epoch == NO_PRODUCER_EPOCH;
                 let may_skip = is_unknown || was_away && !candidate.may_overtake;
                 match entry.append(header, candidate.origin, self.verifications.get(id), may_skip) {
                     // The producer must retry in order, as one that the log does not know.
                     Err(error) if was_away && error.code == ErrorCode::OutOfOrderSequenceNumber => {
                         return Err(ErrorCode::UnknownProducerId.into());
+                    }
+                    Err(error)
+                        if error.code == ErrorCode::OutOfOrderSequenceNumber
+                            && entry.leaves_gap(candidate) =>
+                    {
+                        // Without a message the producer is told to retry, and with one to abort.
+                        let message = error.message.filter(|_| !candidate.may_overtake);
+                        return Err(ApiError { code: ErrorCode::UnknownProducerId, message });
                     }
                     appended => appended?,
                 }

@@ -352,34 +352,35 @@ fn a_producer_that_has_written_to_a_namesake_goes_on_in_the_restored_topic() {
 }
 
 #[test]
-fn after_an_undo_a_producer_may_leave_out_the_numbers_of_an_aborted_transaction() {
+fn a_gap_in_a_namesake_fails_the_transaction_but_not_its_producer() {
     let mut producers = Producers::default();
     let mut offer = |header: BatchHeader, aborted: Option<bool>, may_overtake| {
         producers.begin();
         let marker = aborted.map(|aborted| Marker { aborted, coordinator_epoch: 0 });
-        let restored =
-            Candidate { restored_end: 1, gaps_until: Some(Millis::MAX), ..candidate(&header) };
-        let staged = producers.stage(&Candidate { marker, may_overtake, ..restored });
+        let namesake = Candidate { gaps_until: Some(Millis::MAX), ..candidate(&header) };
+        let staged = producers.stage(&Candidate { marker, may_overtake, ..namesake });
         producers.keep();
-        staged.map(drop).map_err(|error| error.code)
+        staged.map(drop).map_err(|error| (error.code, error.message.is_some()))
     };
-    let out_of_order = Err(ErrorCode::OutOfOrderSequenceNumber);
+    let out_of_order = Err((ErrorCode::OutOfOrderSequenceNumber, true));
+    let [retry, abort] =
+        [false, true].map(|is_final| Err((ErrorCode::UnknownProducerId, is_final)));
     // The transaction's batches have gone to a deleted topic of this name, and only its marker has come here.
     assert_eq!(offer(header(1, 0, -1, 0, 1), Some(true), false), Ok(()));
-    assert_eq!(offer(header(1, 0, 32, 1, 1), None, true), Err(ErrorCode::UnknownProducerId));
-    assert_eq!(offer(header(1, 0, 32, 1, 1), None, false), Ok(()));
-    assert_eq!(offer(header(1, 0, 40, 2, 1), None, false), out_of_order);
-    assert_eq!(offer(header(1, 0, -1, 2, 1), Some(false), false), Ok(()));
-    assert_eq!(offer(header(1, 0, 40, 3, 1), None, false), out_of_order, "it has committed");
-    assert_eq!(offer(header(1, 0, -1, 3, 1), Some(true), false), Ok(()));
-    assert_eq!(offer(header(1, 0, 7, 4, 1), None, false), out_of_order);
-    assert_eq!(offer(header(1, 0, 40, 4, 1), None, false), Ok(()));
+    assert_eq!(offer(header(1, 0, 32, 1, 1), None, true), retry);
+    assert_eq!(offer(header(1, 0, 32, 1, 1), None, false), abort);
+    assert_eq!(offer(header(1, 1, 0, 1, 1), None, false), Ok(()));
+    assert_eq!(offer(header(1, 1, 40, 2, 1), None, false), out_of_order);
+    assert_eq!(offer(header(1, 1, -1, 2, 1), Some(false), false), Ok(()));
+    assert_eq!(offer(header(1, 1, 40, 3, 1), None, false), out_of_order, "it has committed");
+    assert_eq!(offer(header(1, 1, -1, 3, 1), Some(true), false), Ok(()));
+    assert_eq!(offer(header(1, 1, 40, 4, 1), None, false), abort);
 }
 
 #[test]
-fn a_gap_after_an_abort_is_refused_unless_the_topic_was_just_restored() {
-    // An ordinary topic, one that only has the name of a deleted one, and one that was restored long ago.
-    for (restored_end, gaps_until) in [(0, None), (0, Some(Millis::MAX)), (1, Some(Millis::MIN))] {
+fn a_gap_after_an_abort_gets_kafkas_error_in_other_topics() {
+    // An ordinary topic, and one that was restored long ago.
+    for (restored_end, gaps_until) in [(0, None), (1, Some(Millis::MIN))] {
         let mut producers = Producers::default();
         producers.replay(&header(1, 0, 0, 1, 1), None);
         producers
@@ -395,14 +396,17 @@ fn a_producer_goes_on_in_a_restored_topic_that_got_the_marker_of_its_namesake() 
     let mut producers = Producers::default();
     producers.replay(&header(1, 2, 0, 0, 1), None);
     let commit = Marker { aborted: false, coordinator_epoch: 0 };
-    for (header, marker) in [(header(1, 3, -1, 1, 1), Some(commit)), (header(1, 3, 16, 2, 1), None)]
-    {
+    for (header, marker, verdict) in [
+        (header(1, 3, -1, 1, 1), Some(commit), Ok(Staged::Fresh)),
+        (header(1, 3, 16, 2, 1), None, Err(ErrorCode::UnknownProducerId)),
+        (header(1, 4, 0, 2, 1), None, Ok(Staged::Fresh)),
+    ] {
         let restored = Candidate {
             restored_end: 1,
             gaps_until: Some(Millis::MAX),
             marker,
             ..candidate(&header)
         };
-        assert_eq!(producers.stage(&restored).map_err(|error| error.code), Ok(Staged::Fresh));
+        assert_eq!(producers.stage(&restored).map_err(|error| error.code), verdict);
     }
 }

@@ -52,7 +52,7 @@ pub struct Settings {
     /// The first leader epoch of a topic that began with kept records.
     pub restored_in: Option<LeaderEpoch>,
     /// If the topic was restored, or has the name of one that can be: the time by which the transactions have ended
-    /// that wrote to the other topic of this name. Their producers may leave out sequence numbers.
+    /// that wrote to the other topic of this name. A gap in their sequence numbers does not end their producers.
     pub gaps_until: Option<Millis>,
 }
 

@@ -1,5 +1,5 @@
-//! The names under which undo keeps a deleted topic, or has restored one. Only a topic with such a name relaxes the
-//! check of sequence numbers, for the transactions that began in its predecessor.
+//! The names under which undo keeps a deleted topic, or has restored one. Only in a topic with such a name
+//! does a gap in sequence numbers get a milder error, for the transactions that began in its predecessor.
 
 use std::collections::BTreeMap;
 

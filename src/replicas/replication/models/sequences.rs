@@ -3,6 +3,7 @@
 use std::fmt;
 
 use vltava_log::producers::{Candidate, Marker, Origin, Producers, Staged, VerificationGuard};
+use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::records::{BatchBuilder, BatchHeader, NO_SEQUENCE};
 use vltava_testing::search::{Model, finds, holds};
@@ -37,6 +38,8 @@ struct World {
     /// What an undo has left in the topic's settings.
     gaps_until: Option<Millis>,
     restored_end: Offset,
+    /// A planted mistake: the log takes the batch where it should tell the producer to abort.
+    takes_gaps: bool,
     log: Vec<Batch>,
     epoch: i16,
     /// The sequence numbers of the open transaction.
@@ -90,6 +93,9 @@ impl World {
                 self.log.push(batch);
             }
             Ok(Staged::Duplicate(_)) => assert!(self.log.contains(&batch), "a batch is dropped"),
+            Err(error) if self.takes_gaps && error.code == ErrorCode::UnknownProducerId => {
+                self.log.push(batch);
+            }
             Err(_) => self.is_refused = true,
         }
     }
@@ -166,13 +172,14 @@ impl fmt::Display for World {
 #[test]
 fn the_search_finds_nothing() {
     holds("sequences", &World::new(3, 2, 1));
-    let restored = World { gaps_until: Some(NOW - 1), restored_end: 1, ..World::new(3, 2, 1) };
-    holds("sequences long after an undo", &restored);
+    let namesake = World { gaps_until: Some(NOW), ..World::new(3, 2, 1) };
+    holds("sequences after a deletion", &namesake);
+    holds("sequences after an undo", &World { restored_end: 1, ..namesake });
 }
 
 #[test]
 fn the_search_finds_a_gap_that_any_abort_allows() {
-    let planted = World { gaps_until: Some(Millis::MAX), restored_end: 1, ..World::new(3, 2, 1) };
+    let planted = World { gaps_until: Some(NOW), takes_gaps: true, ..World::new(3, 2, 1) };
     assert_eq!(finds("commits with a gap", &planted), 5);
 }
 

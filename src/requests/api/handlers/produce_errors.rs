@@ -14,12 +14,15 @@ use vltava_protocol::wire::records::{self, Rejected};
 use vltava_replicas::partition::replica::Replica;
 
 pub(super) fn failure(index: i32, replica: &Replica, error: ApiError) -> PartitionProduceResponse {
+    let is_gap = error.code == ErrorCode::UnknownProducerId && error.message.is_some();
     PartitionProduceResponse {
         index,
         error_code: error.code.code(),
         base_offset: -1,
         current_leader: current_leader(error.code, Some(replica)),
-        error_message: if sends_message(&error) { error.message } else { None },
+        error_message: if sends_message(&error) || is_gap { error.message } else { None },
+        // After −1 Java's producer would retry for ever, and after a later start it might number its batches anew.
+        log_start_offset: if is_gap { 0 } else { -1 },
         ..Default::default()
     }
 }
@@ -33,6 +36,9 @@ pub(super) fn note_failure(
     response: &mut PartitionProduceResponse,
 ) {
     let Some(code) = ErrorCode::from_code(response.error_code) else { return };
+    // With a message, the log has refused a gap for good. The producer gets that error, and will not retry.
+    let is_final = code == ErrorCode::UnknownProducerId && response.error_message.is_some();
+    let code = if is_final { ErrorCode::OutOfOrderSequenceNumber } else { code };
     refused_batches::note(call, (name, id, response.index), batch, code);
     if code == ErrorCode::UnknownProducerId {
         let text = "The partition does not know this producer. Retry, earliest batch first.";
