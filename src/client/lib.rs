@@ -30,6 +30,7 @@ pub mod cluster;
 pub mod connection;
 pub mod consumer;
 mod controllers;
+pub mod events;
 mod failure;
 pub mod fetch;
 pub mod healer;

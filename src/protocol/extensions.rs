@@ -74,6 +74,9 @@ pub mod tag {
     /// In the partitions of AlterPartition, and in the metadata records of partitions: the records of earlier epochs
     /// that a leader commits ([`crate::log_ends::Inherited`]).
     pub const INHERITED: u32 = 30_396;
+    /// In DescribeLogDirs: asks for the cluster's history, and returns it. In ApiVersions, between a node and the
+    /// active controller: the events that the other lacks ([`crate::events`]).
+    pub const EVENTS: u32 = 30_401;
 }
 
 /// Supported features in the registrations of nodes. They are never finalized. A controller of Kafka stores them too,

@@ -4,7 +4,7 @@
 //! in `tests/released`, and all later ones must read it.
 
 use crate::json::{Private, Unreadable, decode, encode, listed, seal, unseal};
-use crate::{comparison, problems, tables, undo, usage};
+use crate::{comparison, events, problems, tables, undo, usage};
 
 macro_rules! private {
     ($($name:literal: $type:ty,)*) => {
@@ -27,6 +27,10 @@ private! {
     "clients-report": usage::Report,
     "comparison-answer": comparison::Answer,
     "comparison-question": comparison::Question,
+    "event": events::Event,
+    "events-answer": events::Answer,
+    "events-exchange": events::Exchange,
+    "events-question": events::Question,
     "problems": Vec<problems::Problem>,
     "table-entry": tables::Entry,
     "table-statuses": Vec<tables::Status>,

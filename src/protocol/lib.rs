@@ -56,6 +56,9 @@ pub mod der;
 // Encoding and decoding: messages, record batches, compression. No state, no input or output.
 pub mod wire;
 
+// The events of a cluster's history.
+pub mod events;
+
 // The list of everything that Vltava adds to Kafka's protocol.
 pub mod extensions;
 

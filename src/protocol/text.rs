@@ -54,6 +54,11 @@ pub fn for_terminal(text: &str) -> Cow<'_, str> {
     text.chars().map(shown).collect()
 }
 
+/// A number with its noun: `1 topic`, `2 topics`.
+pub fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
 /// The Levenshtein distance between two names; 99 if it is certain to be large.
 pub fn distance(left: &str, right: &str) -> usize {
     if left.len().abs_diff(right.len()) > 3 {

@@ -18,6 +18,7 @@ use vltava_mirrors::Mirrors;
 use vltava_observers::audit::Audit;
 use vltava_observers::telemetry::Telemetry;
 use vltava_protocol::clock::Clock;
+use vltava_protocol::events::Recorder;
 use vltava_protocol::types::Uuid;
 use vltava_quotas::{Quotas, SharedLimits};
 use vltava_raft::Quorum;
@@ -92,6 +93,7 @@ pub(crate) fn build(
             authorizer: Authorizer::of(config),
             policy,
             audit: Audit::of(config).map(Arc::new),
+            events: Recorder::new(clock.clone()),
             quotas: quotas(config),
             healer: Arc::default(),
             leader_quota: Default::default(),

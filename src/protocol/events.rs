@@ -1,0 +1,314 @@
+//! The events of a cluster's history, and the messages that carry them. `observers::history` describes their life.
+//!
+//! An event's text names no topic and no group. These are fields, so that equal events can become one, and so that each
+//! reader gets only the names that it may see. The text of a condition is the exception: it has the same readers as the
+//! status of the cluster.
+
+mod recorder;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+pub use recorder::Recorder;
+
+use crate::text::{OnOneLine, counted};
+use crate::types::{Millis, NodeId, PartitionId};
+
+/// The most topics that an event names, the most partitions of each, and the most members.
+const TOPICS_MAX: usize = 100;
+const PARTITIONS_MAX: usize = 50;
+const MEMBERS_MAX: usize = 5;
+/// The most of these names in a sentence.
+const SAID_MAX: usize = 3;
+
+/// Something that has happened in a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Event {
+    /// When it began, by the clock of `node`.
+    pub time: Millis,
+    /// The node that has recorded it.
+    pub node: NodeId,
+    /// A random number for that node's process.
+    pub run: u64,
+    /// Its place among the events of that process, from 1.
+    pub number: u64,
+    /// What it is about.
+    pub kind: Kind,
+    /// What has happened, and why. If there are `members` or a `user`, these begin the sentence.
+    pub text: String,
+    /// The user who has asked for it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub user: String,
+    /// The nodes that it concerns.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub brokers: BTreeSet<NodeId>,
+    /// The group that it concerns.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub group: String,
+    /// The members of that group, each as its client id and host.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub members: Vec<String>,
+    /// The topics that it concerns, with their partitions unless it concerns them as a whole.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub topics: BTreeMap<String, BTreeSet<PartitionId>>,
+    /// The number of further partitions or members, whose names it has no room for.
+    pub more: usize,
+    /// The setting or quota that has changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub change: Option<Change>,
+}
+
+/// A changed value. Both values of a secret are [`HIDDEN`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Change {
+    /// The name of the setting.
+    pub name: String,
+    /// None if it was not set.
+    pub old: Option<String>,
+    /// None if it is removed.
+    pub new: Option<String>,
+}
+
+/// Stands in for a secret.
+pub const HIDDEN: &str = "(hidden)";
+
+/// The kinds of events. `vltava events --json` prints them, so their names must stay.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Kind {
+    /// A topic was created or deleted, or got more partitions.
+    Topic,
+    /// A setting or a quota was changed.
+    Setting,
+    /// An ACL, a user or a delegation token was changed.
+    Access,
+    /// Records, offsets or a group were deleted, offsets were reset, or a transaction was aborted.
+    Data,
+    /// Features, voters or registered nodes were changed, or a mistake was undone.
+    Cluster,
+    /// Replicas were moved.
+    Reassignment,
+    /// A node started or stopped, or a broker was fenced or unfenced.
+    Node,
+    /// Another controller became active.
+    Controller,
+    /// Partitions got another leader, or lost theirs.
+    Leader,
+    /// A replica left the in-sync replicas.
+    OutOfSync,
+    /// A replica is in sync again.
+    InSync,
+    /// A condition of [`crate::problems`] began or ended.
+    Condition,
+    /// A group rebalanced.
+    Rebalance,
+    /// The history lacks events.
+    #[default]
+    Gap,
+    /// A kind of a later release.
+    #[serde(untagged)]
+    Other(String),
+}
+
+/// Each of these has its own room, so that a restless group cannot displace what an administrator has done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Class {
+    /// What users have asked for.
+    Changes,
+    /// What the cluster has decided or found.
+    Decisions,
+    /// Rebalances, and the offsets of groups.
+    Groups,
+}
+
+impl Class {
+    /// All, in the order of their numbers.
+    pub const ALL: [Self; 3] = [Self::Changes, Self::Decisions, Self::Groups];
+
+    /// Its events, as the subject of a sentence.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Changes => "changes by users",
+            Self::Decisions => "events of nodes and partitions",
+            Self::Groups => "events of groups",
+        }
+    }
+}
+
+impl Kind {
+    /// An event of this kind.
+    pub fn event(self, text: impl Into<String>) -> Event {
+        Event { kind: self, text: text.into(), ..Event::default() }
+    }
+}
+
+impl Event {
+    /// Adds the user.
+    pub fn by(self, user: &impl ToString) -> Self {
+        Self { user: user.to_string(), ..self }
+    }
+
+    /// Adds a node that it concerns.
+    pub fn of_node(mut self, id: NodeId) -> Self {
+        self.brokers.insert(id);
+        self
+    }
+
+    /// Adds the group that it concerns.
+    pub fn of_group(self, group: &str) -> Self {
+        Self { group: group.to_owned(), ..self }
+    }
+
+    /// Adds a topic that it concerns as a whole.
+    pub fn of_topic(mut self, topic: &str) -> Self {
+        self.topics.entry(topic.to_owned()).or_default();
+        self
+    }
+
+    /// Names a partition, or counts it if there is no room.
+    pub fn add_partition(&mut self, topic: &str, partition: PartitionId) {
+        let has_room = self.topics.len() < TOPICS_MAX;
+        match self.topics.get_mut(topic) {
+            Some(known) if known.len() < PARTITIONS_MAX => drop(known.insert(partition)),
+            None if has_room => drop(self.topics.insert(topic.to_owned(), [partition].into())),
+            _ => self.more += 1,
+        }
+    }
+
+    /// The room in which it is kept.
+    pub fn class(&self) -> Class {
+        match self.kind {
+            Kind::Rebalance | Kind::Data if !self.group.is_empty() => Class::Groups,
+            _ if self.user.is_empty() => Class::Decisions,
+            _ => Class::Changes,
+        }
+    }
+
+    /// Whether it may concern topics that it does not name.
+    pub fn lacks_topics(&self) -> bool {
+        self.more > 0 && self.topics.len() >= TOPICS_MAX
+    }
+
+    /// Whether both say the same, perhaps of other partitions or members.
+    pub fn is_like(&self, other: &Self) -> bool {
+        self.text == other.text
+            && (&self.kind, &self.user, &self.group) == (&other.kind, &other.user, &other.group)
+    }
+
+    /// Takes in an event that says the same of other partitions or members. A whole topic never loses its name.
+    pub fn absorb(&mut self, other: &Self) -> bool {
+        let fits = |(topic, new): (&String, &BTreeSet<_>)| match self.topics.get(topic) {
+            Some(known) => !new.is_empty() && known.is_disjoint(new),
+            None => !new.is_empty() || self.topics.len() + other.topics.len() <= TOPICS_MAX,
+        };
+        let has_names = |it: &Self| !it.topics.is_empty() || !it.members.is_empty();
+        if !(self.is_like(other) && has_names(self) && has_names(other))
+            || !other.topics.iter().all(fits)
+            || other.members.iter().any(|one| self.members.contains(one))
+        {
+            return false;
+        }
+        for (topic, partitions) in &other.topics {
+            if partitions.is_empty() {
+                self.topics.entry(topic.clone()).or_default();
+            }
+            partitions.iter().for_each(|partition| self.add_partition(topic, *partition));
+        }
+        self.members.extend_from_slice(&other.members);
+        self.more += other.more + self.members.len().saturating_sub(MEMBERS_MAX);
+        self.members.truncate(MEMBERS_MAX);
+        self.brokers.extend(&other.brokers);
+        true
+    }
+
+    /// The first few of `names`, and the number of the others.
+    fn some(&self, names: &[String], noun: &str) -> String {
+        let (said, others) = names.split_at(names.len().min(SAID_MAX));
+        match others.len() + self.more {
+            0 => said.join(", "),
+            rest if said.is_empty() => counted(rest, noun),
+            rest => format!("{} and {}", said.join(", "), counted(rest, &format!("more {noun}"))),
+        }
+    }
+
+    fn places(&self) -> Option<String> {
+        // People look for their own topics first.
+        let mut topics = Vec::from_iter(&self.topics);
+        topics.sort_by_key(|(name, _)| name.starts_with('_'));
+        let partitions =
+            topics.iter().flat_map(|(name, all)| all.iter().map(move |it| format!("{name}-{it}")));
+        let partitions = Vec::from_iter(partitions);
+        if !partitions.is_empty() || self.more > 0 && self.members.is_empty() {
+            return Some(self.some(&partitions, "partition"));
+        }
+        let names = Vec::from_iter(topics.into_iter().map(|(name, _)| name.clone()));
+        let noun = if names.len() == 1 { "topic" } else { "topics" };
+        (!names.is_empty()).then(|| format!("{noun} {}", self.some(&names, "topic")))
+    }
+}
+
+/// The event as one line, without its time.
+impl fmt::Display for Event {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let group = (!self.group.is_empty()).then(|| format!("group {}", self.group));
+        let subjects = Vec::from_iter(group.into_iter().chain(self.places()));
+        if !subjects.is_empty() {
+            write!(out, "{}: ", OnOneLine(&subjects.join(", ")))?;
+        }
+        if !self.members.is_empty() {
+            write!(out, "{} ", OnOneLine(&self.some(&self.members, "member")))?;
+        } else if !self.user.is_empty() {
+            write!(out, "{} ", OnOneLine(&self.user))?;
+        }
+        OnOneLine(&self.text).fmt(out)
+    }
+}
+
+/// A reader's choice of events. An event must match all that is given; a gap matches every name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Question {
+    /// The earliest time.
+    pub since: Millis,
+    /// The latest time.
+    pub until: Option<Millis>,
+    /// The answer names no other topic. An event without any name then is one that had no room for all of its topics.
+    pub topic: Option<String>,
+    /// A group.
+    pub group: Option<String>,
+    /// A node.
+    pub broker: Option<NodeId>,
+    /// A principal, with or without `User:`.
+    pub user: Option<String>,
+}
+
+/// A broker's answer to a [`Question`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Answer {
+    /// The events, the oldest first.
+    pub events: Vec<Event>,
+    /// Sentences on what may be missing.
+    pub gaps: Vec<String>,
+    /// Whether the broker has just compared its history with the active controller's.
+    pub is_current: bool,
+}
+
+/// What a node and the active controller send each other: what each has, and what the other lacks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Exchange {
+    /// The id of the cluster.
+    pub cluster: String,
+    /// The number of the sender's last event of each run.
+    pub last: BTreeMap<u64, u64>,
+    /// For each [`Class`], the time up to which the sender has dropped events, and takes none.
+    pub dropped_until: [Millis; 3],
+    /// How long ago each node had nothing more to tell, in ms.
+    pub silences: BTreeMap<NodeId, Millis>,
+    /// Events as their recorder has encoded them, so that they keep the fields of later releases.
+    pub events: Vec<String>,
+}
