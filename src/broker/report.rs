@@ -1,7 +1,9 @@
-//! Logs the changes that administrators make: the names of topics and settings, but never values, which may be secret.
+//! Logs the topics that appear in this node's metadata and leave it, and whose settings change. The active controller
+//! logs each change in full, with its user (`observers::history`).
 
 use vltava_metadata::Image;
 use vltava_metadata::changes::Changes;
+use vltava_metadata::configs::ResourceType;
 
 /// The most names in one line.
 const NAMED_MAX: usize = 10;
@@ -10,14 +12,11 @@ const NAMED_MAX: usize = 10;
 pub(crate) fn tell(image: &Image, changes: &Changes) {
     let created = changes.created_topics.iter().filter_map(|id| image.topics.name(*id));
     let deleted = changes.deleted_topics.values().map(|topic| &*topic.name);
-    let configs = changes.configs.iter().map(|one| format!("{} {:?}", one.kind.name(), one.name));
-    let quotas = changes.client_quotas.iter().map(|entity| format!("{entity:?}"));
+    let configs = changes.configs.iter().filter(|one| one.kind == ResourceType::TOPIC);
     let all = [
         ("topics created", named(created)),
         ("topics deleted", named(deleted)),
-        ("configurations changed", named(configs)),
-        ("quotas changed", named(quotas)),
-        ("ACLs changed", named(changes.acls.iter().map(ToString::to_string))),
+        ("configurations changed", named(configs.map(|one| &one.name))),
     ];
     for (what, (count, names)) in all.into_iter().filter(|(_, (count, _))| *count > 0) {
         tracing::info!(count, names, "{what}");

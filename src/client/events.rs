@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::{ClientError, Cluster};
-use vltava_protocol::events::{Answer, Event, Question};
+use crate::{ClientError, Cluster, Connection, identity};
+use vltava_protocol::events::{Answer, Event, Exchange, Kind, Question};
 use vltava_protocol::extensions::tag;
 use vltava_protocol::json::{decode, encode};
+use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
 
 /// The time that each broker has to accept a connection and a login, and to answer.
@@ -22,7 +23,7 @@ pub async fn read(cluster: &mut Cluster, question: &Question) -> Result<Answer, 
     let why = "no broker keeps a history: that needs Vltava 0.4.0 or later";
     let mut failure = ClientError::Protocol(why.to_owned());
     let mut answers = Vec::<Answer>::new();
-    // A broker that is cut off from the controller lacks the latest events of the others.
+    // A broker that is cut off from the controller lacks the latest events, and one with a damaged file earlier ones.
     let (first, others) = brokers.split_at(brokers.len().min(1));
     for some in [first, others] {
         for (_, response) in cluster.ask_each(some, &request, ANSWER_MAX).await {
@@ -35,7 +36,8 @@ pub async fn read(cluster: &mut Cluster, question: &Question) -> Result<Answer, 
                 Err(error) => failure = error,
             }
         }
-        if answers.iter().any(|answer| answer.is_current) {
+        let has_gap = |answer: &Answer| answer.events.iter().any(|it| it.kind == Kind::Gap);
+        if answers.iter().any(|answer| answer.is_current && !has_gap(answer)) {
             break;
         }
     }
@@ -47,10 +49,22 @@ pub async fn read(cluster: &mut Cluster, question: &Question) -> Result<Answer, 
     Ok(best)
 }
 
+/// Sends a node's message to the active controller. None if that keeps no history.
+pub async fn exchange(
+    controller: &Connection,
+    ours: &Exchange,
+) -> Result<Option<Exchange>, ClientError> {
+    let mut tags = UnknownTags::default();
+    tags.push(tag::EVENTS, encode(ours).as_bytes());
+    let tags = identity::exchange_tags(controller, tags).await?;
+    let unreadable = |why| ClientError::Protocol(format!("the history is unreadable: {why}"));
+    tags.get(tag::EVENTS).map(decode).transpose().map_err(unreadable)
+}
+
 /// An event for programs and the console. Its `text` is the whole sentence.
-pub fn event_json(event: &Event) -> Value {
+fn event_json(event: &Event) -> Value {
     json!({
-        "id": format!("{:016x}-{}", event.run, event.number),
+        "id": event.id(),
         "time": event.time,
         "node": event.node,
         "kind": event.kind,

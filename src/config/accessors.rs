@@ -91,6 +91,7 @@ accessors! {
     pub opa_authorizer_url: text = "opa.authorizer.url";
 
     // Iceberg tables.
+    pub history_max_bytes: i64 = "history.max.bytes";
     pub iceberg_buffer_bytes: i64 = "iceberg.buffer.bytes";
     pub iceberg_catalog_credential: secret = "iceberg.catalog.credential";
     pub iceberg_catalog_oauth2_server_uri: text = "iceberg.catalog.oauth2.server.uri";

@@ -136,8 +136,7 @@ pub fn describe_broker_default(config: &Config) -> Vec<Entry> {
 fn broker_entry(config: &Config, name: &str) -> Entry {
     let key = keys::find_setting(name);
     let is_rule = topic_rules::is_rule(name);
-    let kind =
-        keys::broker_kind(name).or((is_rule || strimzi::is_public(name)).then_some(Kind::String));
+    let kind = broker_kind(name);
     let names = keys::broker_synonyms(name, true);
     let is_from_vault =
         from_vault(config.originals()).iter().any(|one| one == name || names.contains(one));
@@ -156,6 +155,16 @@ fn broker_entry(config: &Config, name: &str) -> Entry {
         kind,
         documentation: key.map(|key| key.documentation),
     }
+}
+
+fn broker_kind(name: &str) -> Option<Kind> {
+    let is_text = topic_rules::is_rule(name) || strimzi::is_public(name);
+    keys::broker_kind(name).or(is_text.then_some(Kind::String))
+}
+
+/// Whether the value of a broker's setting is never shown.
+pub fn is_secret_of_broker(name: &str) -> bool {
+    is_sensitive(broker_kind(name))
 }
 
 /// Whether a value of this type is secret. An unknown key counts as secret.

@@ -30,13 +30,15 @@ use tokio::time::Instant;
 
 use crate::batches::add;
 use crate::handle::{Ask, Retire};
+use crate::history;
 use crate::machine::{Machine, Settings};
 use crate::proposer::{Committed, Proposer};
 use crate::requests::{ControllerReply, ControllerRequest};
 use vltava_metadata::Image;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::{Error, ErrorCode};
-use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
+use vltava_protocol::events::{Event, Recorder};
+use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
 use vltava_raft::control::voters_len;
 use vltava_raft::events::{CommittedBatch, QuorumEvent, VersionedRecord};
 use vltava_runtime::faults;
@@ -63,6 +65,8 @@ pub struct ControllerSpec {
     pub clock: Clock,
     /// The seed of the machine's random numbers. It must differ after each restart, or topic ids would repeat.
     pub seed: Arc<dyn Fn() -> u64 + Send + Sync>,
+    /// Takes the events of committed decisions.
+    pub events: Recorder,
 }
 
 type Parked = (oneshot::Sender<Result<ControllerReply, ErrorCode>>, ControllerReply);
@@ -92,6 +96,10 @@ pub struct Controller {
     waiting: VecDeque<Ask>,
     /// Responses whose records are not committed yet, in the order of the log.
     pending: VecDeque<Pending>,
+    /// The events of those records, each with the last offset of its decision.
+    untold: VecDeque<(Offset, Event)>,
+    /// The last other controller that was active.
+    followed: Option<NodeId>,
     /// The port for the quorum's events; taken when the actor subscribes.
     follows: Option<Port<QuorumEvent>>,
     /// Notified when a retired controller has sent all of its responses. Node shutdown waits for that, and so does the
@@ -133,6 +141,8 @@ impl Controller {
             machine: None,
             waiting: VecDeque::new(),
             pending: VecDeque::new(),
+            untold: VecDeque::new(),
+            followed: None,
             follows: None,
             retirement: Vec::new(),
             tick_at: None,
@@ -151,6 +161,7 @@ impl Controller {
         machine.activate(now);
         let records = machine.activation_records(&self.spec.bootstrap);
         self.role = Role::Active(epoch);
+        self.spec.events.record(history::activation(self.spec.settings.node_id, self.followed));
         tracing::info!(epoch, records = records.len(), "this node is the active controller");
         self.watch.detail(format!("active in epoch {epoch}"));
         if !records.is_empty() {
@@ -204,6 +215,7 @@ impl Controller {
                 self.append(std::mem::take(&mut batches), std::mem::take(&mut answers), context);
                 self.write_voters(true, context);
             }
+            self.describe(Some(&ask), &decision.records);
             let Some(machine) = self.machine.as_mut() else { return };
             if let Err(error) = apply_all(machine, &decision.records, now) {
                 return self.fail(&error, context);
@@ -218,6 +230,14 @@ impl Controller {
         if !self.waiting.is_empty() {
             context.notify(Flush);
         }
+    }
+
+    /// Prepares the events of records that are about to be applied.
+    fn describe(&mut self, ask: Option<&Ask>, records: &[VersionedRecord]) {
+        let Some(machine) = &self.machine else { return };
+        let last = machine.next_offset + Offset::try_from(records.len()).unwrap_or(0) - 1;
+        let events = machine.events(ask.map(|ask| (&ask.request, &ask.context)), records);
+        self.untold.extend(events.into_iter().map(|event| (last, event)));
     }
 
     /// Applies and appends records that do not come from a request.
@@ -290,6 +310,8 @@ impl Controller {
     }
 
     fn committed(&mut self, last: Offset) {
+        let count = self.untold.partition_point(|(offset, _)| *offset <= last);
+        self.untold.drain(..count).for_each(|(_, event)| self.spec.events.record(event));
         while self.pending.front().is_some_and(|pending| pending.last <= last) {
             if let Some(pending) = self.pending.pop_front() {
                 release(pending.answers);
@@ -336,6 +358,11 @@ impl Controller {
     }
 
     fn refuse_all(&mut self) {
+        // The next controller may still commit these records, and does not know who has asked for them.
+        for (_, event) in self.untold.drain(..) {
+            let text = format!("{} (not confirmed: the active controller changed)", event.text);
+            self.spec.events.record(Event { text, ..event });
+        }
         for ask in self.waiting.drain(..) {
             drop(ask.answer.send(Err(ErrorCode::NotController)));
         }
@@ -366,6 +393,7 @@ impl Controller {
             machine.heartbeats.extend_sessions(late_ms, now);
         }
         while let Some(records) = self.machine.as_mut().and_then(|machine| machine.due(now)) {
+            self.describe(None, &records);
             let mut batches = Vec::new();
             add(&mut batches, records, false);
             self.write(batches, Vec::new(), context);
@@ -484,10 +512,14 @@ impl Handler<QuorumEvent> for Controller {
                 tracing::info!(?leader, "this node is no longer the active controller");
                 self.resign(ErrorCode::NotController, context);
             }
-            QuorumEvent::Following(leader) => self.watch.detail(match leader {
-                Some(id) => format!("standby of node {id}"),
-                None => "standby, no leader is known".to_owned(),
-            }),
+            QuorumEvent::Following(None) => {
+                self.watch.detail("standby, no leader is known".to_owned())
+            }
+            QuorumEvent::Following(Some(id)) => {
+                self.followed =
+                    Some(id).filter(|id| *id != self.spec.settings.node_id).or(self.followed);
+                self.watch.detail(format!("standby of node {id}"));
+            }
         }
     }
 }

@@ -126,6 +126,11 @@ impl Heartbeats {
         }
     }
 
+    /// Whether the broker has no connection to this controller now, and had one before.
+    pub(crate) fn has_lost_link(&self, id: NodeId) -> bool {
+        self.lost_since.contains_key(&id)
+    }
+
     /// Whether this broker incarnation has lost all its connections since its last heartbeat. If so, a new incarnation
     /// may replace it.
     fn was_lost(&self, (id, epoch): (NodeId, i64)) -> bool {

@@ -63,6 +63,7 @@
 //!
 //! # Other files
 //!
+//! * `history/` describes decisions for `vltava events`.
 //! * `masks.rs` guards masked tags.
 //! * `mirrors.rs`: the phases of mirrored topics.
 //! * `undo/` records destructive acts, and lets deleted topics return.
@@ -93,6 +94,7 @@ mod elections;
 mod eligible;
 mod features;
 mod heartbeats;
+mod history;
 mod index;
 mod leaders;
 mod lookups;

@@ -23,6 +23,7 @@ use bytes::Bytes;
 use tracing::warn;
 
 use crate::classic::{ClassicGroup, State};
+use crate::history;
 use crate::machine::{Group, GroupMachine};
 use crate::member::{Member, keep, metadata_bytes, rebalance_timeout_ms};
 use crate::records;
@@ -177,7 +178,7 @@ impl ClassicGroup {
     pub(super) fn join(&mut self, joiner: Joiner, step: &mut Step) {
         let member_id = &joiner.request.member_id;
         if !self.accepts(member_id, step.settings.max_size) {
-            self.dismiss(&joiner.request.member_id, step);
+            self.dismiss(&joiner.request.member_id, "dropped out, because of group.max.size", step);
             step.refuse_join(joiner.ticket, "", ErrorCode::GroupMaxSizeReached);
         } else if !self.supports(&joiner.request.protocol_type, &joiner.request.protocols) {
             step.refuse_join(joiner.ticket, member_id, ErrorCode::InconsistentGroupProtocol);
@@ -286,6 +287,10 @@ impl ClassicGroup {
         if let Some(ticket) = before {
             step.refuse_join(ticket, &request.member_id, ErrorCode::RebalanceInProgress);
         }
+        if self.state != State::PreparingRebalance {
+            let deed = history::with_reason("asked for a rebalance", request.reason.as_deref());
+            self.tell(&request.member_id, &deed, step);
+        }
         self.rebalance_or_complete(joiner.reason(), step);
     }
 
@@ -310,6 +315,7 @@ impl ClassicGroup {
             is_new: true,
         };
         self.add(member, &request.protocol_type);
+        self.tell(&name, history::JOINED, step);
         // The member does not know its id yet, and cannot send heartbeats. Without this limit, clients that give up and
         // return under new ids would fill the group.
         step.watch(&self.id, &name, step.settings.new_member_join_timeout_ms);
@@ -331,6 +337,7 @@ impl ClassicGroup {
         step.unwatch(&self.id, old);
         step.watch(&self.id, &name, Millis::from(joiner.request.session_timeout_ms));
         self.update(&name, &joiner.request.protocols, joiner.timeouts_ms(), Some(joiner.ticket));
+        self.tell(&name, "returned with the same group.instance.id", step);
         match self.state {
             State::Stable if self.protocol.is_some() && self.select_protocol() == self.protocol => {
                 self.take_joining(&name);

@@ -60,6 +60,7 @@ pub mod consumer;
 pub mod describe;
 mod expiry;
 mod heartbeat;
+mod history;
 mod join;
 pub(crate) mod kind;
 pub mod losses;

@@ -117,7 +117,9 @@ impl GroupMachine {
             let skipped = (how == How::Reset).then_some(records);
             let topic = positions.first().map(|first| first.topic.as_str());
             tracing::info!(who, group, topic, partitions, skipped, "offsets are {}", how.words());
-            all.push(LostOffsets { group, how, who, positions, undoes: sender.undoes.clone() });
+            let lost = LostOffsets { group, how, who, positions, undoes: sender.undoes.clone() };
+            self.tell_loss(&lost, records);
+            all.push(lost);
         }
         self.hand_on(all)
     }

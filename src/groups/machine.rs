@@ -11,6 +11,7 @@ use tracing::info;
 use crate::classic::{ClassicGroup, State};
 use crate::consumer::protocol::ConsumerGroup;
 use crate::expiry::{DeletedTopic, PAUSE_MS};
+use crate::history;
 use crate::kind::GroupKind;
 use crate::losses::{Keep, Sender};
 use crate::member_count::MemberCount;
@@ -28,6 +29,7 @@ use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_metrics::GroupMetrics;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::events::Recorder;
 use vltava_protocol::types::{Millis, OFFSETS_TOPIC, Offset, Uuid};
 use vltava_protocol::undo::How;
 use vltava_protocol::wire::compression::Codec;
@@ -164,6 +166,7 @@ pub struct GroupMachine {
     pub(super) deleted_topics: BTreeMap<Arc<str>, DeletedTopic>,
     member_count: MemberCount,
     pub(super) keep: Option<Keep>,
+    pub(super) events: Recorder,
     /// The notes on the offsets of deleted topics that are not on the disk yet.
     pub(super) noting: Vec<Weak<()>>,
     pub(super) receipts: Receipts,
@@ -185,6 +188,7 @@ impl GroupMachine {
             deleted_topics: BTreeMap::new(),
             member_count: MemberCount::default(),
             keep: None,
+            events: Recorder::default(),
             noting: Vec::new(),
             receipts: Receipts::new(),
             ahead: Vec::new(),
@@ -233,7 +237,7 @@ impl GroupMachine {
         let own = self.image.configs.value(ResourceType::TOPIC, OFFSETS_TOPIC, "max.message.bytes");
         let bytes_max = own.and_then(|own| own.trim().parse().ok());
         settings.batch_bytes_max = bytes_max.unwrap_or(settings.batch_bytes_max);
-        Step::new(settings, now, self.metrics.clone())
+        Step::new(settings, now, self.metrics.clone(), self.events.clone())
     }
 }
 
@@ -345,17 +349,17 @@ impl Machine for GroupMachine {
                 if let Some(group) = self.classic(group) {
                     group.session_ended(member, &mut step);
                 } else {
-                    self.member_timed_out(group, member, "its session has timed out", &mut step);
+                    self.member_timed_out(group, member, history::SILENT, &mut step);
                 }
             }
             Timer::Revocation { group, member } => {
                 self.revocation_timed_out(group, member, &mut step);
             }
             Timer::ClassicJoin { group, member } => {
-                self.member_timed_out(group, member, "it has not rejoined in time", &mut step);
+                self.member_timed_out(group, member, history::NOT_REJOINED, &mut step);
             }
             Timer::ClassicSync { group, member } => {
-                self.member_timed_out(group, member, "it has not synced in time", &mut step);
+                self.member_timed_out(group, member, history::NOT_SYNCED, &mut step);
             }
             Timer::StreamsDelay(group) => self.streams_delay_ended(group, &mut step),
             Timer::Join(group) => {
@@ -417,7 +421,7 @@ impl Machine for GroupMachine {
             }
             if group.members.len() > size_max {
                 info!(group = %group_id, members = group.members.len(), "a group has more members than group.max.size allows; rebalancing it");
-                group.prepare_rebalance("the group is over capacity", &mut step);
+                group.rebalance_because("the group is over capacity", &mut step);
             }
         }
         step.wake(Timer::Expiry, self.settings.retention_check_interval_ms);

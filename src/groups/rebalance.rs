@@ -9,6 +9,7 @@ use std::sync::Arc;
 use tracing::{debug, info};
 
 use crate::classic::{ClassicGroup, InitialDelay, State};
+use crate::history;
 use crate::machine::Timer;
 use crate::member::Member;
 use crate::records;
@@ -105,7 +106,7 @@ impl ClassicGroup {
             self.members.values().filter(is_gone).map(|member| member.id.clone()).collect();
         for member in &gone {
             debug!(group = %self.id, %member, "a member has not rejoined in time");
-            self.dismiss(member, step);
+            self.dismiss(member, history::NOT_REJOINED, step);
         }
         if !self.elect_leader() && !self.members.is_empty() {
             // Only static members remain, and none has rejoined. Wait until one does, or their sessions end.
@@ -188,7 +189,8 @@ impl ClassicGroup {
     }
 
     /// Removes a member. Its waiting requests get `UNKNOWN_MEMBER_ID`.
-    pub(super) fn dismiss(&mut self, member_id: &str, step: &mut Step) {
+    pub(super) fn dismiss(&mut self, member_id: &str, deed: &str, step: &mut Step) {
+        self.tell(member_id, deed, step);
         let Some(member) = self.remove(member_id) else { return };
         step.unwatch(&self.id, &member.id);
         if let Some(ticket) = member.joining {

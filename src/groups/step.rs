@@ -13,6 +13,7 @@ use crate::settings::GroupSettings;
 use vltava_coordinator::{Decision, StoredRecord, Ticket, batch};
 use vltava_metrics::GroupMetrics;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::events::Recorder;
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::messages::join_group::JoinGroupResponse;
 use vltava_protocol::wire::messages::sync_group::SyncGroupResponse;
@@ -27,14 +28,20 @@ pub(crate) struct Step {
     pub(super) settings: GroupSettings,
     pub(super) now: Millis,
     pub(super) metrics: Arc<GroupMetrics>,
+    pub(super) events: Recorder,
     /// The size in bytes of the records collected so far.
     bytes: usize,
     pub(super) out: Decision<GroupMachine>,
 }
 
 impl Step {
-    pub(super) fn new(settings: GroupSettings, now: Millis, metrics: Arc<GroupMetrics>) -> Self {
-        Self { settings, now, metrics, bytes: 0, out: Decision::default() }
+    pub(super) fn new(
+        settings: GroupSettings,
+        now: Millis,
+        metrics: Arc<GroupMetrics>,
+        events: Recorder,
+    ) -> Self {
+        Self { settings, now, metrics, events, bytes: 0, out: Decision::default() }
     }
 
     pub(super) fn reply(&mut self, ticket: Ticket, reply: GroupReply) {

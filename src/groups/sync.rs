@@ -10,6 +10,7 @@ use bytes::Bytes;
 use tracing::{info, warn};
 
 use crate::classic::{ClassicGroup, State};
+use crate::history;
 use crate::machine::{Group, GroupMachine, Timer};
 use crate::records;
 use crate::request::{GroupReply, nobody_left};
@@ -87,7 +88,7 @@ impl ClassicGroup {
             }
             State::Stable if self.is_reassigned(&request) => {
                 step.refuse_sync(ticket, ErrorCode::RebalanceInProgress);
-                self.prepare_rebalance("the leader's assignments have changed", step);
+                self.rebalance_because("the leader's assignments have changed", step);
             }
             State::Stable => {
                 self.has_synced(&request.member_id, step);
@@ -198,7 +199,7 @@ impl ClassicGroup {
             step.refuse_sync(ticket, ErrorCode::UnknownServerError);
             step.watch(&self.id, &member, session_ms);
         }
-        self.prepare_rebalance("the assignments are too large", step);
+        self.rebalance_because("the assignments are too large", step);
     }
 
     fn sync_reply(&self, assignment: Bytes) -> GroupReply {
@@ -219,7 +220,7 @@ impl ClassicGroup {
         }
         let gone: Vec<Arc<str>> = self.pending_syncs.iter().cloned().collect();
         for member in &gone {
-            self.dismiss(member, step);
+            self.dismiss(member, history::NOT_SYNCED, step);
         }
         self.prepare_rebalance("members have not synced in time", step);
     }
@@ -234,7 +235,7 @@ impl ClassicGroup {
                 _ => return,
             }
             info!(group = %self.id, member = member_id, "a member's session has timed out");
-            self.dismiss(member_id, step);
+            self.dismiss(member_id, history::SILENT, step);
             if self.state != State::PreparingRebalance {
                 return self.rebalance_or_complete("a member's session has timed out", step);
             }
@@ -248,7 +249,7 @@ impl ClassicGroup {
     /// Removes all members, also those that wait in a rebalance and have no session to time out.
     pub(super) fn end_all_sessions(&mut self, step: &mut Step) {
         let members: Vec<_> = self.members.keys().cloned().collect();
-        members.iter().for_each(|member| self.dismiss(member, step));
+        members.iter().for_each(|member| self.dismiss(member, history::EXPELLED, step));
         self.rebalance_or_complete("the members' sessions have expired", step);
     }
 
@@ -292,7 +293,11 @@ impl ClassicGroup {
         };
         let reason = identity.reason.as_deref().unwrap_or("not provided");
         info!(group = %self.id, member = %member_id, reason, "a member leaves the group");
-        self.dismiss(&member_id, step);
+        self.dismiss(
+            &member_id,
+            &history::with_reason(history::LEFT, identity.reason.as_deref()),
+            step,
+        );
         Ok(())
     }
 }

@@ -46,6 +46,7 @@ pub mod format;
 mod free_space;
 mod gauges;
 mod health;
+mod history;
 mod io_threads;
 pub mod joining;
 mod known_names;
@@ -222,7 +223,7 @@ async fn live(
             notifier.stopping();
             return shut_down(&parts, &root, end).await;
         }
-        why = directories::lost(&parts) => return give_up(&root, end, why).await,
+        why = directories::lost(&parts) => return give_up(&parts, &root, end, why).await,
     }
     let stop = async {
         signals.next().await;
@@ -234,7 +235,7 @@ async fn live(
     };
     tokio::select! {
         end = &mut end => finish(&parts, end.ok()),
-        why = directories::lost(&parts) => give_up(&root, end, why).await,
+        why = directories::lost(&parts) => give_up(&parts, &root, end, why).await,
         () = stop => shut_down(&parts, &root, end).await,
     }
 }
@@ -288,6 +289,7 @@ async fn shut_down(
         }
     };
     tokio::join!(redirecting, succeeding);
+    history::close(parts, None).await;
     root.do_send(Stop);
     finish(parts, end.await.ok())
 }
@@ -308,11 +310,13 @@ async fn hand_over_control(parts: &NodeParts) {
 
 /// Stops a node that cannot go on. Its logs are not marked as closed cleanly.
 async fn give_up(
+    parts: &NodeParts,
     root: &Addr<Supervisor>,
     end: oneshot::Receiver<End>,
     why: String,
 ) -> Result<(), Error> {
     tracing::error!(why, "the node cannot continue, and exits");
+    history::close(parts, Some(&why)).await;
     root.do_send(Stop);
     // Waits with a timeout, because an actor may hang on the broken disk.
     let _ = tokio::time::timeout(LAST_TIMEOUT, end).await;

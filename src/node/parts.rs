@@ -16,7 +16,7 @@ use crate::connections::Routes;
 use crate::settings::Loaded;
 use crate::wiring::tiering::Opened;
 use crate::wiring::{self, Features};
-use crate::{io_threads, opening};
+use crate::{history, io_threads, opening};
 use vltava_broker::lifecycle::State;
 use vltava_config::Config;
 use vltava_log::files::Files;
@@ -79,6 +79,7 @@ pub(super) struct NodeParts {
     pub(super) admission: Arc<watch::Sender<Admission>>,
     /// The reason why the node cannot go on, once there is one.
     pub(super) lost: watch::Sender<Option<String>>,
+    pub(super) history_stage: watch::Sender<history::Stage>,
     /// Connections, fetchers and shards are spread over these threads; each stays on its own.
     pub(super) threads: Arc<[ArbiterHandle]>,
     /// The same for the shards of groups.
@@ -153,6 +154,7 @@ impl NodeParts {
             standing: Arc::new(watch::Sender::new((State::NotRunning, -1))),
             admission: Arc::default(),
             lost: watch::Sender::new(None),
+            history_stage: watch::Sender::default(),
             threads,
             group_threads,
             bound,

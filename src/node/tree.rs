@@ -77,6 +77,7 @@ const ROOT_INTENSITY: Intensity = Intensity::per_minute(3);
 fn children(shape: &Shape<'_>) -> Vec<Entry> {
     let config = shape.config;
     let mut all = vec![actor("quorum", "raft: the metadata log", quorum::actor)];
+    all.push(actor("history", "node: keeps the events of the cluster", crate::history::actor));
     if config.strimzi_agent_listener().is_some() {
         all.push(actor("agent", "node: the broker's state for Strimzi", strimzi::agent));
     }

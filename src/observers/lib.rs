@@ -1,7 +1,10 @@
-//! Records of what clients do, for auditors and monitoring. No request waits for them.
+//! Records of what clients and the cluster do, for operators, auditors and monitoring. No request waits for them.
 
 // The audit log: authentication and authorization decisions, as records of a topic.
 pub mod audit;
+
+// The history of the cluster, which `vltava events` shows.
+pub mod history;
 
 // The metrics that clients push to the broker (KIP-714).
 pub mod telemetry;

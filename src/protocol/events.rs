@@ -87,7 +87,7 @@ pub enum Kind {
     Access,
     /// Records, offsets or a group were deleted, offsets were reset, or a transaction was aborted.
     Data,
-    /// Features, voters or registered nodes were changed, or a mistake was undone.
+    /// Features, voters or registered nodes were changed.
     Cluster,
     /// Replicas were moved.
     Reassignment,
@@ -178,6 +178,11 @@ impl Event {
         }
     }
 
+    /// A text that no other event has.
+    pub fn id(&self) -> String {
+        format!("{:016x}-{}", self.run, self.number)
+    }
+
     /// The room in which it is kept.
     pub fn class(&self) -> Class {
         match self.kind {
@@ -190,6 +195,22 @@ impl Event {
     /// Whether it may concern topics that it does not name.
     pub fn lacks_topics(&self) -> bool {
         self.more > 0 && self.topics.len() >= TOPICS_MAX
+    }
+
+    /// Forgets the number of unnamed partitions. A topic that may have some of them is then named as a whole.
+    pub fn forget_unnamed(&mut self) {
+        if std::mem::take(&mut self.more) > 0 {
+            self.topics
+                .values_mut()
+                .filter(|all| all.len() >= PARTITIONS_MAX)
+                .for_each(BTreeSet::clear);
+        }
+    }
+
+    /// Adds a partition that it concerns.
+    pub fn of_partition(mut self, topic: &str, partition: PartitionId) -> Self {
+        self.add_partition(topic, partition);
+        self
     }
 
     /// Whether both say the same, perhaps of other partitions or members.
@@ -303,12 +324,24 @@ pub struct Answer {
 pub struct Exchange {
     /// The id of the cluster.
     pub cluster: String,
-    /// The number of the sender's last event of each run.
-    pub last: BTreeMap<u64, u64>,
-    /// For each [`Class`], the time up to which the sender has dropped events, and takes none.
-    pub dropped_until: [Millis; 3],
-    /// How long ago each node had nothing more to tell, in ms.
+    /// The sender's run, and the number of events that it has added in it.
+    pub version: (u64, u64),
+    /// What the sender has; none if it only asks for the other's version.
+    pub stock: Option<Stock>,
+    /// The run whose stock has lacked the `events`.
+    pub receiver: u64,
+    /// How long ago each node has last reported, in ms.
     pub silences: BTreeMap<NodeId, Millis>,
     /// Events as their recorder has encoded them, so that they keep the fields of later releases.
     pub events: Vec<String>,
+}
+
+/// The events that a node has.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Stock {
+    /// The number of its last event of each run.
+    pub last: BTreeMap<u64, u64>,
+    /// For each [`Class`], the time up to which it has dropped events, and takes none.
+    pub dropped_until: [Millis; 3],
 }

@@ -55,8 +55,9 @@ pub fn for_terminal(text: &str) -> Cow<'_, str> {
 }
 
 /// A number with its noun: `1 topic`, `2 topics`.
-pub fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+pub fn counted(count: impl fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }
 
 /// The Levenshtein distance between two names; 99 if it is certain to be large.

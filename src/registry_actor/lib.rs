@@ -41,6 +41,7 @@ use rights::Acls;
 use vltava_client::{Cluster, Settings};
 use vltava_metrics::Family;
 use vltava_network::http::{self, Budget, Share};
+use vltava_protocol::events::Kind;
 use vltava_protocol::principal::Principal;
 use vltava_registry::{Answer, Outcome, Request, Setup, State};
 use vltava_requests::api::context::Context;
@@ -186,8 +187,17 @@ impl Registry {
             || Answer::error(50002, "Too many changes are waiting for the registry: try again");
         let mut place = store.changes.empty(&effort::share(&call.caller, &self.0).user);
         place.wait_for(1).await;
-        let written = store.submit(call, true).ok_or_else(busy)?.await.map_err(|_| broken())?;
-        written.map(|(answer, _)| answer).map_err(|failure| failure.answer())
+        let written =
+            store.submit(call.clone(), true).ok_or_else(busy)?.await.map_err(|_| broken())?;
+        let (answer, _) = written.map_err(|failure| failure.answer())?;
+        if answer.status < 300 {
+            let Request { method, target, .. } = &call.request;
+            let path = target.split('?').next().unwrap_or_default();
+            let event =
+                Kind::Setting.event(format!("changed the schema registry with {method} {path}"));
+            self.0.events.record(event.by(&call.caller.principal));
+        }
+        Ok(answer)
     }
 
     /// The cluster as `caller` sees it. Each connection goes to the listener between brokers, and then takes on the

@@ -103,6 +103,7 @@ pub static TOOLS: &[Command] = &[
     ("link", own::link::run),
     ("master-keys", own::master_keys::run),
     ("why", own::why::run),
+    ("events", own::events::run),
     ("clients", own::clients::run),
     ("tables", own::tables::run),
     ("schemas", own::schemas::run),

@@ -39,6 +39,7 @@ use crate::{ClientError, Cluster};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::tag;
 use vltava_protocol::json::decode;
+use vltava_protocol::text::counted;
 use vltava_protocol::types::{Millis, NodeId, OFFSETS_TOPIC, Offset};
 use vltava_protocol::undo::{Act, Change, Held, Holdings, Obstacle, Source, Topic};
 use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
@@ -239,12 +240,6 @@ pub fn reason(error: &ClientError) -> String {
         ClientError::Api(error) => error.text().to_owned(),
         other => other.to_string(),
     }
-}
-
-/// A count with its noun.
-fn counted<N: std::fmt::Display>(count: N, noun: &str) -> String {
-    let count = count.to_string();
-    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }
 
 #[cfg(test)]

@@ -8,8 +8,9 @@ use super::{Key, keys};
 
 /// Vltava's own keys of `server.properties`, sorted by name.
 pub static OWN: &[Key] = keys! {
-    "audit.log.events": String = "denied", OneOf(&["denied", "all"]), Low, ReadOnly,
-        "Which decisions the audit log records: only refused requests and logins, or all of them.";
+    "audit.log.events": String = "denied",
+        OneOf(&["denied", "all", "changes", "denied,changes", "all,changes"]), Low, ReadOnly,
+        "What the audit log records: refused requests and logins, all of them, or the changes that users have made.";
     "audit.log.topic": String = "", Any, Medium, ReadOnly,
         "The topic of the audit log. It is created if it is missing. Empty: there is no such topic.";
     "authorizer.groups.enable": Boolean = "false", Any, Medium, ReadOnly,
@@ -95,6 +96,8 @@ pub static OWN: &[Key] = keys! {
         "The healer starts no move while more than this percentage of the brokers is down.";
     "healer.moves.max": Int = "10", Between(1, 100), Medium, ClusterWide,
         "How many replicas the healer moves at the same time, in the whole cluster.";
+    "history.max.bytes": Long = "12582912", AtLeast(0), Low, ReadOnly,
+        "The memory for the history that `vltava events` shows. With 0, events are only logged.";
     "iceberg.buffer.bytes": Long = "268435456", AtLeast(134_217_728), Low, ReadOnly,
         "The memory for the records of all tables on this broker. Each 128 MiB let one more table be written at a time.";
     "iceberg.catalog.credential": Password = null, Any, Low, ReadOnly,

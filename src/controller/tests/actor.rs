@@ -108,6 +108,7 @@ fn start_at(
         proposer: Arc::clone(quorum) as Arc<dyn Proposer>,
         clock: clock.clone(),
         seed: Arc::new(|| 1),
+        events: Default::default(),
     };
     let actor = supervision::Handle::from(Controller::new(spec, DeathWatch::nobody()).start());
     (ControllerHandle::new(actor.clone(), clock), actor)

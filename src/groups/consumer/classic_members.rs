@@ -14,6 +14,7 @@ use super::heartbeat::Inputs;
 use super::member::{ClassicProtocol, Member, Subscription};
 use super::protocol::ConsumerGroup;
 use crate::classic::CONSUMER;
+use crate::history;
 use crate::machine::{Group, GroupMachine, Timer};
 use crate::member::{keep, rebalance_timeout_ms};
 use crate::modern::group::State;
@@ -146,6 +147,8 @@ impl GroupMachine {
             if let Ok(member_id) = found {
                 let reason = identity.reason.as_deref().unwrap_or("not provided");
                 info!(group = %group_id, member = %member_id, reason, "a member leaves the group");
+                let deed = history::with_reason(history::LEFT, identity.reason.as_deref());
+                self.tell(group_id, std::slice::from_ref(&member_id), &deed, step);
                 gone.push(member_id);
             }
         }

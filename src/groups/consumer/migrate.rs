@@ -85,7 +85,7 @@ impl GroupMachine {
         }
         self.downgrade(group_id, members, step);
         if let Some(group) = self.classic(group_id).filter(|_| !is_settled) {
-            group.prepare_rebalance("the group was downgraded to the classic protocol", step);
+            group.rebalance_because("the group was downgraded to the classic protocol", step);
         }
         true
     }

@@ -115,6 +115,10 @@ impl Protocol for Consumer {
         all.consumer.common
     }
 
+    fn client(profile: &Self::Profile) -> (&str, &str) {
+        (&profile.client_id, &profile.client_host)
+    }
+
     fn topics_changed(group: &mut ConsumerGroup, before: &Image, image: &Image, _: &mut Step) {
         let (regexes, candidates) = (&group.own.regexes, &mut group.volatile.candidates);
         candidates.retain(|expression, _| regexes.contains_key(expression));

@@ -107,6 +107,9 @@ impl ConsumerGroup {
             self.write_epoch(epoch, hash, &mut step.out.records);
             self.changed_at = step.now;
             step.metrics.consumer_rebalances.add(1);
+            if !must {
+                step.tell_cause(&self.id, "its topics have changed");
+            }
             debug!(group = %self.id, epoch = self.epochs.group, "the group's epoch was raised: it needs a new assignment");
         }
     }

@@ -34,6 +34,9 @@ pub(crate) trait ModernGroup: Any {
     /// Whether members subscribe to the topic.
     fn is_subscribed(&self, topic: &str) -> bool;
 
+    /// The client id and the host of a member.
+    fn client(&self, member_id: &str) -> Option<(&str, &str)>;
+
     /// The epoch and protocol of the member with this id, for checking its offset requests.
     fn reader(&self, member_id: &str) -> Option<Reader>;
 
@@ -82,6 +85,10 @@ impl<P: Protocol> ModernGroup for GroupOf<P> {
 
     fn is_subscribed(&self, topic: &str) -> bool {
         P::is_subscribed(self, topic)
+    }
+
+    fn client(&self, member_id: &str) -> Option<(&str, &str)> {
+        self.members.get(member_id).map(|member| P::client(&member.profile))
     }
 
     fn reader(&self, member_id: &str) -> Option<Reader> {

@@ -9,6 +9,7 @@ use super::checks::Sender;
 use super::member::{Current, LEFT_TEMPORARILY};
 use super::protocol::Protocol;
 use super::records::Change;
+use crate::history;
 use crate::machine::{Group, GroupMachine};
 use crate::request::GroupReply;
 use crate::step::Step;
@@ -31,6 +32,7 @@ impl GroupMachine {
             P::suspend(&mut left.assigned);
             group.write(Change::Current(member.id, Some(left)), &mut step.out.records);
         } else {
+            self.tell(sender.group_id, slice::from_ref(&member.id), history::LEFT, step);
             self.fence(sender.group_id, &[member.id], step);
         }
         Ok(())
@@ -51,12 +53,13 @@ impl GroupMachine {
         &mut self,
         group_id: &str,
         member_id: &Arc<str>,
-        why: &str,
+        deed: &str,
         step: &mut Step,
     ) {
         let group = self.groups.get(group_id).and_then(Group::modern);
         if group.is_some_and(|group| group.reader(member_id).is_some()) {
-            info!(group = group_id, member = %member_id, why, "a member is fenced and removed from the group");
+            info!(group = group_id, member = %member_id, "a member is fenced and removed from the group");
+            self.tell(group_id, slice::from_ref(member_id), deed, step);
             self.fence(group_id, slice::from_ref(member_id), step);
         }
     }
@@ -72,6 +75,7 @@ impl GroupMachine {
             }
             Some(group) => {
                 let members = group.modern().map(|group| group.member_ids()).unwrap_or_default();
+                self.tell(group_id, &members, history::EXPELLED, step);
                 self.fence(group_id, &members, step);
                 ErrorCode::None
             }
@@ -88,12 +92,7 @@ impl GroupMachine {
     ) {
         let group = self.groups.get(group_id).and_then(Group::modern);
         if group.is_some_and(|group| group.is_revoking(member_id)) {
-            self.member_timed_out(
-                group_id,
-                member_id,
-                "it has not revoked its assignment within the rebalance timeout",
-                step,
-            );
+            self.member_timed_out(group_id, member_id, history::NOT_REVOKED, step);
         }
     }
 }

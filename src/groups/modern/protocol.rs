@@ -39,6 +39,9 @@ pub(crate) trait Protocol: Clone + Debug + Default + PartialEq + 'static {
 
     // Hooks for members.
 
+    /// The client id and the host of a member.
+    fn client(profile: &Self::Profile) -> (&str, &str);
+
     /// The `group.instance.id` of a static member.
     fn instance_id(_: &Self::Profile) -> Option<&Arc<str>> {
         None

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use tracing::{debug, info};
+use tracing::info;
 
 use super::group::GroupOf;
 use super::member::{Current, Member, MemberState};
 use super::protocol::Protocol;
 use super::records::Change;
+use crate::history;
 use crate::machine::Timer;
 use crate::step::Step;
 use vltava_coordinator::StoredRecord;
@@ -46,8 +47,12 @@ impl<P: Protocol> GroupOf<P> {
     ) -> bool {
         match self.members.get(member_id) {
             Some(member) if *member.profile == profile => return false,
-            Some(_) => {}
-            None => debug!(group = %self.id, member = %member_id, "a member joins the group"),
+            // A classic member sends another profile in each rebalance.
+            Some(member) if member.is_classic() => {}
+            Some(_) => {
+                step.tell(&self.id, P::client(&profile), "sent a new subscription or new settings")
+            }
+            None => step.tell(&self.id, P::client(&profile), history::JOINED),
         }
         let change = Change::Profile(member_id.clone(), Some(Arc::new(profile)));
         self.write(change, &mut step.out.records);

@@ -205,6 +205,9 @@ impl ShareGroup {
         self.write_epoch(self.epochs.group.saturating_add(1), hash, &mut step.out.records);
         self.changed_at = step.now;
         step.metrics.share_rebalances.add(1);
+        if !must {
+            step.tell_cause(&self.id, "its topics have changed");
+        }
         true
     }
 

@@ -93,6 +93,10 @@ impl Protocol for Share {
         all.share.common
     }
 
+    fn client(profile: &Self::Profile) -> (&str, &str) {
+        (&profile.client_id, &profile.client_host)
+    }
+
     fn count(&mut self, profile: &Subscription, is_more: bool) {
         for name in &profile.topics {
             recount(&mut self.topics, name, is_more);

@@ -262,6 +262,9 @@ impl StreamsGroup {
         if must || metadata_hash != self.epochs.metadata_hash || basis != self.own.basis {
             self.raise_epoch(metadata_hash, basis, step);
             step.metrics.streams_rebalances.add(1);
+            if !must {
+                step.tell_cause(&self.id, "its topics or its settings have changed");
+            }
         }
     }
 

@@ -124,6 +124,10 @@ impl Protocol for Streams {
         all.streams.common
     }
 
+    fn client(profile: &Self::Profile) -> (&str, &str) {
+        (&profile.client_id, &profile.client_host)
+    }
+
     fn instance_id(profile: &Profile) -> Option<&Arc<str>> {
         profile.instance_id.as_ref()
     }

@@ -16,9 +16,9 @@ use vltava_metadata::Image;
 use vltava_metrics::Metrics;
 use vltava_mirrors::Mirrors;
 use vltava_observers::audit::Audit;
+use vltava_observers::history::History;
 use vltava_observers::telemetry::Telemetry;
 use vltava_protocol::clock::Clock;
-use vltava_protocol::events::Recorder;
 use vltava_protocol::types::Uuid;
 use vltava_quotas::{Quotas, SharedLimits};
 use vltava_raft::Quorum;
@@ -49,6 +49,7 @@ pub(crate) fn build(
     let tier = remote.map(|remote| remote.tier(cluster_id, &current, clock, &metrics));
     let partitions = Arc::new(PartitionTable::new(tier, Deletions::new(current.clone())));
     let share_coordinator = share::coordinator(&current, clock, &metrics);
+    let history = history(config, cluster_id, clock);
     Arc::new_cyclic(|context| {
         let to_brokers = || connections::to_brokers(&current, &image, routes);
         let cluster = (config.node_id(), &image);
@@ -93,7 +94,8 @@ pub(crate) fn build(
             authorizer: Authorizer::of(config),
             policy,
             audit: Audit::of(config).map(Arc::new),
-            events: Recorder::new(clock.clone()),
+            events: history.recorder.clone(),
+            history,
             quotas: quotas(config),
             healer: Arc::default(),
             leader_quota: Default::default(),
@@ -106,6 +108,11 @@ pub(crate) fn build(
             quorum,
         }
     })
+}
+
+fn history(config: &Config, cluster_id: &str, clock: &Clock) -> Arc<History> {
+    let bytes_max = usize::try_from(config.history_max_bytes()).unwrap_or(usize::MAX);
+    Arc::new(History::new(cluster_id, config.node_id(), super::seed(), clock.clone(), bytes_max))
 }
 
 fn metrics(config: &Config) -> Arc<Metrics> {

@@ -16,6 +16,7 @@ use vltava_runtime::supervision::Child;
 pub(crate) fn manager(parts: &Arc<NodeParts>, name: &str) -> Child {
     let settings = live_settings(&parts.current, GroupSettings::of);
     let (metrics, member_count) = (parts.context.metrics.groups.clone(), MemberCount::default());
+    let events = parts.context.events.clone();
     let place = (OFFSETS_TOPIC, &parts.context.groups);
     let note = notes::keeper(parts, OFFSETS_TOPIC);
     let keep: Keep = Arc::new(move |group, lost| note(group, Cause::Offsets(lost)));
@@ -24,6 +25,7 @@ pub(crate) fn manager(parts: &Arc<NodeParts>, name: &str) -> Child {
         GroupMachine::new(settings(), image.clone(), randomness)
             .with_live_settings(settings.clone())
             .with_metrics(metrics.clone())
+            .with_recorder(events.clone())
             .with_keeper(keep.clone())
             .with_member_count(member_count.for_another_shard())
     })

@@ -1,4 +1,4 @@
-//! The audit log: refused requests and logins, and optionally allowed ones, as records of a topic.
+//! The audit log: refused requests and logins, allowed ones, or changes, as records of a topic.
 //!
 //! [`Audit`] takes events from request handlers and never blocks them. Its queue is bounded, and dropped events are
 //! counted. [`actor`] writes them to the topic, through the inter-broker listener and with the node's own login. The
@@ -13,8 +13,10 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use vltava_config::Config;
+use vltava_protocol::events::{self, Change};
 use vltava_protocol::types::Millis;
 use vltava_security::authorizer::{Rule, Subject};
+use vltava_security::vocabulary::CLUSTER_NAME;
 
 /// How many events wait at most.
 const WAITING_MAX: usize = 10_000;
@@ -31,7 +33,7 @@ pub struct Event {
     pub timestamp: Millis,
     /// The node that has decided.
     pub node: i32,
-    /// `authorization` or `authentication`.
+    /// `authorization`, `authentication` or `change`.
     pub event: &'static str,
     /// `allowed` or `denied`.
     pub result: &'static str,
@@ -64,6 +66,15 @@ pub struct Event {
     /// The ACL of that group or role.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub rule: String,
+    /// The id of a change in the cluster's history.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub id: String,
+    /// What the principal has changed.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub text: String,
+    /// The setting that it has changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub change: Option<Change>,
 }
 
 impl Event {
@@ -87,7 +98,15 @@ impl Event {
     fn json_bytes_max(&self) -> usize {
         let texts = [&self.principal, &self.client_id, &self.resource, &self.reason];
         let of_groups = [&self.groups, &self.through, &self.rule];
-        1_000 + 6 * texts.into_iter().chain(of_groups).map(String::len).sum::<usize>()
+        // The text has the name and the values of its change too.
+        let of_change = [&self.text, &self.text];
+        1_000
+            + 6 * texts
+                .into_iter()
+                .chain(of_groups)
+                .chain(of_change)
+                .map(String::len)
+                .sum::<usize>()
     }
 }
 
@@ -95,7 +114,10 @@ impl Event {
 #[derive(Debug)]
 pub struct Audit {
     topic: String,
+    has_denied: bool,
     has_allowed: bool,
+    /// Whether it records the changes that users make.
+    pub has_changes: bool,
     waiting: Mutex<VecDeque<Event>>,
     dropped: AtomicU64,
 }
@@ -106,7 +128,9 @@ impl Audit {
         let topic = config.audit_log_topic();
         (!topic.is_empty() && config.is_broker()).then(|| Self {
             topic: topic.to_owned(),
-            has_allowed: config.audit_log_events() == "all",
+            has_denied: config.audit_log_events() != "changes",
+            has_allowed: config.audit_log_events().starts_with("all"),
+            has_changes: config.audit_log_events().ends_with("changes"),
             waiting: Mutex::default(),
             dropped: AtomicU64::new(0),
         })
@@ -115,7 +139,30 @@ impl Audit {
     /// Whether an event with this result is recorded. Events about the audit topic itself are not, or each record would
     /// cause another.
     pub fn wants(&self, is_allowed: bool, resource: &str) -> bool {
-        !is_allowed || self.has_allowed && resource != self.topic
+        if is_allowed { self.has_allowed && resource != self.topic } else { self.has_denied }
+    }
+
+    /// Queues a change from the cluster's history, once for each of its resources.
+    pub fn record_change(&self, event: &events::Event) {
+        let resources = match (event.group.as_str(), event.topics.len()) {
+            ("", 0) => vec![format!("Cluster:{CLUSTER_NAME}")],
+            ("", _) => event.topics.keys().map(|topic| format!("Topic:{topic}")).collect(),
+            (group, _) => vec![format!("Group:{group}")],
+        };
+        for resource in resources {
+            self.record(Event {
+                timestamp: event.time,
+                node: event.node,
+                event: "change",
+                result: Event::result(true),
+                principal: event.user.clone(),
+                resource,
+                id: event.id(),
+                text: event.text.clone(),
+                change: event.change.clone(),
+                ..Event::default()
+            });
+        }
     }
 
     /// Queues an event, unless the queue is full.

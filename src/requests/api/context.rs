@@ -42,6 +42,7 @@ use vltava_metadata::Image;
 use vltava_metadata::features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION};
 use vltava_metrics::Metrics;
 use vltava_observers::audit::Audit;
+use vltava_observers::history::History;
 use vltava_observers::telemetry::Telemetry;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
@@ -274,6 +275,7 @@ impl Call {
         RequestContext {
             version: self.version,
             principal: self.session.principal().clone(),
+            is_of_client: true,
             deadline,
             mutations: None,
             misdirected: self.session.misdirected.clone(),
@@ -398,6 +400,8 @@ pub struct Context {
     pub audit: Option<Arc<Audit>>,
     /// Takes this node's events for the cluster's history.
     pub events: Recorder,
+    /// This node's copy of that history.
+    pub history: Arc<History>,
     /// Quotas of clients.
     pub quotas: Arc<Quotas>,
     /// The brokers' reports to the healer, and the healer's state.

@@ -120,6 +120,11 @@ where
 {
     let principal = call.session.authentication.with_groups();
     let origin = origin(call, &principal, context.version);
+    let context = RequestContext {
+        principal: call.session.principal().clone(),
+        is_of_client: true,
+        ..context
+    };
     let local =
         async |controller: &ControllerHandle| controller.exchange(request.clone(), context).await;
     call.context.controller.forward(&request, origin, local).await

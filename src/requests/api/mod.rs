@@ -77,6 +77,7 @@ mod coordinating;
 mod deadline;
 pub mod decision;
 mod dedup;
+mod events;
 pub mod fetch_session;
 pub mod forward;
 pub mod injected;

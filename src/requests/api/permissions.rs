@@ -156,6 +156,12 @@ permissions! {
     ALTER_REPLICA_LOG_DIRS:  AlterReplicaLogDirs,        Alter,           Cluster,         ClusterDenied,     Decisive;
     DESCRIBE_LOG_DIRS:       DescribeLogDirs,            Describe,        Cluster,         ClusterDenied,     Decisive;
     TOPIC_USAGE:             DescribeLogDirs,            Describe,        Topic,           TopicDenied,       Decisive;
+    EVENTS:                  DescribeLogDirs,            Describe,        Cluster,         Hidden,            Probe;
+    EVENTS_OF_CONFIGS:       DescribeLogDirs,            DescribeConfigs, Cluster,         Hidden,            Probe;
+    TOPIC_EVENTS:            DescribeLogDirs,            Describe,        Topic,           Hidden,            Probe;
+    TOPIC_CONFIG_EVENTS:     DescribeLogDirs,            DescribeConfigs, Topic,           Hidden,            Probe;
+    GROUP_EVENTS:            DescribeLogDirs,            Describe,        Group,           Hidden,            Probe;
+    GROUP_CONFIG_EVENTS:     DescribeLogDirs,            DescribeConfigs, Group,           Hidden,            Probe;
     COMPARE_REPLICAS:        DescribeLogDirs,            Alter,           Cluster,         ClusterDenied,     Decisive;
     DIGEST_REPLICA:          DescribeLogDirs,            ClusterAction,   Cluster,         ClusterDenied,     Decisive;
     UNDO_LIST:               DescribeLogDirs,            Alter,           Cluster,         ClusterDenied,     Decisive;

@@ -10,6 +10,7 @@ use super::forward;
 use super::permissions::Permission;
 use vltava_controller::handle::ControllerHandle;
 use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::events::Kind;
 use vltava_protocol::types::{METADATA_TOPIC, NONE, NodeId};
 use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_protocol::wire::message::Request;
@@ -66,7 +67,15 @@ pub(super) async fn change_voters<R: Request>(
                 Err(ErrorCode::NotController)
             }
             Err(error) => Ok(answer(error.code.code(), Some(error.text().to_owned()))),
-            Ok(()) => Ok(answer(0, None)),
+            Ok(()) => {
+                let (verb, id) = match &change {
+                    VoterChange::Add { voter, .. } => ("added", voter.key.id),
+                    VoterChange::Update { voter, .. } => ("updated", voter.key.id),
+                    VoterChange::Remove(key) => ("removed", key.id),
+                };
+                call.record_change(Kind::Cluster.event(format!("{verb} the voter {id}")).of_node(id));
+                Ok(answer(0, None))
+            }
         }
     };
     Ok(forward::by_controller(call, request, TIMEOUT_MS, local).await?)

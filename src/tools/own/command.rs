@@ -9,6 +9,7 @@ use crate::help::Program;
 use crate::options::Exception;
 use crate::{complain, tool};
 use vltava_client::{ClientError, Cluster};
+pub(crate) use vltava_protocol::text::counted;
 use vltava_protocol::types::{NodeId, list_entries};
 
 /// The exit code of a command that has not reached its goal.
@@ -101,11 +102,6 @@ pub(crate) fn number(parsed: &Parsed, option: &str) -> Result<Option<i64>, Failu
     let wrong =
         || Failure::misread(format!("--{option} needs a whole number above 0, not '{text}'"));
     number.map(Some).ok_or_else(wrong)
-}
-
-/// A count with its noun, such as `1 partition` or `2 partitions`.
-pub(crate) fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Joins elements with commas.

@@ -6,6 +6,7 @@ pub(super) mod clients;
 pub(super) mod cluster_status;
 pub(super) mod command;
 pub(super) mod drain;
+pub(super) mod events;
 pub(super) mod kubernetes;
 pub(super) mod link;
 pub(super) mod master_keys;

@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use crate::api::context::Call;
 use crate::api::permissions;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::events::Kind;
 use vltava_protocol::types::TopicPartition;
 use vltava_protocol::wire::messages::alter_replica_log_dirs::{
     AlterReplicaLogDir, AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
@@ -62,7 +63,12 @@ async fn alter(call: &Call, dir: &AlterReplicaLogDir, topic: &str, partition: i3
     let wanted = AlterLogDir { name, path: PathBuf::from(&dir.path) };
     let exists = || call.context.image().topics.partition(topic, partition).is_some();
     match call.context.mover.ask(wanted).await {
-        Ok(Ok(())) => ErrorCode::None,
+        Ok(Ok(())) => {
+            let id = call.context.node_id;
+            let text = format!("asked broker {id} to keep its replica in {}", dir.path);
+            call.record_change(Kind::Reassignment.event(text).of_partition(topic, partition).of_node(id));
+            ErrorCode::None
+        }
         // Tools take REPLICA_NOT_AVAILABLE to mean that the replica is about to be created, and would wait for it.
         Ok(Err(ErrorCode::ReplicaNotAvailable)) if !exists() => ErrorCode::UnknownTopicOrPartition,
         Ok(Err(code)) => code,

@@ -8,6 +8,7 @@ use crate::api::context::{Call, Context};
 use crate::api::permissions;
 use vltava_groups::share::request::{ShareReply, ShareRequest};
 use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::events::Kind;
 use vltava_protocol::wire::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestTopic,
     AlterShareGroupOffsetsResponse, AlterShareGroupOffsetsResponsePartition,
@@ -42,9 +43,15 @@ pub(crate) async fn handle(
     if altered.any(|partition| partition.error_code == fenced) {
         // An earlier group of this name left state with a higher epoch. The group has now moved past that epoch, so
         // retry.
-        response = alter(&call.context, request).await?;
+        response = alter(&call.context, request.clone()).await?;
     }
     if response.error_code == 0 {
+        for topic in &response.responses {
+            for partition in topic.partitions.iter().filter(|it| it.error_code == 0) {
+                let event = Kind::Data.event("reset the offsets").of_group(&request.group_id);
+                call.record_change(event.of_partition(&topic.topic_name, partition.partition_index));
+            }
+        }
         response.responses.splice(..0, denied);
     }
     Ok(response)

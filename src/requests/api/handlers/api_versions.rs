@@ -22,15 +22,18 @@ use vltava_metadata::features;
 use vltava_network::dependency;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::tag;
+use vltava_protocol::json;
 use vltava_protocol::types::NONE;
 use vltava_protocol::wire::api_key::{ApiKey, ListenerKind};
-use vltava_protocol::wire::codec::Reader;
+use vltava_protocol::wire::codec::{Reader, UnknownTags};
 use vltava_protocol::wire::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 
 /// The longest software name and version that a connection stores, in bytes.
 const SOFTWARE_BYTES_MAX: usize = 512;
+/// The longest message about the history. It has room for the stock of 100,000 runs.
+const EXCHANGE_BYTES_MAX: usize = 4 << 20;
 
 /// Starts an ApiVersions request.
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
@@ -77,20 +80,30 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     if software.0.len() + software.1.len() <= SOFTWARE_BYTES_MAX {
         note_software(&call, software);
     }
-    Ok(match request.unknown_tags.get(tag::REFUSALS).map(String::from_utf8_lossy) {
-        Some(question) if call.session.is_controllers() => {
-            Box::pin(with_refusals(call, question.into_owned(), response))
-        }
-        _ => answered(call.head(), &response),
+    let asked = request.unknown_tags;
+    let is_of_node = [tag::REFUSALS, tag::EVENTS].into_iter().any(|tag| asked.get(tag).is_some());
+    Ok(match is_of_node && call.session.is_controllers() {
+        true => Box::pin(for_node(call, asked, response)),
+        false => answered(call.head(), &response),
     })
 }
 
-/// Answers a question about refused credentials, if its sender may act as a broker.
-async fn with_refusals(call: Call, question: String, mut response: ApiVersionsResponse) -> Answer {
-    if call.session.authentication.is_open(tokio::time::Instant::now())
-        && call.check_cluster(&permissions::BROKER_HEARTBEAT).await.is_ok()
-    {
-        response.unknown_tags.push(tag::REFUSALS, dependency::answer_node(&question).as_bytes());
+/// Answers a question about refused credentials or about the history, if its sender may act as a broker.
+async fn for_node(call: Call, asked: UnknownTags, mut response: ApiVersionsResponse) -> Answer {
+    let is_node = call.session.authentication.is_open(tokio::time::Instant::now())
+        && call.check_cluster(&permissions::BROKER_HEARTBEAT).await.is_ok();
+    if let Some(question) = asked.get(tag::REFUSALS).filter(|_| is_node) {
+        let answer = dependency::answer_node(&String::from_utf8_lossy(question));
+        response.unknown_tags.push(tag::REFUSALS, answer.as_bytes());
+    }
+    if let Some(theirs) = asked.get(tag::EVENTS) {
+        let theirs =
+            (is_node && theirs.len() <= EXCHANGE_BYTES_MAX).then(|| json::decode(theirs).ok());
+        match theirs.flatten().and_then(|theirs| call.context.history.answer(&theirs)) {
+            Some(ours) => response.unknown_tags.push(tag::EVENTS, json::encode(&ours).as_bytes()),
+            // Without an error the sender would take this node for one of Kafka.
+            None => response.error_code = ErrorCode::InvalidRequest.code(),
+        }
     }
     frame::<ApiVersionsRequest>(call.head(), &response)
 }

@@ -14,6 +14,7 @@ use crate::api::{dedup, permissions, undo};
 use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_groups::share::request::{ShareReply, ShareRequest};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::events::Kind;
 use vltava_protocol::types::TopicId;
 use vltava_protocol::wire::messages::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
@@ -49,7 +50,9 @@ async fn delete(call: &Call, group_id: &str) -> Result<(), ErrorCode> {
         Some(code) => Err(code),
         None => delete_group(call, group_id).await,
     };
-    if deleted.is_err() && !states.is_empty() {
+    if deleted.is_ok() {
+        call.record_change(Kind::Data.event("deleted the group").of_group(group_id));
+    } else if !states.is_empty() {
         // The group was not deleted. Tell it that the state deletion has ended: members that joined meanwhile wait for
         // that.
         let _ = tell(context, group_id, &states).await;

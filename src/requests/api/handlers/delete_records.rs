@@ -17,6 +17,7 @@ use crate::api::context::Call;
 use crate::api::permissions;
 use vltava_log::Log;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::events::Kind;
 use vltava_protocol::types::{
     NONE, Offset, PartitionId, TopicIdPartition, Uuid, is_internal_topic,
 };
@@ -101,7 +102,9 @@ async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Del
     if (config.compact && !config.delete) || replica.settings().is_mirrored {
         return Err(ErrorCode::PolicyViolation);
     }
-    let high_watermark = replica.view().await?.high_watermark();
+    let view = replica.view().await?;
+    let start = view.log_start_offset();
+    let high_watermark = view.high_watermark();
     let offset = if offset == -1 { high_watermark } else { offset };
     if offset < 0 || offset > high_watermark {
         return Err(ErrorCode::OffsetOutOfRange);
@@ -121,6 +124,11 @@ async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Del
         replica.with_log(delete).await?
     };
     deleted.map_err(|error| error.code())?;
+    // Kafka Streams empties such topics all the time.
+    if offset > start && !replica.name.topic.ends_with("-repartition") {
+        let text = format!("deleted the records from offset {start} to {}", offset - 1);
+        call.record_change(Kind::Data.event(text).of_partition(&replica.name.topic, id.partition));
+    }
     Ok((replica, offset))
 }
 

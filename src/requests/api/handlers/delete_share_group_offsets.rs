@@ -8,6 +8,7 @@ use crate::api::context::{Call, Context};
 use crate::api::permissions;
 use vltava_groups::share::request::{ShareReply, ShareRequest};
 use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::events::Kind;
 use vltava_protocol::types::TopicId;
 use vltava_protocol::wire::messages::delete_share_group_offsets::{
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse,
@@ -44,6 +45,14 @@ pub(crate) async fn handle(
         response.responses.splice(..0, delete_offsets(&call.context, request).await);
     }
     if response.error_code == 0 {
+        for topic in response.responses.iter().filter(|it| it.error_code == 0) {
+            call.record_change(
+                Kind::Data
+                    .event("deleted the offsets")
+                    .of_group(&group_id)
+                    .of_topic(&topic.topic_name),
+            );
+        }
         response.responses.extend(denied);
     }
     Ok(response)

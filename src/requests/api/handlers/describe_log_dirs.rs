@@ -14,7 +14,7 @@ use std::sync::Arc;
 use crate::api::clients;
 use crate::api::context::Call;
 use crate::api::tables::statuses;
-use crate::api::{permissions, problems, undo};
+use crate::api::{events, permissions, problems, undo};
 use vltava_client::problems::attach_services;
 use vltava_log::log_dir::LogDir;
 use vltava_log::manager::LogManager;
@@ -48,8 +48,13 @@ pub(crate) async fn handle(
         call.check_cluster(needed).await?;
         return Ok(comparer.answer(question).await.response());
     }
-    call.check_cluster(&permissions::DESCRIBE_LOG_DIRS).await?;
     let mut response = DescribeLogDirsResponse::default();
+    if let Some(json) = request.unknown_tags.get(tag::EVENTS) {
+        let answer = events::answer(&call, &decode(json).or(Err(ErrorCode::InvalidRequest))?).await;
+        response.unknown_tags.push(tag::EVENTS, encode(&answer).as_bytes());
+        return Ok(response);
+    }
+    call.check_cluster(&permissions::DESCRIBE_LOG_DIRS).await?;
     if let Some(json) = request.unknown_tags.get(tag::CLIENTS) {
         let question = decode(json).map_err(|_| ErrorCode::InvalidRequest)?;
         let report = clients::answer(&call, question).await?;
@@ -60,6 +65,14 @@ pub(crate) async fn handle(
         response.unknown_tags.push(tag::TABLES, encode(&statuses(&call.context)).as_bytes());
         return Ok(response);
     }
+    of_directories(call, request).await
+}
+
+async fn of_directories(
+    call: Call,
+    request: DescribeLogDirsRequest,
+) -> Result<DescribeLogDirsResponse, ErrorCode> {
+    let mut response = DescribeLogDirsResponse::default();
     let Some(logs) = &call.context.logs else { return Ok(response) };
     problems::check_free_space(&call.context).await;
     let wanted = request.topics.as_deref().map(by_name);

@@ -17,6 +17,7 @@ use vltava_controller::topic_rules::check_incremental_rules;
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_protocol::error::ApiError;
+use vltava_protocol::events::Kind;
 use vltava_protocol::extensions::TABLE_RESOURCE;
 use vltava_protocol::mirrors::is_of_mirrors;
 use vltava_protocol::wire::messages::incremental_alter_configs::{
@@ -64,7 +65,8 @@ pub(crate) async fn handle(
             .await;
     let answer_loggers = |(resource, judgement): (&_, Result<(), _>)| {
         let judgement = judgement.and_then(|()| protect(&call, resource));
-        judgement.map(|()| is_logger(resource).then(|| done(resource, request.validate_only)))
+        judgement
+            .map(|()| is_logger(resource).then(|| done(&call, resource, request.validate_only)))
     };
     let judged = resources.iter().zip(judged).map(answer_loggers).collect();
     let ask = async |resources: Vec<AlterConfigsResource>| {
@@ -104,18 +106,30 @@ fn is_logger(resource: &AlterConfigsResource) -> bool {
 }
 
 /// Applies changes of log levels. They last until this node stops, and are not persisted.
-fn change_levels(resource: &AlterConfigsResource) {
+fn change_levels(call: &Call, resource: &AlterConfigsResource) {
     let change = |change: &'_ AlterableConfig| {
         let is_set = Operation::from_code(change.config_operation) == Some(Operation::Set);
         (change.name.clone(), change.value.clone().filter(|_| is_set))
     };
     let changes: Vec<_> = resource.configs.iter().map(change).collect();
     logging::change(changes.iter().map(|(name, level)| (name.as_str(), level.as_deref())));
+    let id = call.context.node_id;
+    for (name, level) in changes {
+        let text = format!(
+            "set the log level of {name} on node {id} to {}",
+            level.as_deref().unwrap_or("its default")
+        );
+        call.record_change(Kind::Setting.event(text).of_node(id));
+    }
 }
 
-fn done(resource: &AlterConfigsResource, validate_only: bool) -> AlterConfigsResourceResponse {
+fn done(
+    call: &Call,
+    resource: &AlterConfigsResource,
+    validate_only: bool,
+) -> AlterConfigsResourceResponse {
     if !validate_only {
-        change_levels(resource);
+        change_levels(call, resource);
     }
     AlterConfigsResourceResponse {
         error_message: None,

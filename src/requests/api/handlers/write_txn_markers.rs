@@ -22,6 +22,7 @@ use crate::api::context::{Call, Context};
 use crate::api::permissions;
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::events::Kind;
 use vltava_protocol::types::{NONE, OFFSETS_TOPIC, PartitionId, TopicIdPartition};
 use vltava_protocol::undo::may_mean;
 use vltava_protocol::wire::messages::write_txn_markers::{
@@ -40,7 +41,21 @@ pub(crate) async fn handle(call: Call, request: WriteTxnMarkersRequest) -> Write
         true => Ok(()),
         false => call.check_cluster(&permissions::WRITE_TXN_MARKERS).await,
     };
-    write_if(&call.context, granted, request).await
+    // Only the client id tells a coordinator, also one of Kafka, from an administrator.
+    let is_by_hand = request.markers.iter().all(|marker| !marker.transaction_result)
+        && !call.client_id.as_deref().is_some_and(|id| id.starts_with("broker-"));
+    let response = write_if(&call.context, granted, request).await;
+    for marker in response.markers.iter().filter(|_| is_by_hand) {
+        let event = Kind::Data
+            .event(format!("aborted a transaction of the producer {}", marker.producer_id));
+        for topic in &marker.topics {
+            let written = topic.partitions.iter().filter(|it| it.error_code == 0);
+            written.for_each(|it| {
+                call.record_change(event.clone().of_partition(&topic.name, it.partition_index))
+            });
+        }
+    }
+    response
 }
 
 /// The state of one partition's marker after its write was started.

@@ -119,6 +119,30 @@ pub(crate) const WHY: Program = Program::new("vltava why",
     .notes("Exit codes: 0 nothing is wrong, 1 there is a cause, or a request fails, 2 the command line is invalid, \
             3 no broker answers.");
 
+pub(crate) const EVENTS: Program = Program::new("vltava events",
+    "Tells what has happened in the cluster: who has changed what, and what the cluster has decided and why.")
+    .examples(&[
+        ("What happened last night", "vltava events -b localhost:9092 --since 12h"),
+        ("Who has changed a topic", "vltava events -b localhost:9092 --topic orders --since 4w"),
+    ])
+    .options(&[
+        OWN_CONNECTION,
+        ("Choice", &[
+            opt("--since TIME", "An age such as 12h, or a time such as 2027-01-31T03:00, in UTC. (default: 24h)"),
+            opt("--until TIME", "The end, in the same forms. (default: now)"),
+            opt("--topic NAME", "Only the events of this topic."),
+            opt("--group NAME", "Only the events of this group."),
+            opt("--broker ID", "Only the events of this broker or controller."),
+            opt("--user NAME", "Only the changes that this user has made."),
+        ]),
+        ("Report", &[
+            opt("--all", "Give each event its own line, also if it repeats another."),
+            opt("--json", "Print the events as JSON, for programs."),
+        ]),
+    ])
+    .notes("The last lines name what may be missing. \
+            Exit codes: 0 a broker has answered, 1 none has a history, 2 the command line is invalid.");
+
 pub(crate) const CLIENTS: Program = Program::new("vltava clients",
     "Lists the clients of the cluster by what they cost, or the writers and readers of a topic.")
     .examples(&[

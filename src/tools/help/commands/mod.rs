@@ -22,6 +22,7 @@ use super::Program;
 pub static ALL: &[Program] = &[
     cluster::BROKER_API_VERSIONS,
     cluster::CLIENT_METRICS,
+    cluster::EVENTS,
     cluster::CLIENTS,
     cluster::TABLES,
     cluster::CLUSTER,

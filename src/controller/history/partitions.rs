@@ -1,0 +1,186 @@
+//! Sums up the changes of partitions in one decision: one event for each effect, however many partitions it has. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Cause;
+use crate::machine::Machine;
+use vltava_metadata::delta::NO_LEADER_CHANGE;
+use vltava_metadata::topics::{LeaderRecoveryState, PartitionRegistration};
+use vltava_protocol::events::{Event, Kind};
+use vltava_protocol::types::{NONE, NodeId, TopicIdPartition};
+use vltava_protocol::wire::stored::metadata::{MetadataRecord, PartitionChangeRecord};
+use vltava_raft::events::VersionedRecord;
+
+/// In the order in which they are told.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Effect {
+    Moving,
+    Left(NodeId),
+    Joined(NodeId),
+    Moved,
+    NewLeader,
+    UncleanLeader,
+    NoLeader,
+    LeaderAgain,
+    TooFew,
+    Enough,
+}
+
+/// The partitions with one effect, and the brokers from which and to which something has gone.
+#[derive(Default)]
+struct Sum {
+    event: Event,
+    from: BTreeSet<NodeId>,
+    to: BTreeSet<NodeId>,
+}
+
+impl Machine {
+    pub(super) fn partition_events(
+        &self,
+        records: &[VersionedRecord],
+        cause: &Cause,
+    ) -> Vec<Event> {
+        let mut sums = BTreeMap::<Effect, Sum>::new();
+        if let Cause::Broker(id, ..) = cause {
+            // The broker's own event, also if it has no partitions.
+            sums.entry(Effect::Left(*id)).or_default();
+        }
+        for (record, _) in records {
+            let MetadataRecord::PartitionChange(change) = record else { continue };
+            let id = TopicIdPartition { topic_id: change.topic_id, partition: change.partition_id };
+            let Some((topic, before)) = self.partition(id) else { continue };
+            let isr_min = self.rules(&topic.name, before).isr_min;
+            effects(before, change, isr_min, &mut |effect, from, to| {
+                let sum = sums.entry(effect).or_default();
+                sum.event.add_partition(&topic.name, id.partition);
+                sum.from.extend(from.iter().filter(|id| **id != NONE));
+                sum.to.extend(to.iter().filter(|id| **id != NONE));
+            });
+        }
+        sums.into_iter().map(|(effect, sum)| sum.tell(effect, cause)).collect()
+    }
+}
+
+fn effects(
+    before: &PartitionRegistration,
+    change: &PartitionChangeRecord,
+    isr_min: usize,
+    note: &mut impl FnMut(Effect, &[NodeId], &[NodeId]),
+) {
+    let replicas = change.replicas.as_ref().unwrap_or(&before.replicas);
+    let adding = change.adding_replicas.as_ref().unwrap_or(&before.adding_replicas);
+    let removing = change.removing_replicas.as_ref().unwrap_or(&before.removing_replicas);
+    if change.replicas.is_some()
+        || change.adding_replicas.is_some()
+        || change.removing_replicas.is_some()
+    {
+        if adding.is_empty() && removing.is_empty() {
+            let gone = before.replicas.iter().filter(|id| !replicas.contains(id));
+            note(Effect::Moved, &Vec::from_iter(gone.copied()), replicas);
+        } else {
+            note(Effect::Moving, removing, adding);
+        }
+    }
+    let leader = if change.leader == NO_LEADER_CHANGE { before.leader } else { change.leader };
+    let effect = match (before.leader, leader) {
+        _ if change.leader_recovery_state == LeaderRecoveryState::Recovering.code() => {
+            Some(Effect::UncleanLeader)
+        }
+        (old, new) if old == new => None,
+        (_, NONE) => Some(Effect::NoLeader),
+        (NONE, _) => Some(Effect::LeaderAgain),
+        _ => Some(Effect::NewLeader),
+    };
+    effect.into_iter().for_each(|effect| note(effect, &[before.leader], &[leader]));
+    let Some(isr) = &change.isr else { return };
+    for id in replicas {
+        match (before.isr.contains(id), isr.contains(id)) {
+            (true, false) => note(Effect::Left(*id), &[], &[]),
+            (false, true) if *id != leader => note(Effect::Joined(*id), &[], &[]),
+            _ => {}
+        }
+    }
+    // The loss and the return of the leader say more.
+    match (before.isr.len() < isr_min, isr.len() < isr_min.min(replicas.len())) {
+        (false, true) if leader != NONE => note(Effect::TooFew, &[], &[]),
+        (true, false) if before.leader != NONE => note(Effect::Enough, &[], &[]),
+        _ => {}
+    }
+}
+
+/// `broker 1`, `brokers 1, 2`.
+fn named(ids: &BTreeSet<NodeId>) -> String {
+    let list = Vec::from_iter(ids.iter().map(ToString::to_string)).join(", ");
+    match ids.len() {
+        0 => "no broker".to_owned(),
+        1 => format!("broker {list}"),
+        _ => format!("brokers {list}"),
+    }
+}
+
+impl Sum {
+    fn tell(self, effect: Effect, cause: &Cause) -> Event {
+        let [from, to] = [&self.from, &self.to].map(named);
+        let why = cause.words();
+        let mut event = Event { brokers: &self.from | &self.to, ..self.event };
+        if let Effect::Left(id) | Effect::Joined(id) = effect {
+            event.brokers.insert(id);
+        }
+        let asked = match effect {
+            Effect::Moving => Some((
+                Kind::Reassignment,
+                format!("began to add replicas on {to}, and to remove them from {from}"),
+            )),
+            Effect::Moved => Some((Kind::Reassignment, format!("set the replicas to {to}"))),
+            Effect::NewLeader => {
+                Some((Kind::Leader, format!("moved the leadership from {from} to {to}")))
+            }
+            Effect::UncleanLeader => {
+                Some((Kind::Leader, format!("had {to} elected uncleanly, so records may be lost")))
+            }
+            _ => None,
+        };
+        if let (Some((kind, text)), Cause::Asked(_)) = (asked, cause) {
+            return cause.sign(Event { kind, text, ..event });
+        }
+        let (kind, text) = match effect {
+            Effect::Left(id) => left(id, cause, !event.topics.is_empty()),
+            Effect::Joined(id) => {
+                (Kind::InSync, format!("broker {id} caught up, and joined the in-sync replicas"))
+            }
+            Effect::Moving | Effect::Moved => {
+                (Kind::Reassignment, "the reassignment ended".to_owned())
+            }
+            Effect::NewLeader => {
+                (Kind::Leader, format!("the leadership went from {from} to {to}, because {why}"))
+            }
+            Effect::UncleanLeader => (
+                Kind::Leader,
+                format!("{to} won an unclean election, so records may be lost, because {why}"),
+            ),
+            Effect::NoLeader => (Kind::Leader, format!("no leader is left, because {why}")),
+            Effect::LeaderAgain => {
+                (Kind::Leader, format!("there is a leader again, on {to}, because {why}"))
+            }
+            Effect::TooFew => (
+                Kind::OutOfSync,
+                "writes with acks=all are refused, because too few replicas are in sync".to_owned(),
+            ),
+            Effect::Enough => (Kind::InSync, "writes with acks=all are accepted again".to_owned()),
+        };
+        Event { kind, text, ..event }
+    }
+}
+
+fn left(id: NodeId, cause: &Cause, has_partitions: bool) -> (Kind, String) {
+    let why = match cause {
+        Cause::Broker(broker, what, why) if *broker == id => {
+            let left = if has_partitions { " and left the in-sync replicas" } else { "" };
+            let why = why.map(|why| format!(", because {why}")).unwrap_or_default();
+            return (Kind::Node, format!("broker {id} {what}{left}{why}"));
+        }
+        Cause::Proposed => "it did not keep up with its leader".to_owned(),
+        _ => cause.words(),
+    };
+    (Kind::OutOfSync, format!("broker {id} left the in-sync replicas, because {why}"))
+}

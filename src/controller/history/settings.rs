@@ -1,0 +1,111 @@
+//! Describes changes of settings, quotas and mirrors, with their old and new values. It shows no value that
+//! DescribeConfigs hides. Pure.
+
+use vltava_config::describe::is_secret_of_broker;
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::quotas::QuotaEntity;
+use vltava_metadata::{Image, own_settings};
+use vltava_protocol::events::{Change, Event, HIDDEN, Kind};
+use vltava_protocol::extensions::setting::{HEALER_JOURNAL, MIRROR, TABLE, UNDO};
+use vltava_protocol::json::decode;
+use vltava_protocol::mirrors::link;
+use vltava_protocol::mirrors::state::Phase;
+use vltava_protocol::undo::{self, Act};
+use vltava_protocol::wire::stored::metadata::{ClientQuotaRecord, ConfigRecord};
+
+pub(super) fn of_config(image: &Image, record: &ConfigRecord) -> Option<Event> {
+    let ConfigRecord { resource_name: owner, name, .. } = record;
+    let kind = ResourceType(record.resource_type);
+    if kind == ResourceType::BROKER && own_settings::is_reserved(name) {
+        return of_own_entry(
+            image,
+            name,
+            [image.configs.copies().get(name).cloned(), record.value.clone()],
+        );
+    }
+    let values = [image.configs.value(kind, owner, name).map(str::to_owned), record.value.clone()];
+    Some(match (kind, owner.parse()) {
+        // Each reassignment sets such lists for its topics, and has an event of its own.
+        _ if name == HEALER_JOURNAL || name.ends_with(".replication.throttled.replicas") => {
+            return None;
+        }
+        (ResourceType::TOPIC, _) => changed(name, "", values, false)?.of_topic(owner),
+        (ResourceType::GROUP, _) => changed(name, "", values, false)?.of_group(owner),
+        (ResourceType::BROKER, Ok(id)) => {
+            changed(name, &format!(" of node {id}"), values, is_secret_of_broker(name))?.of_node(id)
+        }
+        (ResourceType::BROKER, _) => {
+            changed(name, " of all brokers", values, is_secret_of_broker(name))?
+        }
+        _ => changed(name, &format!(" of the metrics subscription {owner}"), values, false)?,
+    })
+}
+
+/// Most of our entries in the metadata repeat a setting, or note the progress of some work.
+fn of_own_entry(image: &Image, name: &str, values: [Option<String>; 2]) -> Option<Event> {
+    if let (Some(table), [Some(_), None]) = (name.strip_prefix(TABLE), &values) {
+        return Some(Kind::Cluster.event(format!("dropped the table {table}")));
+    }
+    if let (true, [None, Some(act)]) = (name.starts_with(UNDO), &values) {
+        let undo::Change::Restored(topic, _) = decode::<Act>(act).ok()?.change else { return None };
+        return Some(
+            Kind::Data.event("gave the topic the records that undo had kept").of_topic(&topic),
+        );
+    }
+    match name.strip_prefix(MIRROR)?.split_once(':')? {
+        ("link", rest) => {
+            let (link, key) = rest.split_once(':')?;
+            changed(key, &format!(" of the link {link}"), values, link::is_secret(key))
+        }
+        ("topic", id) => {
+            let phases = values.map(|state| Some(Phase::of(&state?)?.name().to_owned()));
+            let event = changed("the state of the mirror", "", phases, false)?;
+            Some(event.of_topic(image.topics.name(id.parse().ok()?)?))
+        }
+        _ => None,
+    }
+}
+
+pub(super) fn of_quota(image: &Image, record: &ClientQuotaRecord) -> Option<Event> {
+    let entity = QuotaEntity::from_iter(
+        record.entity.iter().map(|it| (it.entity_type.clone(), it.entity_name.clone())),
+    );
+    let old = image.client_quotas.get(&entity).and_then(|all| all.get(&record.key).copied());
+    let values =
+        [old, (!record.remove).then_some(record.value)].map(|it| it.map(|it| it.to_string()));
+    let parts = entity.iter().map(|(kind, name)| match name {
+        Some(name) => format!("the {kind} {name}"),
+        None => format!("each {kind}"),
+    });
+    changed(&record.key, &format!(" of {}", Vec::from_iter(parts).join(" with ")), values, false)
+}
+
+/// The event of an old and a new value; none if they are equal. `owner` follows the name in its text.
+pub(super) fn changed(
+    name: &str,
+    owner: &str,
+    values: [Option<String>; 2],
+    is_secret: bool,
+) -> Option<Event> {
+    if values[0] == values[1] {
+        return None;
+    }
+    // A URL may carry a password or a token.
+    let hide =
+        |value: String| match is_secret || value.contains("://") && value.contains(['@', '?']) {
+            true => HIDDEN.to_owned(),
+            false => value,
+        };
+    let [old, new] = values.map(|value| value.map(hide));
+    let text = match [&old, &new]
+        .map(|value| value.as_deref().map(|it| if it.is_empty() { "\"\"" } else { it }))
+    {
+        [Some(old), Some(new)] => format!("changed {name}{owner} from {old} to {new}"),
+        [None, new] => format!("set {name}{owner} to {}", new?),
+        [Some(old), None] => format!("removed {name}{owner}, which was {old}"),
+    };
+    Some(Event {
+        change: Some(Change { name: name.to_owned(), old, new }),
+        ..Kind::Setting.event(text)
+    })
+}

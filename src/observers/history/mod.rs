@@ -1,0 +1,252 @@
+//! A node's copy of the cluster's history.
+//!
+//! # The life of an event
+//!
+//! ```text
+//! controller, coordinator or handler ─▶ recorder ─▶ log and store ─▶ the file `.history`
+//!                                                           ╰◀─▶ the active controller's store ◀─▶ all other stores
+//! ```
+//!
+//! The recorder joins events that say the same. `node::history` then has them numbered, logged and stored, and compares
+//! the store with the active controller's, in both directions. So every node has all events, and any broker can answer
+//! `vltava events`, also while there is no quorum (`api::events`). Nothing of this is in a topic or in the metadata, so
+//! Kafka can take any node's place, and no request waits for it.
+
+mod store;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use store::Store;
+use vltava_protocol::calendar::iso;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::events::{Class, Event, Exchange, Kind, Recorder};
+use vltava_protocol::json::{decode, encode};
+use vltava_protocol::types::{Millis, NodeId};
+
+/// The most events that wait for the file, and for the audit log.
+const WAITING_MAX: usize = 10_000;
+/// The most nodes whose last report is remembered.
+const NODES_MAX: usize = 10_000;
+/// A running node reports several times within this.
+const SILENT_MS: Millis = 15_000;
+/// The time in which another broker takes over from one that should have written a change to the audit log.
+const AUDITED_WITHIN_MS: Millis = 60_000;
+
+#[derive(Debug, Default)]
+struct State {
+    store: Store,
+    /// The number of this run's last event.
+    number: u64,
+    /// The events that the file lacks; none if they are too many, so that it must be written anew.
+    unsaved: Option<Vec<Arc<str>>>,
+    /// The changes for the audit log with the monotonic time of their arrival, if it records changes.
+    unaudited: Option<VecDeque<(Millis, Event)>>,
+    /// The monotonic time of each node's last report.
+    heard: BTreeMap<NodeId, Millis>,
+}
+
+/// A node's copy of the history.
+#[derive(Debug)]
+pub struct History {
+    /// Takes the node's own events.
+    pub recorder: Recorder,
+    /// Counts the calls of [`History::refresh`].
+    pub asked: watch::Sender<u64>,
+    /// The last of them that the node has tried to serve, and whether the active controller has answered.
+    pub refreshed: watch::Sender<(u64, bool)>,
+    node: NodeId,
+    run: u64,
+    cluster: String,
+    clock: Clock,
+    state: Mutex<State>,
+}
+
+impl History {
+    /// An empty history. `run` must differ for each process.
+    pub fn new(cluster: &str, node: NodeId, run: u64, clock: Clock, bytes_max: usize) -> Self {
+        let state =
+            State { store: Store::new(bytes_max), unsaved: Some(Vec::new()), ..State::default() };
+        Self {
+            recorder: Recorder::new(clock.clone()),
+            asked: watch::Sender::default(),
+            refreshed: watch::Sender::default(),
+            node,
+            run,
+            cluster: cluster.to_owned(),
+            clock,
+            state: Mutex::new(state),
+        }
+    }
+
+    /// Logs and stores the recorded events that are complete, or all of them.
+    pub fn collect(&self, all: bool) {
+        for event in self.recorder.take(all) {
+            // Its owner logs a condition, as a warning if it is one.
+            if event.kind != Kind::Condition {
+                tracing::info!("{event}");
+            }
+            let mut state = self.state.lock();
+            state.number += 1;
+            let event = Event { node: self.node, run: self.run, number: state.number, ..event };
+            self.add(&mut state, encode(&event).into(), event);
+        }
+    }
+
+    fn add(&self, state: &mut State, json: Arc<str>, event: Event) {
+        if !state.store.add(&event, json.clone(), self.clock.now()) {
+            return;
+        }
+        state.unsaved.take_if(|unsaved| unsaved.len() >= WAITING_MAX);
+        if let Some(unsaved) = &mut state.unsaved {
+            unsaved.push(json);
+        }
+        if let Some(unaudited) = state.unaudited.as_mut().filter(|_| !event.user.is_empty()) {
+            unaudited.drain(..unaudited.len().saturating_sub(WAITING_MAX));
+            unaudited.push_back((self.clock.monotonic(), event));
+        }
+    }
+
+    /// Adds an event from the file. False if it is unreadable.
+    pub fn load(&self, json: &str) -> bool {
+        decode(json)
+            .map(|event| self.state.lock().store.add(&event, json.into(), self.clock.now()))
+            .is_ok()
+    }
+
+    /// The events that were added since the last call; none if they were too many to remember.
+    pub fn take_unsaved(&self) -> Option<Vec<Arc<str>>> {
+        self.state.lock().unsaved.replace(Vec::new())
+    }
+
+    /// The changes by users that have arrived since the first call. A broker that does not write them to the audit log
+    /// keeps them until it is sure that another one has.
+    pub fn take_unaudited(&self, is_writer: Option<bool>) -> Vec<Event> {
+        let mut state = self.state.lock();
+        let unaudited = state.unaudited.get_or_insert_default();
+        let written = self.clock.monotonic() - AUDITED_WITHIN_MS;
+        match is_writer {
+            Some(true) => return unaudited.drain(..).map(|(_, event)| event).collect(),
+            Some(false) => unaudited.retain(|(arrived, _)| *arrived > written),
+            None => {}
+        }
+        Vec::new()
+    }
+
+    /// Changes with each new event, and with each process.
+    pub fn version(&self) -> (u64, u64) {
+        (self.run, self.state.lock().store.added)
+    }
+
+    /// A message without a stock or events, which is all that idle nodes send.
+    pub fn greeting(&self) -> Exchange {
+        let version = self.version();
+        let now = self.clock.monotonic();
+        let mut state = self.state.lock();
+        state.heard.insert(self.node, now);
+        let silences = state.heard.iter().map(|(id, heard)| (*id, now - heard)).collect();
+        Exchange { cluster: self.cluster.clone(), version, silences, ..Exchange::default() }
+    }
+
+    /// A message with this node's stock, and the events that the sender of `theirs` lacks.
+    pub fn offer(&self, theirs: &Exchange) -> Exchange {
+        let greeting = self.greeting();
+        let state = self.state.lock();
+        let events =
+            theirs.stock.as_ref().map(|stock| state.store.lacked_by(stock)).unwrap_or_default();
+        Exchange {
+            stock: Some(state.store.stock()),
+            receiver: theirs.version.0,
+            events,
+            ..greeting
+        }
+    }
+
+    /// Takes in another node's message. False if that node is of another cluster.
+    pub fn accept(&self, theirs: &Exchange) -> bool {
+        if theirs.cluster != self.cluster {
+            return false;
+        }
+        // An earlier process may have had events that this one lacks, and these would follow them.
+        for json in
+            theirs.events.iter().filter(|json| theirs.receiver == self.run && !json.contains('\n'))
+        {
+            match decode(json) {
+                Ok(event) => self.add(&mut self.state.lock(), json.as_str().into(), event),
+                Err(why) => tracing::debug!(%why, "another node has sent an unreadable event"),
+            }
+        }
+        let now = self.clock.monotonic();
+        let mut state = self.state.lock();
+        for (id, silence) in
+            theirs.silences.iter().take(NODES_MAX.saturating_sub(state.heard.len()))
+        {
+            let then = now - (*silence).clamp(0, now.max(0));
+            state.heard.entry(*id).and_modify(|heard| *heard = then.max(*heard)).or_insert(then);
+        }
+        true
+    }
+
+    /// Notes how far the active controller, or an earlier process of this node, has dropped events.
+    pub fn note_dropped(&self, theirs: &Exchange) {
+        if let Some(stock) = &theirs.stock {
+            self.state.lock().store.note_dropped(stock.dropped_until, self.clock.now());
+        }
+    }
+
+    /// The active controller's answer to a node.
+    pub fn answer(&self, theirs: &Exchange) -> Option<Exchange> {
+        self.collect(false);
+        self.accept(theirs)
+            .then(|| if theirs.stock.is_some() { self.offer(theirs) } else { self.greeting() })
+    }
+
+    /// Has the node compare its history with the active controller's now. False if that has not succeeded in time.
+    pub async fn refresh(&self, limit: Duration) -> bool {
+        self.asked.send_modify(|count| *count += 1);
+        let count = *self.asked.borrow();
+        let mut refreshed = self.refreshed.subscribe();
+        let done = timeout(limit, refreshed.wait_for(|(served, _)| *served >= count)).await;
+        matches!(done, Ok(Ok(done)) if done.1)
+    }
+
+    /// The JSON of the events from a time on.
+    pub fn since(&self, time: Millis) -> Vec<Arc<str>> {
+        self.state.lock().store.since(time)
+    }
+
+    /// Sentences on what may be missing from a time on: events that had no room, and those of silent `nodes`.
+    pub fn gaps(&self, since: Millis, nodes: impl IntoIterator<Item = NodeId>) -> Vec<String> {
+        let state = self.state.lock();
+        let dropped = Class::ALL.into_iter().zip(state.store.dropped_until());
+        let mut gaps = Vec::from_iter(dropped.filter(|(_, until)| *until >= since.max(1)).map(
+            |(class, until)| {
+                format!(
+                    "The history has no room for {} up to {} UTC.",
+                    class.name(),
+                    iso(until / 1_000)
+                )
+            },
+        ));
+        let now = self.clock.monotonic();
+        gaps.extend(nodes.into_iter().filter(|id| *id != self.node).filter_map(|id| {
+            let why = match state.heard.get(&id).map(|heard| now - heard) {
+                Some(..SILENT_MS) => return None,
+                Some(ms) => format!(
+                    "it has not reported since {} UTC",
+                    iso((self.clock.now() - ms) / 1_000)
+                ),
+                None => "it is down, or runs Apache Kafka or Vltava before 0.4.0".to_owned(),
+            };
+            Some(format!("Events of node {id} may be missing: {why}."))
+        }));
+        gaps
+    }
+}
