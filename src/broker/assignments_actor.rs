@@ -183,9 +183,9 @@ impl Assignments {
                     GATHER
                 }
                 Ok(response) => {
-                    let code = ErrorCode::from_code(response.error_code);
+                    let code = ErrorCode::name_of(response.error_code);
                     tracing::warn!(
-                        ?code,
+                        %code,
                         "cannot report the replicas' log directories to the controller"
                     );
                     BACKOFF

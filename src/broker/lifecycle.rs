@@ -38,6 +38,18 @@ pub enum State {
 }
 
 impl State {
+    /// Kafka's name of the state.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::NotRunning => "NOT_RUNNING",
+            Self::Starting => "STARTING",
+            Self::Recovery => "RECOVERY",
+            Self::Running => "RUNNING",
+            Self::PendingControlledShutdown => "PENDING_CONTROLLED_SHUTDOWN",
+            Self::ShuttingDown => "SHUTTING_DOWN",
+        }
+    }
+
     /// The number in Kafka's metric `BrokerState`.
     pub const fn number(self) -> u8 {
         match self {

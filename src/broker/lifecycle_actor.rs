@@ -183,7 +183,7 @@ impl LifecycleActor {
                 self.heartbeat(request, ctx);
             }
             Effect::Enter(state) => {
-                tracing::info!(?state, epoch = self.machine.epoch(), "broker");
+                tracing::info!(state = %state.name(), epoch = self.machine.epoch(), "broker");
                 self.watch.detail(format!("{state:?} in epoch {}", self.machine.epoch()));
                 self.spec.standing.send_replace((state, self.machine.epoch()));
             }

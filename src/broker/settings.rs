@@ -11,6 +11,7 @@ use arc_swap::ArcSwap;
 
 use vltava_config::{Config, Overlay};
 use vltava_metadata::configs::{ConfigsImage, ResourceType};
+use vltava_protocol::text::in_brackets;
 
 /// Called with each configuration that has taken effect.
 pub type Reconfigured = Arc<dyn Fn(&Config) + Send + Sync>;
@@ -36,7 +37,7 @@ pub(crate) fn put_into_effect(
     }
     let config = Arc::new(config);
     current.store(config.clone());
-    tracing::info!(settings = ?names(&config), "dynamic settings have taken effect");
+    tracing::info!(settings = %in_brackets(names(&config)), "dynamic settings have taken effect");
     told.iter().for_each(|told| told(&config));
 }
 

@@ -145,9 +145,10 @@ impl SaslRequests<'_> {
                     answer.mechanisms.join(", ")
                 )));
             }
-            code => {
+            _ => {
+                let code = ErrorCode::name_of(answer.error_code);
                 return Err(refused(format!(
-                    "The SASL handshake for {mechanism} has failed with {code:?}; the listener offers [{}]",
+                    "The SASL handshake for {mechanism} has failed with {code}; the listener offers [{}]",
                     answer.mechanisms.join(", ")
                 )));
             }

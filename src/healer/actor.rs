@@ -177,7 +177,10 @@ async fn write_journal(context: &Context, text: &str) -> Result<(), ErrorCode> {
     let answer = ask(context, request).await?;
     match answer.responses.iter().find(|one| one.error_code != 0) {
         Some(refusal) => {
-            tracing::warn!(why = ?refusal.error_message, "the healer cannot write its journal");
+            tracing::warn!(
+                why = refusal.error_message.as_deref(),
+                "the healer cannot write its journal"
+            );
             Err(ErrorCode::InvalidConfig)
         }
         None => Ok(()),

@@ -259,7 +259,7 @@ pub(super) async fn send_for_refusals(
         };
         let is_refusal = |code: i16| code != 0 && code != ErrorCode::FencedLeaderEpoch.code();
         for one in response.responses.iter().filter(|one| is_refusal(one.error_code)) {
-            tracing::info!(of = %one.resource_name, code = one.error_code, why = ?one.error_message,
+            tracing::info!(of = %one.resource_name, code = one.error_code, why = one.error_message.as_deref(),
                 "the controller refuses the report of a mirror");
             let why =
                 one.error_message.clone().unwrap_or_else(|| format!("error {}", one.error_code));

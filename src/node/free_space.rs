@@ -45,7 +45,16 @@ impl Check {
                 Volumes::Low(broker, log_dir) => {
                     last_low = Instant::now();
                     if !self.quotas.stop_producers(true) {
-                        tracing::warn!(broker, log_dir, limit = ?self.least, "producers are stopped: a volume has too little free space");
+                        let limit = match self.least {
+                            FreeSpace::Bytes(bytes) => format!("{bytes} bytes"),
+                            FreeSpace::Ratio(ratio) => format!("{ratio} of the volume"),
+                        };
+                        tracing::warn!(
+                            broker,
+                            log_dir,
+                            limit,
+                            "producers are stopped: a volume has too little free space"
+                        );
                     }
                 }
                 Volumes::Unknown if last_low.elapsed() < UNKNOWN_MAX => {}

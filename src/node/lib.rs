@@ -88,6 +88,7 @@ use vltava_client::membership::Stage;
 use vltava_config::Config;
 use vltava_controller::handle::retire;
 use vltava_protocol::error::Error;
+use vltava_protocol::text::in_brackets;
 use vltava_runtime::supervision::{End, Stop, Supervisor};
 use vltava_runtime::task;
 pub use wiring::registry::check_logins;
@@ -196,8 +197,8 @@ async fn live(
     }
     let parts = Arc::new(NodeParts::prepare(config, environment)?);
     let (version, node_id) = (env!("CARGO_PKG_VERSION"), parts.config.node_id());
-    let (cluster_id, log_dirs) = (&parts.cluster_id, parts.config.log_dirs());
-    tracing::info!(version, cluster_id, node_id, ?log_dirs, "starting");
+    let log_dirs = in_brackets(parts.config.log_dirs().iter().map(|dir| dir.display()));
+    tracing::info!(version, cluster_id = parts.cluster_id, node_id, %log_dirs, "starting");
     warn_of_factors(&parts.config);
     let (ended, mut end) = oneshot::channel();
     let root = tree::build(&parts).on_end(move |end| drop(ended.send(end)));
@@ -211,7 +212,8 @@ async fn live(
             if let Some(url) = &running.registry_url {
                 tracing::info!(url, "schema registry");
             }
-            tracing::info!(addresses = ?running.addresses, "serving");
+            let addresses = running.addresses.iter().map(|(name, at)| format!("{name}://{at}"));
+            tracing::info!(addresses = %in_brackets(addresses), "serving");
             notifier.serving(&running.addresses);
             ready(&running);
             // The listeners accept on this thread, so it must not block any more. Its startup work on the directories

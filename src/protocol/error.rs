@@ -215,6 +215,13 @@ impl ErrorCode {
     }
 }
 
+impl ErrorCode {
+    /// The name of a code that a peer has sent, or its number if it has none.
+    pub fn name_of(code: i16) -> String {
+        Self::from_code(code).map_or_else(|| code.to_string(), |known| known.to_string())
+    }
+}
+
 impl fmt::Display for ErrorCode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())

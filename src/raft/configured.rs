@@ -14,6 +14,7 @@ use crate::machine::history::History;
 use crate::quorum_state::{self, ElectionState};
 use crate::store::Store;
 use vltava_protocol::error::Error;
+use vltava_protocol::text::in_brackets;
 use vltava_protocol::types::NodeId;
 
 /// Whether each majority of `old` has a node in common with each majority of `new`.
@@ -47,8 +48,8 @@ pub(super) fn follow_change(
     let is_safe = share_majorities(&old, &new);
     if !is_safe {
         tracing::warn!(
-            ?old,
-            ?new,
+            old = %in_brackets(&old),
+            new = %in_brackets(&new),
             "controller.quorum.voters has changed by more than one controller: until all controllers run with the new \
              list, the cluster could have two leaders and lose metadata"
         );

@@ -123,9 +123,9 @@ pub(super) fn apply_response(open: &mut [Markers], response: &WriteTxnMarkersRes
                         let (id, partition) = (&*one.transactional_id, answered.partition_index);
                         tracing::error!(
                             id,
-                            topic.name,
+                            topic = topic.name,
                             partition,
-                            ?code,
+                            %code,
                             "a partition has permanently refused a transaction marker; the transaction cannot \
                              complete"
                         );

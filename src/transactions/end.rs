@@ -74,7 +74,7 @@ impl TransactionMachine {
                     warn!(
                         transactional_id,
                         status,
-                        end.committed,
+                        committed = end.committed,
                         "refusing EndTxn: the transaction's state does not allow it"
                     );
                 }
@@ -186,7 +186,7 @@ impl TransactionMachine {
                     self.wanting_id.insert(id);
                 }
                 Err(code) => {
-                    warn!(transactional_id = &*id, ?code, "cannot abort a timed-out transaction")
+                    warn!(transactional_id = &*id, %code, "cannot abort a timed-out transaction")
                 }
             }
         }
@@ -224,7 +224,7 @@ impl TransactionMachine {
             let is_ongoing = self.ongoing.contains(&id);
             if is_ongoing && self.transactions.get(&id).is_some_and(is_late) {
                 if let Err(code) = self.abort_as_server(&id, Some(fresh_id), now, out) {
-                    warn!(transactional_id = &*id, ?code, "cannot abort a timed-out transaction");
+                    warn!(transactional_id = &*id, %code, "cannot abort a timed-out transaction");
                 }
                 break;
             }

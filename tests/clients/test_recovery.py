@@ -210,7 +210,7 @@ def test_a_new_leader_waits_for_a_late_voter_before_it_refuses_to_raise_kraft_ve
 def test_an_old_voter_finds_a_recovered_one_at_its_new_address(tmp_path: Path) -> None:
     with Site(tmp_path, "ccc", True) as site:
         site.start().ready()
-        leader = int(re.findall(r"leader=Some\((\d)", site.log(0))[-1])
+        leader = int(re.findall(r"has changed leader=(\d)", site.log(0))[-1])
         site.kill(*site.nodes)
         site.ports[leader][1] = free_ports(1)[0]
         site.configure(leader)

@@ -203,6 +203,29 @@ fn only_one_module_needs_linux() {
     report("calls of Linux outside runtime::system", &complaints);
 }
 
+/// Operators read the log from the level INFO on. `?value` would print `Some(11)`, and `a.b` would name a field so.
+#[test]
+fn the_log_has_no_notation_of_rust() {
+    let mut complaints = Vec::new();
+    for (path, text) in sources().iter().filter(|(path, _)| !is_test(path)) {
+        for (at, start) in
+            ["info!(", "warn!(", "error!("].iter().flat_map(|it| text.match_indices(it))
+        {
+            let call = text[at + start.len()..].split(");").next().unwrap_or_default();
+            let mut parts = call.split('"');
+            let is_wrong = |field: &str| {
+                let is_path = field.chars().all(|it| it.is_alphanumeric() || "%._".contains(it));
+                field.starts_with('?') || field.contains("= ?") || is_path && field.contains('.')
+            };
+            let mut fields = parts.next().unwrap_or_default().split(',').map(str::trim);
+            if fields.any(is_wrong) || parts.next().is_some_and(|message| message.contains("?}")) {
+                complaints.push(format!("{}:{}", path.display(), text[..at].lines().count()));
+            }
+        }
+    }
+    report("lines of the log in Rust's notation", &complaints);
+}
+
 /// The name of the function that a line begins, if any.
 fn function_name(line: &str) -> Option<&str> {
     let (before, rest) = line.split_once("fn ")?;

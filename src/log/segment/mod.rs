@@ -376,7 +376,7 @@ impl Segment {
                 return (scanner, first);
             }
             if !page_cache::has_missed() {
-                tracing::warn!(path = %self.path(names::INDEX).display(), ?hint, "an offset index entry does not match a batch; ignoring it");
+                tracing::warn!(path = %self.path(names::INDEX).display(), position = hint.position, "an offset index entry does not match a batch; ignoring it");
             }
         }
         (Scanner::headers(file, otherwise, end, self.base_offset), None)

@@ -434,14 +434,18 @@ impl Directory {
                 (times.confirmed, times.retry_at) = (Instant::now(), None);
             }
             Ok(answer) => {
-                tracing::info!(user = ?name, "a user has changed in the directory; its logins end");
+                tracing::info!(user = name, "a user has changed in the directory; its logins end");
                 // A barred user is looked up at each login, and so is back as soon as the bar is lifted.
                 if answer.0.bar.is_some() || self.keep(name, answer).is_err() {
                     self.end(name, known);
                 }
             }
             Err(Trouble::Unusable(why)) => {
-                tracing::warn!(user = ?name, why, "the directory's answer is unusable; the user's logins end");
+                tracing::warn!(
+                    user = name,
+                    why,
+                    "the directory's answer is unusable; the user's logins end"
+                );
                 self.end(name, known);
             }
             Err(Trouble::Refused(_)) => {}
@@ -450,7 +454,11 @@ impl Directory {
             Err(Trouble::Outage(why)) => {
                 let retry_at = Instant::now() + self.settings.refresh / 4;
                 if known.times.lock().retry_at.replace(retry_at).is_none() {
-                    tracing::warn!(user = ?name, why, "a search has failed; the last answer still counts");
+                    tracing::warn!(
+                        user = name,
+                        why,
+                        "a search has failed; the last answer still counts"
+                    );
                 }
             }
         }

@@ -163,7 +163,11 @@ async fn groups(
     }
     let Some(why) = gap else { return Ok(groups) };
     if WARNINGS.passes() {
-        tracing::warn!(user = ?name, why, "groups may be missing, so the denials of all groups apply");
+        tracing::warn!(
+            user = name,
+            why,
+            "groups may be missing, so the denials of all groups apply"
+        );
     }
     Ok(groups.partial())
 }

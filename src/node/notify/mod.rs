@@ -50,7 +50,7 @@ impl Notifier {
         let manager = variable("NOTIFY_SOCKET").and_then(|name| {
             let manager = open(&name);
             let manager = manager.inspect_err(|error| {
-                tracing::warn!(?name, %error, "cannot open the service manager's socket; no notifications are sent");
+                tracing::warn!(name = %name.display(), %error, "cannot open the service manager's socket; no notifications are sent");
             });
             manager.ok()
         });

@@ -78,7 +78,7 @@ pub(crate) async fn carry_out(config: &Config, environment: &Environment) -> Res
             let saved = checked.execute(config, environment)?;
             tracing::warn!(
                 plan = checked.text,
-                ?saved,
+                saved = saved.map(|path| path.display().to_string()),
                 "the order of `vltava storage recover` was carried out"
             );
         }

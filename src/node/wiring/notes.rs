@@ -44,9 +44,10 @@ pub(super) fn keeper(
             let _guards = (guards, turn.acquire().await);
             let (device, missing) = (replica.device().clone(), table.notes_from());
             let kept = device.run(move || keep_note(&logs, &replica, cause, now, missing)).await;
-            if !matches!(kept, Ok(Ok(()))) {
+            if let Err(error) = kept.unwrap_or_else(|code| Err(std::io::Error::other(code.name())))
+            {
                 table.miss_note(after_deletions(&image.load(), now));
-                tracing::warn!(topic, error = ?kept, "a note for undo cannot be kept");
+                tracing::warn!(topic, %error, "a note for undo cannot be kept");
             }
         });
         waits

@@ -166,12 +166,17 @@ impl QuorumActor {
                 Box::pin(async { answer.await.map(|response| response.error_code) })
             }
         };
+        let asked = match report {
+            Report::Update => "update",
+            Report::Join => "join",
+            Report::Replace(_) => "replace",
+        };
         ctx.spawn(code.into_actor(self).map(move |answered, actor: &mut Self, ctx| {
             let code = answered
                 .map(|code| ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError));
             tracing::info!(
-                ?report,
-                ?code,
+                report = asked,
+                answer = code.as_ref().map_or_else(ToString::to_string, ToString::to_string),
                 "sent this node's voter report to the leader of the metadata quorum"
             );
             // If the leader does not support the request, a retry is pointless.

@@ -11,6 +11,7 @@ use crate::peers::{Address, Answer};
 use crate::voters::{Endpoint, ReplicaKey};
 use vltava_client::ClientError;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::text::in_brackets;
 use vltava_protocol::types::{LeaderEpoch, METADATA_TOPIC, NONE, NodeId, Uuid};
 use vltava_protocol::wire::messages::{begin_quorum_epoch, end_quorum_epoch, vote};
 
@@ -61,7 +62,7 @@ impl QuorumActor {
         to: &[NodeId],
         ctx: &mut Context<Self>,
     ) {
-        tracing::info!(epoch, pre_vote, voters = ?to, "standing for election in the metadata quorum");
+        tracing::info!(epoch, pre_vote, voters = %in_brackets(to), "standing for election in the metadata quorum");
         for &id in to {
             let event = move |vote| Some(Event::Voted { voter: id, epoch, pre_vote, vote });
             let answer: Answer<vote::VoteResponse> = match self.voter(id) {

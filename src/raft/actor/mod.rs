@@ -353,7 +353,8 @@ impl QuorumActor {
     }
 
     fn publish(&mut self, leader: LeaderAndEpoch, ctx: &mut Context<Self>) {
-        tracing::info!(leader = ?leader.leader_id, epoch = leader.epoch, "the metadata quorum's leader or epoch has changed");
+        let id = leader.leader_id.map_or("none".to_owned(), |id| id.to_string());
+        tracing::info!(leader = %id, epoch = leader.epoch, "the metadata quorum's leader or epoch has changed");
         let name = leader.leader_id.map_or("no leader".to_owned(), |id| format!("leader {id}"));
         self.watch.detail(format!("{name} in epoch {}", leader.epoch));
         if leader.leader_id.is_some() {

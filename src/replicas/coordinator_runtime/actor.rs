@@ -212,7 +212,7 @@ impl<M: Machine> Shard<M> {
     /// refuse requests until the manager stops it: its end must not look like a failure, after which it would start
     /// again.
     fn resign(&mut self) {
-        tracing::info!(partition = %self.spec.replica.name, self.spec.leader_epoch, "coordinator shard resigns");
+        tracing::info!(partition = %self.spec.replica.name, leader_epoch = self.spec.leader_epoch, "coordinator shard resigns");
         let refuse = |work: Work<M>| work.refuse(ErrorCode::NotCoordinator);
         if let ShardPhase::Loading { waiting, .. } =
             std::mem::replace(&mut self.phase, ShardPhase::Over)

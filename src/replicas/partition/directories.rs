@@ -74,7 +74,7 @@ pub(super) fn start_late(
         replica.fitness.is_waiting.store(false, Ordering::Release);
         // Any other error means that the supervisor has ended, and the manager with it.
         if let Ok(Err(error)) = supervisor.send(AddChild(child)).await {
-            tracing::error!(partition = %replica.name, ?error, "cannot start the actor of a replica");
+            tracing::error!(partition = %replica.name, %error, "cannot start the actor of a replica");
         }
     })
 }

@@ -61,7 +61,8 @@ pub(super) fn take_damage(
             }
             return Ok(());
         }
-        tracing::warn!(partition = %replica.name, ?repaired, "damaged records cannot be repaired");
+        let error = repaired.err().map(|error| error.to_string());
+        tracing::warn!(partition = %replica.name, error, "damaged records cannot be repaired");
         replica.repaired(false);
         cure = replica.take_damage().map_err(Failure::Refused)?;
     }

@@ -74,8 +74,9 @@ async fn allocate(context: &Context) -> Result<Range<i64>, ErrorCode> {
             let start = response.producer_id_start;
             Ok(start..start + i64::from(response.producer_id_len))
         }
-        code => {
-            tracing::warn!(?code, "cannot get producer ids from the controller");
+        _ => {
+            let code = ErrorCode::name_of(response.error_code);
+            tracing::warn!(%code, "cannot get producer ids from the controller");
             Err(ErrorCode::CoordinatorLoadInProgress)
         }
     }

@@ -189,7 +189,8 @@ impl DeathWatch {
         self.failed = true;
     }
 
-    /// Reports the coming stop as a move to another thread: the actor starts again, and that counts as no restart.
+    /// Reports the coming stop as planned, as for a move to another thread: the actor starts again, and that counts as
+    /// no restart.
     pub fn move_on(&mut self) {
         self.moves = true;
     }

@@ -212,10 +212,14 @@ impl StatusTree {
     /// Records a child's restart; the tree `child` belonged to its previous incarnation.
     pub(super) fn child_restarted(&self, child: &Self) {
         *self.0.now.lock().child_restarts.get_or_insert(0) += 1;
-        let mut now = child.0.now.lock();
+        child.0.now.lock().restarts += 1;
+    }
+
+    /// Forgets what the earlier incarnation has shown.
+    pub(super) fn start_again(&self) {
+        let mut now = self.0.now.lock();
         now.state = State::Running;
-        now.started = child.0.clock.monotonic();
-        now.restarts += 1;
+        now.started = self.0.clock.monotonic();
         now.detail.clear();
         now.children.clear();
     }
@@ -244,9 +248,11 @@ mod tests {
         top.add(1, inner.clone());
         clock.advance(3 * 3_600_000 + 5 * 60_000);
         top.child_restarted(&inner);
+        inner.start_again();
         inner.add(0, leaf.clone());
         inner.child_restarted(&leaf);
         inner.child_restarted(&leaf);
+        leaf.start_again();
         leaf.set_detail("epoch 7".to_owned());
         first.set_state(State::Offline);
         clock.advance(59_999);

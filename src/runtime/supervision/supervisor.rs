@@ -44,6 +44,15 @@ pub enum NotAdded {
     Stopping,
 }
 
+impl fmt::Display for NotAdded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Exists => "it runs already",
+            Self::Stopping => "its supervisor is stopping",
+        })
+    }
+}
+
 impl Message for AddChild {
     type Result = Result<(), NotAdded>;
 }
@@ -193,7 +202,7 @@ impl Supervisor {
         slot.state = State::Running;
         match slot.incarnation {
             1 => self.status.add(id, slot.status.clone()),
-            _ => self.status.child_restarted(&slot.status),
+            _ => slot.status.start_again(),
         }
         // The factory owns the `DeathWatch` from here: a panic in it drops the watch, which reports the death.
         let watch = DeathWatch {
@@ -322,6 +331,9 @@ impl Supervisor {
         }
         if restart != Restart::Never && self.may_restart(id) {
             tracing::warn!(supervisor = %self.name, child = %name, failed, "child died; starting it again");
+            if let Some(slot) = self.slots.get(&id) {
+                self.status.child_restarted(&slot.status);
+            }
             return self.start(id, ctx);
         }
         let Some(slot) = self.slots.get_mut(&id) else { return };

@@ -23,7 +23,7 @@ impl SharePartition {
         while let Some(letters) = self.next_letters() {
             if let Err(code) = self.node.write_letters(DeadLetters::new(&self, &letters)).await {
                 let (group, name) = (&self.group, &self.replica.name);
-                tracing::error!(%group, partition = %name, ?code, "cannot write to the dead-letter queue; the records are archived without dead letters");
+                tracing::error!(%group, partition = %name, %code, "cannot write to the dead-letter queue; the records are archived without dead letters");
             }
             let (mut state, _, settings) = self.begin();
             let before = state.machine.next_fetch_offset(&settings);

@@ -15,6 +15,7 @@ use super::writes::{Stored, Write, Writes, result_for_members};
 use vltava_groups::share::settings::{OffsetReset, ShareSettings};
 use vltava_log::waiters::Watch;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::text::in_brackets;
 use vltava_protocol::types::{LeaderEpoch, NONE, Offset};
 use vltava_protocol::wire::messages::read_share_group_state::{
     PartitionData, PartitionResult, ReadShareGroupStateRequest, ReadStateData,
@@ -64,7 +65,9 @@ pub(super) async fn open(
     let settings = LiveSettings::default();
     let (mut machine, letters) =
         Machine::load(start, &stored.state_batches, &settings.now(node, group)).inspect_err(|_| {
-            tracing::error!(%group, partition = %replica.name, ?stored, "the stored state of a share partition is inconsistent");
+            let batches = stored.state_batches.iter().map(|it| format!("{}-{}", it.first_offset, it.last_offset));
+            let batches = in_brackets(batches);
+            tracing::error!(%group, partition = %replica.name, start, %batches, "the stored state of a share partition is inconsistent");
         })?;
     let known = Stored { start: stored.start_offset, done: machine.done() };
     machine.forget_before(view.log_start_offset());

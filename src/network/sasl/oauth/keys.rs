@@ -62,7 +62,10 @@ impl Keys {
             return wrong("the JWT has critical extensions, which are not supported".to_owned());
         }
         let Some(algorithm) = jwt.header("alg").and_then(Algorithm::from_name) else {
-            return wrong(format!("the algorithm {:?} cannot be used", jwt.header("alg")));
+            return wrong(format!(
+                "the algorithm {:?} cannot be used",
+                jwt.header("alg").unwrap_or_default()
+            ));
         };
         let id = jwt.header("kid");
         let thumbprint = jwt.header("x5t").filter(|_| id.is_none());

@@ -87,7 +87,10 @@ impl Validator {
         keys.check(&jwt).map_err(|error| match error {
             NoProof::Wrong(why) => BadToken::from(why),
             NoProof::UnknownKey => {
-                let why = format!("no key fits the JWT, whose key is {:?}", jwt.header("kid"));
+                let why = format!(
+                    "no key fits the JWT, whose key is {:?}",
+                    jwt.header("kid").unwrap_or_default()
+                );
                 match &self.keys {
                     Source::Http(fetched) if !fetched.is_current() => {
                         fetched.want();
@@ -137,7 +140,7 @@ impl Validator {
         let issuer = jwt.claim("iss").and_then(Value::as_str);
         match &self.issuer {
             Some(expected) if issuer != Some(expected) => {
-                Err(format!("the issuer of the token is {issuer:?}"))
+                Err(format!("the issuer of the token is {:?}", issuer.unwrap_or_default()))
             }
             _ => Ok(()),
         }

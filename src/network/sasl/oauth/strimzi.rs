@@ -249,10 +249,11 @@ impl Rules {
         }
         let issuer = jwt.claim("iss").and_then(Value::as_str);
         if self.issuer.as_deref().is_some_and(|expected| issuer != Some(expected)) {
-            return Err(format!("the issuer of the token is {issuer:?}"));
+            return Err(format!("the issuer of the token is {:?}", issuer.unwrap_or_default()));
         }
         let kind = jwt.claim("typ").or(jwt.claim("token_type")).and_then(Value::as_str);
         if self.checks_type && kind != Some("Bearer") {
+            let kind = kind.unwrap_or_default();
             return Err(format!(
                 "the type of the token is {kind:?}: see oauth.check.access.token.type"
             ));

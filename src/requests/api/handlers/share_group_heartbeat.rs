@@ -15,6 +15,7 @@ use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_groups::share::initialize::Outcome;
 use vltava_groups::share::request::{ShareHeartbeat, ShareReply, ShareRequest};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::text::in_brackets;
 use vltava_protocol::wire::messages::initialize_share_group_state::{
     InitializeShareGroupStateRequest, InitializeShareGroupStateResponse, InitializeStateResult,
     PartitionResult,
@@ -98,10 +99,10 @@ pub(in crate::api) async fn initialize(
     let response = context.share_persister.initialize(request).await;
     let mut outcome = outcome(epoch, &response, unit);
     if !outcome.refused.is_empty() {
-        let refused = &outcome.refused;
+        let refused = outcome.refused.iter().map(|(id, all)| format!("{id}:{}", in_brackets(all)));
         tracing::info!(
             group = group_id,
-            ?refused,
+            refused = %in_brackets(refused),
             "the share coordinator did not initialize the state of all partitions"
         );
         outcome.fenced_by = fenced_by(context, &group_id, &response).await;

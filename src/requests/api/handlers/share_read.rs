@@ -410,7 +410,8 @@ fn unopened(id: TopicIdPartition, code: ErrorCode) -> Taken {
         // Kafka's share consumers would fail on COORDINATOR_NOT_AVAILABLE, so send no error.
         ErrorCode::CoordinatorNotAvailable => {
             tracing::warn!(
-                ?id,
+                topic_id = %id.topic_id,
+                partition = id.partition,
                 "a share group gets no records: its share coordinator is unavailable"
             );
             Taken::nothing(id)
@@ -455,7 +456,7 @@ async fn acquire(
     let taken = match picked {
         Ok((acquired, slices)) => Taken { id, error: None, slices, acquired },
         Err(error) => {
-            tracing::error!(%error, ?id, "the log cannot be read");
+            tracing::error!(%error, topic_id = %id.topic_id, partition = id.partition, "the log cannot be read");
             Taken::failed(id, error.code())
         }
     };
