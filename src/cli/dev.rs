@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::argparse::{Parsed, Stop};
 use super::client_config::{Client, ClientConfig};
+use super::dev_advertised::Advertised;
 use super::{complain, dev_cluster, dev_secure, dev_test, hello, say, server, status, tool};
 use crate::cli::help::DEV;
 use vltava_config::{Config, Sources};
@@ -16,6 +17,7 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Address;
 use vltava_runtime::task;
+use vltava_tools::profiles::{self, for_shell};
 use vltava_web::console::gate;
 
 /// The port of the console, unless it is taken.
@@ -41,6 +43,7 @@ pub(super) struct Options {
     pub(super) log: bool,
     pub(super) nodes: u16,
     pub(super) secure: bool,
+    pub(super) advertised: Option<Advertised>,
     /// The options of `--test`, which replace the others.
     pub(super) test: Option<dev_test::Options>,
 }
@@ -82,9 +85,17 @@ fn options(parsed: Parsed) -> Result<Options, Stop> {
     if let Some(name) = ["hello", "secure"].into_iter().find(|name| nodes > 1 && parsed.has(name)) {
         return Err(DEV.wrong(format!("--{name} is for a single node")));
     }
+    let port = DEV.number(&parsed, "port")?.unwrap_or(9092);
+    let host = parsed.value("advertise").filter(|_| !parsed.has("test"));
+    if host.is_some() && parsed.has("secure") {
+        let why = "--advertise cannot be used with --secure, whose certificate is for this machine";
+        return Err(DEV.wrong(why));
+    }
+    let advertised = host.map(|host| Advertised::new(host, port, nodes)).transpose();
     Ok(Options {
+        advertised: advertised.map_err(|error| DEV.wrong(error.to_string()))?,
         dir: PathBuf::from(parsed.value("dir").unwrap_or("vltava-data")),
-        port: DEV.number(&parsed, "port")?.unwrap_or(9092),
+        port,
         overrides: parsed.values("override").to_vec(),
         hello: parsed.has("hello"),
         log: parsed.has("log"),
@@ -96,9 +107,7 @@ fn options(parsed: Parsed) -> Result<Options, Stop> {
 
 fn test_options(parsed: &Parsed, nodes: u16) -> Result<Option<dev_test::Options>, Stop> {
     if !parsed.has("test") {
-        let given = ["from", "user", "advertise", "refuse-unknown"]
-            .into_iter()
-            .find(|name| parsed.has(name));
+        let given = ["from", "user", "refuse-unknown"].into_iter().find(|name| parsed.has(name));
         return given.map_or(Ok(None), |name| Err(DEV.wrong(format!("--{name} needs --test"))));
     }
     if let Some(name) = ["dir", "hello", "secure"].into_iter().find(|name| parsed.has(name)) {
@@ -129,7 +138,7 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
     let controller_port = if options.port == 0 { 0 } else { options.port.saturating_add(1) };
     let console = console_port(options.port, &options.dir);
     let registry = registry_port(options.port, console, &options.overrides);
-    let settings = [
+    let mut settings = vec![
         "process.roles=broker,controller".to_owned(),
         "node.id=1".to_owned(),
         format!("log.dirs={dir}"),
@@ -147,12 +156,13 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
         format!("schema.registry.listener=127.0.0.1:{registry}"),
         UNDO.to_owned(),
     ];
+    settings.extend(options.advertised.iter().flat_map(|it| it.registry(registry)));
     let (mut users, mut client, mut secured) = (Vec::new(), None, Vec::new());
     if options.secure {
         let made = dev_secure::prepare(&options.dir, options.port, controller_port)?;
         (users, client, secured) = (vec![made.user], Some(made.client), made.settings);
     }
-    let overrides = [
+    let mut overrides = [
         &settings[..],
         &coordinator_settings(1, 1),
         &table_settings(&options.dir),
@@ -160,6 +170,18 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
         &options.overrides,
     ]
     .concat();
+    if let Some(advertised) = &options.advertised {
+        advertised.add_listener(1, &mut overrides);
+    }
+    let config = load(overrides, controller_port)?;
+    let formatted =
+        vltava_node::format::format_with_users(&config, None, users, Clock::System.now());
+    formatted.map_err(|failure| Error::Config(failure.to_string()))?;
+    Ok((config, client))
+}
+
+/// The configuration with these settings, and with those that they and the data directory make necessary.
+fn load(overrides: Vec<String>, controller_port: u16) -> Result<Config, Error> {
     let mut sources = Sources { file: None, variables: BTreeMap::new(), overrides };
     let mut config = sources.load()?;
     if config.metadata_log_dir().join("meta.properties").exists() {
@@ -179,10 +201,7 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
         sources.overrides.push("schema.registry.listener=".to_owned());
         config = sources.load()?;
     }
-    let formatted =
-        vltava_node::format::format_with_users(&config, None, users, Clock::System.now());
-    formatted.map_err(|failure| Error::Config(failure.to_string()))?;
-    Ok((config, client))
+    Ok(config)
 }
 
 /// The settings for Iceberg tables in `home`, which show a record within seconds.
@@ -262,24 +281,27 @@ fn welcome(running: &vltava_node::Running, options: &Options, client: Option<&Pa
         tool::interrupted().await;
         complain(STOPPING);
     });
+    let settings = client.and_then(|file| std::fs::read_to_string(file).ok()).unwrap_or_default();
+    let login = settings.clone() + &client.map(dev_secure::registry_login).unwrap_or_default();
+    offer(&options.dir, &address, running.registry_url(), &login, Some(&status));
+    let outside =
+        String::from_iter(options.advertised.iter().map(|it| it.lines(running.registry_url())));
     say(&format!(
-        "vltava is running: {address}\nconsole: {console}\nschema registry: {registry}\ndata directory: {dir}\nstop it with Ctrl-C\n\n"
+        "vltava is running: {address}\nconsole: {console}\nschema registry: {registry}\n{outside}\
+         data directory: {dir}\nstop it with Ctrl-C\n\n"
     ));
     if let Some(client) = client {
-        let settings = std::fs::read_to_string(client).unwrap_or_default();
         say(&format!("clients need these settings, from {}:\n{settings}\n", client.display()));
         say(&dev_secure::console_login(client));
     }
-    let settings = client.and_then(|file| std::fs::read_to_string(file).ok()).unwrap_or_default();
-    // The registry of a secure node needs a login of its own.
-    let registry = running.registry_url().filter(|_| client.is_none());
-    let is_offered = offer(&address, registry, &settings, Some(&status));
     let client = client.map(|file| file.display().to_string());
-    let file = client.as_ref().map(|file| format!(" --command-config {file}")).unwrap_or_default();
-    let (at, node) = match is_offered {
-        true => Default::default(),
-        false => (format!(" --bootstrap-server {address}{file}"), format!(" --address {status}")),
-    };
+    let file = client
+        .as_ref()
+        .map(|file| format!(" --command-config {}", for_shell(file)))
+        .unwrap_or_default();
+    // The other terminal may have a profile, or be in the folder of another project.
+    let at = format!(" -b {address}{file}");
+    let node = if status.is_empty() { at.clone() } else { format!(" --address {status}") };
     if !options.hello {
         return say(&next_steps(&at, &node, true));
     }
@@ -304,16 +326,18 @@ async fn greet(address: &str, client: Option<&str>) -> Result<(), String> {
         .map_err(|error| error.to_string())
 }
 
-/// Lets the tools find this cluster without an option. False if they find another one.
+/// Lets the tools find this cluster without an option.
 pub(super) fn offer(
+    data: &Path,
     brokers: &str,
     registry: Option<&str>,
     settings: &str,
     status: Option<&str>,
-) -> bool {
+) {
     let registry = registry.map(|url| format!("schema.registry.url={url}\n")).unwrap_or_default();
     let properties = format!("bootstrap.servers={brokers}\n{registry}{settings}");
-    vltava_tools::profiles::dev::offer(&properties, status)
+    // Without a home directory the tools need -b, which the printed commands have.
+    let _ = profiles::dev::offer(data, &properties, status);
 }
 
 /// Example commands, with the options `at` for the cluster and `node` for the node. If `creates`, the first creates the
@@ -350,11 +374,7 @@ fn called(path: &Path, mut folders: impl Iterator<Item = PathBuf>) -> String {
     let found = folders.find_map(|folder| Some(folder.join(name)).filter(is_program));
     let is_found = found.is_some_and(|file| file.canonicalize().is_ok_and(|file| file == path));
     let text = if is_found { name.to_string_lossy() } else { path.to_string_lossy() };
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._-+".contains(letter);
-    match text.chars().all(is_plain) {
-        true => text.into_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
+    for_shell(&text)
 }
 
 #[cfg(test)]

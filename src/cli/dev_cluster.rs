@@ -185,10 +185,14 @@ fn prepare(options: &Options) -> Result<Vec<Member>, Error> {
         if id == 1 {
             settings.push(format!("console.listener=127.0.0.1:{console}"));
             settings.push(format!("schema.registry.listener=127.0.0.1:{registry}"));
+            settings.extend(options.advertised.iter().flat_map(|it| it.registry(registry)));
         }
         settings.extend(
             options.overrides.iter().filter(|one| id == 1 || !is_for_first_node(one)).cloned(),
         );
+        if let Some(advertised) = &options.advertised {
+            advertised.add_listener(id, &mut settings);
+        }
         let mut text = format!("# Written by vltava dev at each start.\n{}\n", settings.join("\n"));
         std::fs::write(&file, &text)?;
         let sources = Sources { file: Some(&file), variables: BTreeMap::new(), overrides: vec![] };
@@ -328,13 +332,14 @@ fn welcome(members: &[Member], options: &Options) -> String {
     let console = members.iter().find_map(|member| member.console.as_deref());
     let console = console.map(|url| format!("console: {url}\n")).unwrap_or_default();
     let registry = members.iter().find_map(|member| member.registry.as_deref());
-    let is_offered = dev::offer(&all, registry, "", None);
-    let at = if is_offered { String::new() } else { format!(" --bootstrap-server {all}") };
+    dev::offer(&home(&options.dir), &all, registry, "", None);
+    let at = format!(" -b {all}");
+    let outside = String::from_iter(options.advertised.iter().map(|it| it.lines(registry)));
     let registry = registry.map(|url| format!("schema registry: {url}\n")).unwrap_or_default();
     format!(
         "\
 vltava is running: {all}
-{console}{registry}{nodes}data and logs: {}
+{console}{registry}{outside}{nodes}data and logs: {}
 {COMMANDS}
 connect any Kafka client, or copy these to another terminal:
   {program} cluster status{at}

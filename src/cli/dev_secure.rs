@@ -80,6 +80,12 @@ pub(super) fn console_login(client: &Path) -> String {
     password_in(client).map(line).unwrap_or_default()
 }
 
+/// The setting with which a client logs in to the schema registry.
+pub(super) fn registry_login(client: &Path) -> String {
+    let line = |password| format!("\nbasic.auth.user.info={USER}:{password}\n");
+    password_in(client).map(line).unwrap_or_default()
+}
+
 fn login(password: &str) -> String {
     format!("{LOGIN_MODULE} required username=\"{USER}\" password=\"{password}\";")
 }

@@ -3,7 +3,8 @@
 use vltava_tools::help::{Opt, Program, opt};
 
 /// The commands of this file.
-pub(super) static ALL: &[Program] = &[SERVER, DEV, CONTAINER, CONFIG, STATUS, STORAGE, SIM, COMPLETIONS, MAN];
+pub(super) static ALL: &[Program] =
+    &[SERVER, DEV, CONTAINER, CONFIG, STATUS, BUG_REPORT, STORAGE, SIM, COMPLETIONS, MAN];
 
 pub(super) const SERVER: Program = Program::new("vltava server",
     "Runs the node that a server.properties describes, until it is told to stop.")
@@ -29,6 +30,7 @@ pub(super) const DEV: Program = Program::new("vltava dev",
     .examples(&[
         ("One node, with a first topic", "vltava dev --hello"),
         ("A cluster whose nodes you can kill", "vltava dev --nodes 3"),
+        ("For applications in containers", "vltava dev --advertise host.docker.internal"),
     ])
     .options(&[
         ("Cluster", &[
@@ -38,6 +40,9 @@ pub(super) const DEV: Program = Program::new("vltava dev",
             opt("--nodes N",
                 "Run a cluster of N nodes, each a process of its own that can be stopped, killed and started. They \
                  take the ports from PORT on. (default: 1)"),
+            opt("--advertise HOST",
+                "Also open the brokers and the schema registry to containers, which reach this machine as HOST. \
+                 Other machines may then be able to connect."),
             opt("--secure", "Protect the node by TLS and a user, and print the settings that a client needs."),
             opt("--override K=V",
                 "Set a property of the node. Can be repeated. In a cluster, a port for the console, the schema \
@@ -54,9 +59,6 @@ pub(super) const DEV: Program = Program::new("vltava dev",
                  'fail Produce lose times=1'. See docs/test-commands.md."),
             opt("--from DIR", "With --test: start from a copy of the cluster that the command 'save DIR' has written."),
             opt("--user NAME=PASSWORD", "With --test: create a SCRAM user, and require a login. Can be repeated."),
-            opt("--advertise HOST",
-                "With --test: also serve applications in containers, which reach this machine as HOST. Other \
-                 machines may then be able to connect."),
             opt("--refuse-unknown", "With --test: do not start if --override names an unknown setting."),
         ]),
     ]);
@@ -129,6 +131,31 @@ pub(super) const STATUS: Program = Program::new("vltava status",
             opt("--json", "Print only the actors, as JSON."),
         ]),
     ]);
+
+pub(super) const BUG_REPORT: Program = Program::new("vltava bug-report",
+    "Gathers versions, settings, status, events and metrics into one archive, without secrets or records.")
+    .examples(&[
+        ("A cluster that runs", "vltava bug-report -b localhost:9092"),
+        ("A node that does not start", "vltava bug-report --node-config config/server.properties"),
+    ])
+    .options(&[
+        ("Connection", &[
+            opt("--bootstrap-server -b HOST:PORT", "Brokers to ask, separated by commas."),
+            opt("--command-config -c FILE", "Properties of the client, such as TLS and a login."),
+            opt("--controllers HOST:PORT", "Controllers to ask too. (default: those that the brokers name)"),
+            opt("--controller-config FILE", "Properties of the client for them. (default: as for the brokers)"),
+        ]),
+        ("Content", &[
+            opt("--node-config FILE", "Add the settings in this server.properties. May be repeated."),
+            opt("--metrics HOST:PORT",
+                "Also ask this metrics.prometheus.listener, as through a tunnel. May be repeated."),
+            opt("--since AGE", "Only the events of this last span of time, such as 12h. (default: all)"),
+            opt("--output -o FILE", "The archive, which must not exist. (default: vltava-report-TIME.tar.gz)"),
+        ]),
+    ])
+    .notes("The archive has the names of hosts, topics, groups and users. Nothing is sent anywhere.\n\
+            Exit codes: 0 the archive is written, though parts may be missing, 1 it cannot be written, 2 the command \
+            line is invalid.");
 
 const NODE_FILE: Opt = opt("--config -c FILE", "The node's server.properties, which names its directories.").required();
 

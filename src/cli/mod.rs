@@ -7,15 +7,17 @@
 //!
 //! * `server.rs` and `dev.rs` run a node; `dev_test/`: `dev --test`.
 //! * `server_start.rs` and `classes.rs`: what scripts expect of `kafka-server-start` and `kafka-run-class`.
-//! * `config/`: `config check`.
+//! * `config/`: `config check`. `bug_report/`: the archive of `bug-report`.
 //! * `strimzi/`: the start in Strimzi's pods.
 //! * `log_names.rs`: the names in `RUST_LOG`.
 
+mod bug_report;
 mod classes;
 mod completions;
 mod config;
 mod container;
 mod dev;
+mod dev_advertised;
 mod dev_cluster;
 mod dev_secure;
 mod dev_test;
@@ -69,7 +71,8 @@ the server
   storage …                        format and inspect log directories
   master-keys …                    make, wrap and check the master keys for encryption at rest
   backup, restore                  save topics, offsets and settings to a directory or a bucket, and bring them back
-  profiles …                       create, list and test the files that name a cluster and a login
+  profiles …                       create, list, test and choose the files that name a cluster and a login
+  bug-report                       gather versions, settings, status, events and metrics, without secrets or records
   sim                              simulate clusters with faults, and look for what goes wrong
 
 Kafka's tools, with their options and output
@@ -107,7 +110,7 @@ pub(crate) fn run(arguments: &[String]) -> i32 {
     }
     match tool {
         Some(tool) => dispatch(&tool, rest),
-        None => match rest.split_first() {
+        None => match vltava_tools::guesses::in_order(rest).split_first() {
             Some((command, rest)) => dispatch(command, rest),
             None => usage(2),
         },
@@ -129,6 +132,7 @@ static OWN: &[Command] = &[
     ("config", config::run),
     ("container", container::run),
     ("status", status::run),
+    ("bug-report", bug_report::run),
     ("storage", storage::run),
     ("sim", sim::run),
     ("completions", completions::run),
@@ -165,9 +169,7 @@ fn dispatch(command: &str, arguments: &[String]) -> i32 {
     }
     match command {
         "--version" | "version" => {
-            let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("BUILT_FROM"));
-            let about = concat!("Apache Kafka 4.4.0 protocol, ", env!("BUILT_AS"), " build");
-            say(&format!("vltava {version} ({about}), commit {commit}\n"));
+            say(&format!("{}\n", version()));
             0
         }
         "--help" | "-h" | "help" => match help_of(arguments) {
@@ -175,10 +177,18 @@ fn dispatch(command: &str, arguments: &[String]) -> i32 {
                 say(&text);
                 0
             }
-            None => arguments.first().map_or_else(|| usage(0), |word| unknown(word)),
+            None => match arguments.first().map(String::as_str) {
+                None | Some("--help" | "-h" | "help" | "--version" | "version") => usage(0),
+                Some(word) => unknown(word),
+            },
         },
         other => replacements::print(other).unwrap_or_else(|| unknown(other)),
     }
+}
+
+fn version() -> String {
+    let about = concat!("Apache Kafka 4.4.0 protocol, ", env!("BUILT_AS"), " build");
+    format!("vltava {} ({about}), commit {}", env!("CARGO_PKG_VERSION"), env!("BUILT_FROM"))
 }
 
 /// Says that there is no such command, and which one may be meant.

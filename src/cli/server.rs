@@ -109,7 +109,8 @@ pub(super) fn parse(arguments: &[String]) -> Result<Parsed, Stop> {
     match parsed.arguments.as_slice() {
         [_] => Ok(parsed),
         [] => Err(SERVER.wrong("the server.properties of the node is missing")),
-        [_, extra, ..] => Err(SERVER.wrong(format!("one file only, not '{extra}' too"))),
+        _ => Err(SERVER
+            .wrong("one file only; each setting needs --override, and quotes if it has spaces")),
     }
 }
 
@@ -200,7 +201,7 @@ mod tests {
         assert_eq!(parsed.values("override"), ["a=b", "c=d"]);
         for (line, says) in [
             ("", "the server.properties of the node is missing"),
-            ("f g", "one file only, not 'g' too"),
+            ("f g", "one file only; each setting needs --override, and quotes if it has spaces"),
             ("-daemon f", "only server-start takes -daemon, as its first word"),
             ("--port 5 f", "There is no option --port."),
         ] {

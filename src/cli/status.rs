@@ -13,10 +13,10 @@ use vltava_config::Sources;
 use vltava_network::http::{Endpoint, Message, Response, Url};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{Address, host_port};
-use vltava_tools::profiles;
+use vltava_tools::{profiles, secrets};
 
 /// The setting that enables a node's monitoring endpoint.
-const KEY: &str = "metrics.prometheus.listener";
+pub(super) const KEY: &str = "metrics.prometheus.listener";
 /// The monitoring port in the sample configurations and in `vltava dev`.
 pub(super) const DEFAULT_PORT: u16 = 9404;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,11 +41,21 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     let has = |names: &[&str]| {
         arguments.iter().any(|it| names.contains(&it.split('=').next().unwrap_or(it)))
     };
-    let of_dev = profiles::dev::offered();
-    let is_implied = profiles::is_chosen() || of_dev == Some(None) && arguments.is_empty();
-    if has(&["-b", "--bootstrap-server", "--profile"])
-        || is_implied && !has(&["--address", "--config", "-c"])
-    {
+    let names_node = has(&["--address", "--config", "-c"]);
+    let names_cluster =
+        has(&["-b", "--bootstrap-server", "--profile"]) || profiles::is_chosen() && !names_node;
+    let of_dev = match profiles::dev::meant() {
+        _ if names_node || names_cluster => None,
+        Ok(dev) => dev.map(|dev| dev.status),
+        Err(why) => {
+            complain(&format!("vltava status: {}\n", parse(arguments).err().unwrap_or(why)));
+            return 2;
+        }
+    };
+    // A cluster of several nodes offers no endpoint, and the default one may be another project's.
+    let is_implied =
+        of_dev == Some(None) && (arguments.is_empty() || profiles::dev::running().len() > 1);
+    if names_cluster || is_implied {
         return super::dispatch("cluster", &[&["status".to_owned()], arguments].concat());
     }
     let options = match parse(arguments) {
@@ -83,6 +93,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             "--address" => options.address = Some(value()?),
             "--config" | "-c" => options.config = Some(value()?.into()),
             "--json" => options.json = true,
+            "-o" | "--output" | "--format" if value()? == "json" => options.json = true,
             "--actors" => options.actors = true,
             other => return Err(format!("there is no option {other}")),
         }
@@ -112,8 +123,9 @@ fn address(options: &Options) -> Result<String, String> {
 }
 
 /// Turns a listener's address into one to connect to: a wildcard host becomes the loopback address.
-fn reachable(listener: &str) -> Result<String, String> {
-    let unclear = || format!("{listener} is not an address: it must be host:port");
+pub(super) fn reachable(listener: &str) -> Result<String, String> {
+    let unclear =
+        || format!("{} is not an address: it must be host:port", secrets::in_address(listener));
     let Address { host, port, .. } = Address::of_http(listener).ok_or_else(unclear)?;
     match port {
         0 => Err("port 0 means a different port at each start: the node's log names it".to_owned()),
@@ -172,7 +184,7 @@ fn verdict(address: &str, mut causes: Vec<String>, actors: &Value) -> (String, b
 }
 
 fn fetch(address: &str, path: &str, json: bool) -> Result<String, String> {
-    let answer = exchange(address, path, json).map_err(|error| {
+    let answer = tool::run(exchange(address, path, json)).map_err(|error| {
         format!(
             "no node answers at {address} ({error}). A node has this endpoint if its configuration sets {KEY}; \
              --address or --config tells this command where it is"
@@ -188,7 +200,8 @@ fn fetch(address: &str, path: &str, json: bool) -> Result<String, String> {
     }
 }
 
-fn exchange(address: &str, path: &str, json: bool) -> Result<Response, String> {
+/// Gets a page of a node's endpoint for monitoring.
+pub(super) async fn exchange(address: &str, path: &str, json: bool) -> Result<Response, String> {
     let url = Url::parse(&format!("http://{address}")).ok_or("this is not an address")?;
     // Like the other tools, connect to the node without a proxy.
     let endpoint = Endpoint::new(url, &BTreeMap::new())?.direct();
@@ -199,7 +212,7 @@ fn exchange(address: &str, path: &str, json: bool) -> Result<Response, String> {
         body: None,
         answer_max: ANSWER_BYTES_MAX,
     };
-    tool::run(endpoint.call(&message, [CONNECT_TIMEOUT, ANSWER_TIMEOUT])).map_err(|it| it.why)
+    endpoint.call(&message, [CONNECT_TIMEOUT, ANSWER_TIMEOUT]).await.map_err(|it| it.why)
 }
 
 #[cfg(test)]

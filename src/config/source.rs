@@ -203,9 +203,10 @@ fn read(path: &Path) -> Result<BTreeMap<String, String>, Error> {
 
 fn parse_overrides(overrides: &[String]) -> Result<BTreeMap<String, String>, Error> {
     let parse = |text: &String| {
-        let (name, value) = text
-            .split_once('=')
-            .ok_or_else(|| Error::Config(format!("--override {text}: it should be key=value")))?;
+        // What follows a wrong separator may be a password.
+        let start = text.split([':', ' ', '\t']).next().unwrap_or_default();
+        let wrong = || Error::Config(format!("--override {start}: it should be key=value"));
+        let (name, value) = text.split_once('=').ok_or_else(wrong)?;
         Ok((name.trim().to_string(), value.trim().to_string()))
     };
     overrides.iter().map(parse).collect()

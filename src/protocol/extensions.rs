@@ -62,6 +62,9 @@ pub mod tag {
     /// In the partitions of Fetch and ListOffsets responses to a follower: the reasons for the leader's log start, and
     /// how far it is compacted (`log::removals`).
     pub const REMOVALS: u32 = 30_400;
+    /// In DescribeConfigs: asks for the release of the node. The response has it as text, if the user may see the
+    /// node's settings.
+    pub const RELEASE: u32 = 30_406;
     /// In DescribeLogDirs: a question for the comparison of replicas, and its answer ([`crate::comparison`]).
     pub const COMPARISON: u32 = 30_392;
     /// Empty, in Metadata for all topics: asks for those too that the user may not describe, each with its error. The

@@ -1,11 +1,12 @@
 //! The parser of our own commands, and of the tools whose command lines Kafka reads with argparse4j.
 //!
-//! Long options may be abbreviated, and short ones joined. The options of a command stand before its sub-command.
+//! Long options may be abbreviated, and short ones joined. Under Kafka's names, the options of a command must stand
+//! before its sub-command.
 
 use std::collections::BTreeMap;
 
 use crate::help::{Help, Opt, Program, Takes};
-use crate::{amounts, profiles};
+use crate::{convention, guesses, profiles};
 use vltava_protocol::java;
 use vltava_protocol::text::did_you_mean;
 
@@ -105,7 +106,13 @@ impl Help<'_> {
 impl Program {
     /// Parses a command line without the program's name.
     pub fn parse(&self, args: &[String]) -> Result<Parsed, Stop> {
-        let mut reading = Reading { program: self, args: args.iter(), parsed: Parsed::default() };
+        let mut reading = Reading {
+            program: self,
+            parent: None,
+            last: None,
+            args: args.iter(),
+            parsed: Parsed::default(),
+        };
         let word = reading.run().map_err(|why| self.help().stop(why))?;
         if !self.commands.is_empty() {
             let names = Vec::from_iter(self.verbs());
@@ -118,6 +125,8 @@ impl Program {
             };
             reading.parsed.command = help.program.name;
             reading.program = help.program;
+            reading.parent = Some(self).filter(|_| !convention::is_kafkas());
+            reading.last = None;
             reading.run().map_err(|why| help.stop(why))?;
             self.complete(help.program, &mut reading.parsed)?;
             reading.check().map_err(|why| help.stop(why))?;
@@ -173,6 +182,10 @@ impl Program {
 
 struct Reading<'a> {
     program: &'a Program,
+    /// The command whose options may also follow its sub-command `program`.
+    parent: Option<&'a Program>,
+    /// The name of the latest option.
+    last: Option<&'static str>,
     args: std::slice::Iter<'a, String>,
     parsed: Parsed,
 }
@@ -188,10 +201,11 @@ impl Reading<'_> {
                 if !self.program.commands.is_empty() {
                     return Ok(Some(arg.clone()));
                 }
-                if self.program.operands.is_empty() {
-                    return Err(Some(format!("'{arg}' follows no option.")));
-                }
-                self.parsed.arguments.push(arg.clone());
+                self.operand(arg)?;
+            } else if let Some(json) = guesses::json(self.program, arg, &mut self.args) {
+                self.give(json, None)?;
+            } else if let Some(option) = self.guessed(arg) {
+                self.give(option, arg.split_once('=').map(|(_, value)| value))?;
             } else if let Some(long) = arg.strip_prefix("--") {
                 self.long(long)?;
             } else {
@@ -199,6 +213,31 @@ impl Reading<'_> {
             }
         }
         Ok(None)
+    }
+
+    fn operand(&mut self, word: &str) -> Read<()> {
+        if !self.program.operands.is_empty() {
+            self.parsed.arguments.push(word.to_owned());
+            return Ok(());
+        }
+        match guesses::action(self.program, word, |it| self.parsed.has(it)) {
+            Some(action) => self.give(action, None),
+            None => Err(Some(format!("{}.", guesses::stray(word, self.last)))),
+        }
+    }
+
+    /// The option that `arg` stands for although the command has not declared it so.
+    fn guessed(&self, arg: &str) -> Option<&'static Opt> {
+        let flag = arg.split('=').next().filter(|_| !convention::is_kafkas())?;
+        if self.program.flag(flag).or_else(|| self.program.abbreviated(flag)).is_some() {
+            return None;
+        }
+        let found = [self.program].into_iter().chain(self.parent).find_map(|program| {
+            // With one dash, `-bootstrap-server` would be `-b ootstrap-server`.
+            let long = program.flag(flag).or_else(|| program.flag(&format!("-{flag}")));
+            long.or_else(|| guesses::letter(program, flag))
+        });
+        found.filter(|option| option.name() != "help")
     }
 
     /// Checks that required options were given. As in argparse4j, the last one declared is reported first.
@@ -257,13 +296,15 @@ impl Reading<'_> {
                 && other.name() != option.name()
                 && self.parsed.has(other.name())
         };
-        if let Some(other) = self.program.all_options().find(excluded) {
+        let programs = [self.program].into_iter().chain(self.parent);
+        if let Some(other) = programs.flat_map(Program::all_options).find(excluded) {
             let (this, other) = (option.title(), other.title());
             return Err(Some(format!("argument {this}: not allowed with argument {other}")));
         }
+        self.last = Some(option.name());
         let values = self.parsed.options.entry(option.name()).or_default();
         match (option.takes(), value) {
-            (Takes::Nothing, _) => {}
+            (Takes::Nothing, value) => guesses::check_switch(option, value)?,
             (_, Some(value)) => values.push(value.to_owned()),
             (Takes::One | Takes::Perhaps, None) => match next_value(&mut self.args) {
                 Some(value) => values.push(value),
@@ -282,7 +323,7 @@ impl Reading<'_> {
             }
         }
         if let Some(last) = values.pop() {
-            values.push(amounts::of_option(option.value(), last));
+            values.push(guesses::value(option, last));
         }
         Ok(())
     }

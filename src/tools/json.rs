@@ -1,4 +1,4 @@
-//! The JSON files of tools, read with the types and the error messages of Kafka's `DecodeJson`.
+//! The JSON files of tools, read with the types of Kafka's tools. An error names the entry and the field.
 
 use serde_json::{Deserializer, Value};
 
@@ -24,50 +24,64 @@ pub(super) fn parse(text: &str) -> Result<Value, String> {
 
 /// A field of an object, where it has that field.
 pub(super) fn optional<'a>(of: &'a Value, name: &str) -> Result<Option<&'a Value>, Exception> {
-    let object = of.as_object();
-    Ok(object.ok_or_else(|| mapping(format!("Expected JSON object, received {of}")))?.get(name))
+    Ok(of.as_object().ok_or_else(|| unexpected_type("an object in { }", of))?.get(name))
 }
 
-/// A field that an object must have.
-pub(super) fn field<'a>(of: &'a Value, name: &str) -> Result<&'a Value, Exception> {
-    optional(of, name)?.ok_or_else(|| mapping(format!("No such field exists: `{name}`")))
+/// A field that an object must have, decoded.
+pub(super) fn field<T>(
+    of: &Value,
+    name: &str,
+    decode: impl Fn(&Value) -> Result<T, Exception>,
+) -> Result<T, Exception> {
+    let missing = || Exception::plain(format!("\"{name}\" is missing"));
+    let value = optional(of, name)?.ok_or_else(missing)?;
+    decode(value).map_err(|thrown| Exception::plain(format!("\"{name}\": {}", thrown.message)))
 }
 
-pub(super) fn array(value: &Value) -> Result<&[Value], Exception> {
-    let wrong = || mapping(format!("Expected JSON array, received {value}"));
-    Ok(value.as_array().ok_or_else(wrong)?)
+/// The elements of the array that an object must have in a field, decoded.
+pub(super) fn entries<T>(
+    of: &Value,
+    name: &str,
+    decode: impl Fn(&Value) -> Result<T, Exception>,
+) -> Result<Vec<T>, Exception> {
+    field(of, name, |value| list(value, &decode))
+}
+
+/// The version of a file's format.
+pub(super) fn version(file: &Value) -> Result<i32, Exception> {
+    optional(file, "version")?.map_or(Ok(1), |_| field(file, "version", integer))
 }
 
 /// Every element of an array, decoded.
-pub(super) fn list<T>(
+fn list<T>(
     value: &Value,
     decode: impl Fn(&Value) -> Result<T, Exception>,
 ) -> Result<Vec<T>, Exception> {
-    let elements = value.as_array().ok_or_else(|| unexpected_type("JSON array", value))?;
-    elements.iter().map(decode).collect()
+    let elements = value.as_array().ok_or_else(|| unexpected_type("a list in [ ]", value))?;
+    let numbered = |(number, element): (usize, _)| {
+        decode(element)
+            .map_err(|thrown| Exception::plain(format!("entry {number}: {}", thrown.message)))
+    };
+    (1..).zip(elements).map(numbered).collect()
 }
 
 pub(super) fn text(value: &Value) -> Result<String, Exception> {
-    Ok(value.as_str().ok_or_else(|| unexpected_type("String", value))?.to_owned())
+    Ok(value.as_str().ok_or_else(|| unexpected_type("text in quotes", value))?.to_owned())
 }
 
 /// A whole number of 32 bits: neither `"1"` nor `1.0`.
 pub(super) fn integer(value: &Value) -> Result<i32, Exception> {
     let number = value.as_i64().and_then(|number| i32::try_from(number).ok());
-    number.ok_or_else(|| unexpected_type("Integer", value))
+    number.ok_or_else(|| unexpected_type("a whole number of 32 bits", value))
 }
 
 /// A whole number of 64 bits.
 pub(super) fn long(value: &Value) -> Result<i64, Exception> {
-    value.as_i64().ok_or_else(|| unexpected_type("Long", value))
+    value.as_i64().ok_or_else(|| unexpected_type("a whole number", value))
 }
 
 fn unexpected_type(expected: &str, value: &Value) -> Exception {
-    mapping(format!("Expected `{expected}` value, received {value}"))
-}
-
-fn mapping(message: String) -> Exception {
-    Exception::plain(message)
+    Exception::plain(format!("{:.60} is not {expected}", value.to_string()))
 }
 
 #[cfg(test)]
@@ -88,14 +102,14 @@ mod tests {
             (json!(3_000_000_000_i64), "3000000000"),
         ] {
             let message = integer(&value).expect_err("it is no integer").message;
-            assert_eq!(message, format!("Expected `Integer` value, received {shown}"));
+            assert_eq!(message, format!("{shown} is not a whole number of 32 bits"));
         }
         assert_eq!(long(&json!(3_000_000_000_i64)), Ok(3_000_000_000));
         assert!(long(&json!(1e30)).is_err() && text(&json!(5)).is_err());
         let entries = list(&json!([1, "2"]), integer).expect_err("one is text").message;
-        assert_eq!(entries, "Expected `Integer` value, received \"2\"");
-        let says = field(&json!([1]), "topic").expect_err("it is no object").message;
-        assert_eq!(says, "Expected JSON object, received [1]");
+        assert_eq!(entries, "entry 2: \"2\" is not a whole number of 32 bits");
+        let says = field(&json!([1]), "topic", text).expect_err("it is no object").message;
+        assert_eq!(says, "[1] is not an object in { }");
     }
 
     #[test]

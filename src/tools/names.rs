@@ -4,13 +4,11 @@ use std::time::Duration;
 
 use crate::help::commands::topics::UNDO;
 use crate::profiles::file;
-use crate::tool;
+use crate::{guesses, tool};
 use vltava_client::admin::groups;
 
 /// A person waits for the answer.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// The options that choose a cluster. Any tool's declaration of them will do.
-const CONNECTION: [&str; 4] = ["-b", "--bootstrap-server", "--profile", "--command-config"];
 
 /// The values that may follow the last of these words of a command line; none if the cluster does not tell them.
 pub fn after(words: &[String]) -> Vec<String> {
@@ -25,9 +23,16 @@ pub fn after(words: &[String]) -> Vec<String> {
     names
 }
 
-fn of_cluster(words: &[String], option: &str) -> Option<Vec<String>> {
-    let pairs = words.windows(2).filter(|pair| CONNECTION.contains(&pair[0].as_str()));
-    let parsed = UNDO.parse(&Vec::from_iter(pairs.flatten().cloned())).ok()?;
+fn of_cluster(mut words: &[String], option: &str) -> Option<Vec<String>> {
+    let mut connection = Vec::new();
+    while let Some((_, rest)) = words.split_first() {
+        match guesses::take_connection(&mut words) {
+            taken if taken.is_empty() => words = rest,
+            taken => connection.extend(taken),
+        }
+    }
+    // Any tool's declaration of these options will do.
+    let parsed = UNDO.parse(&connection).ok()?;
     let mut cluster = tool::cluster_of(&parsed, parsed.value("command-config")).ok()?;
     let asking = async {
         if option == "--topic" {

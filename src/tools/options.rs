@@ -4,7 +4,7 @@
 
 use crate::help::{Program, Takes};
 use crate::tool::Properties;
-use crate::{amounts, output, profiles};
+use crate::{convention, guesses, output, profiles};
 use vltava_protocol::java;
 
 pub(crate) use crate::exception::Exception;
@@ -60,8 +60,9 @@ impl Usage {
             return Err(Stop::Version);
         }
         if given.has("json") {
-            crate::convention::choose_ours();
+            convention::choose_ours();
         }
+        given.is_readdressed = given.has("profile") && given.has("bootstrap-server");
         given.registry = profiles::complete(self.program, "", &mut given).map_err(Stop::Profile)?;
         // The one action that needs no cluster.
         if profiles::lacks_cluster(self.program, &given) && !given.has("validate-regex") {
@@ -72,25 +73,38 @@ impl Usage {
 
     fn read(&self, args: &[String]) -> Result<Given, Stop> {
         let mut given = Given::default();
-        let mut args = args.iter().peekable();
+        let mut args = args.iter();
+        let mut strays = Vec::new();
         while let Some(arg) = args.next() {
+            let after = given.options.last().map(|(name, _)| *name);
             if arg == "--" {
+                let rest = args.filter(|_| !convention::is_kafkas());
+                strays.extend(rest.map(|word| (word.as_str(), after)));
                 break;
             }
+            if let Some(json) = guesses::json(self.program, arg, &mut args) {
+                given.options.push((json.name(), None));
+                continue;
+            }
             let Some(option) = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')) else {
-                output::warn(&format!("'{arg}' is ignored, because it follows no option."));
+                strays.push((arg.as_str(), after));
                 continue;
             };
             let (name, value) = match option.split_once('=') {
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => (option, None),
             };
-            let short = || self.program.flag(&format!("-{name}"));
+            let letter = format!("-{name}");
+            let short =
+                || self.program.flag(&letter).or_else(|| guesses::letter(self.program, &letter));
             let Some(option) = self.program.option(name).or_else(short) else {
-                return Err(Stop::Usage(self.program.unknown_option(&format!("--{name}"))));
+                return Err(Stop::Usage(self.program.unknown_option(arg)));
             };
             let value = match option.takes() {
-                Takes::Nothing => None,
+                Takes::Nothing => {
+                    guesses::check_switch(option, value.as_deref()).map_err(Stop::Usage)?;
+                    None
+                }
                 Takes::One | Takes::Many => {
                     let missing = || Stop::Usage(format!("--{name} needs a value."));
                     Some(value.or_else(|| args.next().cloned()).ok_or_else(missing)?)
@@ -99,13 +113,54 @@ impl Usage {
                     // A negative number is a value.
                     let is_value =
                         |next: &&String| !next.starts_with('-') || next.parse::<i64>().is_ok();
-                    value.or_else(|| args.next_if(is_value).cloned())
+                    let next = args.as_slice().first().filter(is_value);
+                    value.or_else(|| next.and_then(|_| args.next()).cloned())
                 }
             };
-            let value = value.map(|text| amounts::of_option(option.value(), text));
+            let value = value.map(|text| guesses::value(option, text));
             given.options.push((option.name(), value));
         }
+        if !given.has("help") {
+            self.place(&strays, &mut given).map_err(Stop::Usage)?;
+        }
         Ok(given)
+    }
+
+    /// Takes an action and its subject from the words that no option has taken. Each comes with the option before it.
+    /// Kafka ignores such words. Here the rest is ignored only where that cannot change what the command hits.
+    fn place(&self, mut words: &[(&str, Option<&str>)], given: &mut Given) -> Result<(), String> {
+        let has_dash = words.iter().any(|(word, _)| word.starts_with(['–', '—', '−']));
+        if has_dash && !convention::is_kafkas() {
+            return Err(
+                "An option begins with a typographic dash: type -- in its place.".to_owned()
+            );
+        }
+        let action = words
+            .first()
+            .and_then(|(word, _)| guesses::action(self.program, word, |it| given.has(it)));
+        if let Some(action) = action {
+            given.options.push((action.name(), None));
+            words = &words[1..];
+        }
+        if let [(word, _)] = words
+            && let Some(name) = guesses::subject(self.program, word, |it| given.has(it))
+        {
+            given.options.push((name, Some((*word).to_owned())));
+            return Ok(());
+        }
+        for (word, after) in words {
+            let stray = guesses::stray(word, *after);
+            if profiles::may_name_cluster(self.program, given, word) {
+                return Err(format!(
+                    "{stray}. If it is the cluster, put -b or --profile before it."
+                ));
+            }
+            if action.is_some() {
+                return Err(format!("{stray}."));
+            }
+            output::warn(&format!("{stray}, and is ignored. A value with spaces needs quotes."));
+        }
+        Ok(())
     }
 }
 
@@ -115,6 +170,8 @@ pub(crate) struct Given {
     options: Vec<(&'static str, Option<String>)>,
     /// The profile's properties for the registry; none without a profile.
     pub(crate) registry: Option<Properties>,
+    /// Whether the line has replaced the brokers of its profile.
+    pub(crate) is_readdressed: bool,
 }
 
 impl profiles::Line for Given {

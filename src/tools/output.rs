@@ -4,7 +4,7 @@
 use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::convention;
+use crate::{convention, secrets};
 use vltava_protocol::text::for_terminal;
 
 static HAS_FAILED: AtomicBool = AtomicBool::new(false);
@@ -14,9 +14,9 @@ pub fn say(text: &str) {
     control(std::io::stdout().lock(), &for_terminal(text));
 }
 
-/// Writes to standard error.
+/// Writes to standard error, without the secrets of the command line.
 pub fn complain(text: &str) {
-    control(std::io::stderr().lock(), &for_terminal(text));
+    control(std::io::stderr().lock(), &for_terminal(&secrets::in_message(text)));
 }
 
 /// Writes text that may move the cursor.
@@ -28,7 +28,7 @@ pub(crate) fn control(mut out: impl Write, text: &str) {
 /// follows on standard error. Scripts for Kafka may have a terminal, as from `docker exec -t`.
 pub(crate) fn say_to_scripts(text: &str) {
     if convention::is_kafkas() || !std::io::stdout().is_terminal() {
-        say(text);
+        say(&secrets::in_message(text));
     }
 }
 

@@ -200,7 +200,12 @@ pub(super) fn cluster_of(parsed: &Parsed, file: Option<&str>) -> Result<Cluster,
     }
 }
 
-fn admin(bootstrap: &str, of_controllers: bool, file: Option<&str>) -> Result<Cluster, Exception> {
+/// The client of brokers or of controllers, with the properties in `file`.
+pub fn admin(
+    bootstrap: &str,
+    of_controllers: bool,
+    file: Option<&str>,
+) -> Result<Cluster, Exception> {
     let properties = file.map(properties_of).transpose()?.unwrap_or_default();
     let cluster = cluster(bootstrap, &properties, "adminclient-1")?;
     Ok(if of_controllers { cluster.of_controllers() } else { cluster })
@@ -234,8 +239,15 @@ impl IncludeList {
     /// As [`IncludeList::new`], for a command that destroys: in a list of plain names a dot is only a dot.
     pub(super) fn of_names(text: &str) -> Result<Self, Exception> {
         let text = Self::expression(text);
-        let is_plain = text.chars().all(|it| it.is_ascii_alphanumeric() || "._-|".contains(it));
-        Self::new(&if is_plain { text.replace('.', "\\.") } else { text })
+        let literal = |part: &str| {
+            let is_plain = part.chars().all(|it| it.is_ascii_alphanumeric() || "._-|".contains(it));
+            if is_plain { part.replace('.', "\\.") } else { part.to_owned() }
+        };
+        // Within parentheses a bar does not end an entry of the list.
+        match crate::convention::is_kafkas() || text.contains('(') {
+            true => Self::new(&literal(&text)),
+            false => Self::new(&Vec::from_iter(text.split('|').map(literal)).join("|")),
+        }
     }
 
     /// Parses an include list.

@@ -79,7 +79,11 @@ def stored(address: str, topic: str) -> list[tuple[Any, ...]]:
 @pytest.mark.parametrize(("page", "start"), [("docs/commands.md", "# Commands"), ("README.md", "## Next steps")])
 def test_the_commands_of_the_manual_work(site: MaskedSite, tmp_path: Path, page: str, start: str) -> None:
     text = (TOP / page).read_text().partition(start)[2].partition("## What works")[0]
-    script = "\n".join(re.findall(r"^    (.*)", text, re.MULTILINE)).replace("orders", Path(page).stem)
+    lines = re.findall(r"^    (.*)", text, re.MULTILINE)
+    if page != "README.md":
+        lines = [line[2:] for line in lines if line.startswith("$ ") and line != "$ vltava dev"]
+        lines.append("vltava acls --list --json")
+    script = "\n".join(lines).replace("orders", Path(page).stem)
     registry = f"{site.web_as('ann').url} --set basic.auth.user.info=ann:ann"
     script = script.replace("localhost:9092", site.address).replace("http://localhost:8081", registry)
     (tmp_path / "vltava").symlink_to(Path(binary()).resolve())

@@ -1,18 +1,13 @@
-//! The ways of clients into a test cluster: the users of `--user`, and the listener of `--advertise`.
-
-use std::net::{Ipv4Addr, UdpSocket};
+//! The users of a test cluster, from `--user`.
 
 use super::process::Node;
 use super::{failed, refuse, topics, until};
+use crate::cli::dev_advertised::CLIENTS;
 use vltava_client::admin::users;
 use vltava_config::Config;
 use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::error::Error;
 
-/// The listener for clients on this machine, whatever its security protocol.
-const CLIENTS: &str = "PLAINTEXT";
-/// The listener for clients in containers.
-pub(super) const ADVERTISED: &str = "ADVERTISED";
 const MECHANISMS: [Mechanism; 2] = [Mechanism::Sha256, Mechanism::Sha512];
 /// The fewest iterations that SCRAM allows.
 const ITERATIONS: i32 = 4096;
@@ -64,32 +59,4 @@ pub(super) async fn create_user(nodes: &[Node], user: &str) -> Result<(), Error>
         change(&[], &[(mechanism, password, ITERATIONS)]).await?;
     }
     Ok(())
-}
-
-/// The address to listen on for `host`: itself if it is one of this machine, else all.
-pub(super) fn bound_for(host: &str) -> Result<Ipv4Addr, Error> {
-    let is_plain = host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
-    if !is_plain || matches!(host, "" | "0.0.0.0") {
-        return refuse(format!(
-            "'{host}' cannot be advertised; write a name or an IPv4 address without a port, such as \
-             host.docker.internal"
-        ));
-    }
-    let own = host.parse::<Ipv4Addr>().ok().filter(|ip| UdpSocket::bind((*ip, 0)).is_ok());
-    Ok(own.unwrap_or(Ipv4Addr::UNSPECIFIED))
-}
-
-/// The settings that protect the advertised listener as `settings` protect the other clients'.
-pub(super) fn same_security(settings: &[String]) -> Vec<String> {
-    let copy = |setting: &String| {
-        let (key, value) = setting.split_once('=')?;
-        if key.trim() != "listener.security.protocol.map" {
-            let key = key.trim().strip_prefix("listener.name.plaintext.")?;
-            return Some(format!("listener.name.advertised.{key}={value}"));
-        }
-        let mut entries = value.split(',').filter_map(|entry| entry.split_once(':'));
-        let (_, protocol) = entries.find(|(name, _)| name.trim().eq_ignore_ascii_case(CLIENTS))?;
-        Some(format!("{key}={ADVERTISED}:{protocol},{value}"))
-    };
-    settings.iter().filter_map(copy).collect()
 }

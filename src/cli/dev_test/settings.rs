@@ -6,8 +6,9 @@ use std::path::Path;
 
 use socket2::{Domain, Socket, Type};
 
-use super::access::{self, ADVERTISED};
+use super::access;
 use super::{Options, refuse};
+use crate::cli::dev_advertised::{ADVERTISED, bound_for, same_security};
 use crate::cli::dev_cluster::{CONTROLLERS_MAX, is_for_first_node, url};
 use crate::cli::{complain, dev};
 use vltava_config::{Config, Sources};
@@ -109,7 +110,7 @@ pub(super) fn plan(options: &Options, count: u16, root: &Path) -> Result<Plan, E
         (1..).zip(&controllers).map(|(id, port): (u16, _)| format!("{id}@127.0.0.1:{port}"));
     let voters = voters.collect::<Vec<_>>().join(",");
     let host = options.advertise.as_deref();
-    let bound = host.map_or(Ok(Ipv4Addr::LOCALHOST), access::bound_for)?;
+    let bound = host.map_or(Ok(Ipv4Addr::LOCALHOST), bound_for)?;
     let (mut nodes, mut registry, mut advertised_registry) = (Vec::new(), None, None);
     for (id, port) in (1..=count).zip(clients) {
         let address = format!("127.0.0.1:{port}");
@@ -140,7 +141,7 @@ pub(super) fn plan(options: &Options, count: u16, root: &Path) -> Result<Plan, E
         let overrides = options.overrides.iter().filter(|one| id == 1 || !is_for_first_node(one));
         settings.extend(overrides.cloned());
         if host.is_some() {
-            settings.extend(access::same_security(&settings));
+            settings.extend(same_security(&settings));
         }
         if id == 1 {
             let config = load(&settings)?;

@@ -19,7 +19,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 /// Parses an `--add-scram` argument into a SCRAM credential record.
 pub(super) fn record(argument: &str) -> Result<MetadataRecord, Failure> {
     let Some((name, rest)) = argument.split_once('=') else {
-        return Err(terse(format!("--add-scram takes MECHANISM=[...], not '{argument}'")));
+        return Err(terse("--add-scram takes MECHANISM=[...]"));
     };
     let Some(mechanism) = Mechanism::from_name(name) else {
         return Err(terse(format!("The add-scram mechanism {name} is not supported.")));
@@ -37,9 +37,9 @@ fn settings(text: &str) -> Result<BTreeMap<String, String>, Failure> {
     let mut settings = BTreeMap::new();
     for pair in text.split(',') {
         let Some((key, value)) = pair.split_once('=') else {
-            return Err(terse(format!(
-                "Failed to find equals sign in SCRAM configuration '{pair}'"
-            )));
+            return Err(terse(
+                "--add-scram takes K=V between commas, so a password cannot have a comma",
+            ));
         };
         let value =
             value.strip_prefix('"').and_then(|value| value.strip_suffix('"')).unwrap_or(value);
@@ -115,7 +115,9 @@ fn iterations(mechanism: Mechanism, text: Option<String>) -> Result<i32, Failure
 }
 
 fn decode(what: &str, text: &str) -> Result<Vec<u8>, Failure> {
-    BASE64.decode(text).map_err(|_| terse(format!("Failed to decode given {what}: {text}")))
+    BASE64
+        .decode(text)
+        .map_err(|_| terse(format!("Failed to decode given {what}: it is not base64")))
 }
 
 /// A salt of letters and digits, as Kafka's are, so that it is readable in a dump.

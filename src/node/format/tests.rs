@@ -174,7 +174,7 @@ fn levels_are_checked() {
 #[test]
 fn credentials_are_checked() {
     for (argument, complaint) in [
-        ("SCRAM-SHA-256", "--add-scram takes MECHANISM=[...], not 'SCRAM-SHA-256'"),
+        ("SCRAM-SHA-256", "--add-scram takes MECHANISM=[...]"),
         ("SCRAM-MD5=[]", "The add-scram mechanism SCRAM-MD5 is not supported."),
         ("SCRAM-SHA-256=x", "Expected configuration string to start with ["),
         ("SCRAM-SHA-256=[name=a", "Expected configuration string to end with ]"),
@@ -198,7 +198,10 @@ fn credentials_are_checked() {
             "SCRAM-SHA-256=[name=a,salt=N3E=,password=b,bogus=1]",
             "Unknown SCRAM configurations: bogus",
         ),
-        ("SCRAM-SHA-256=[name=a,salt=!,password=b]", "Failed to decode given salt: !"),
+        (
+            "SCRAM-SHA-256=[name=a,salt=!,password=b]",
+            "Failed to decode given salt: it is not base64",
+        ),
     ] {
         let found = scram::record(argument).unwrap_err().to_string();
         assert!(found.contains(complaint), "{argument}: {found}");

@@ -5,4 +5,5 @@ pub mod client_config;
 pub(super) mod consumer;
 pub(super) mod producer;
 pub(super) mod registry;
+pub(crate) mod registry_choice;
 pub(super) mod share_consumer;

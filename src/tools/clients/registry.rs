@@ -19,7 +19,7 @@ use vltava_schemas::catalog::{self, Cache, Catalog, Refusal, Source};
 /// The property with the addresses of the registry.
 pub(crate) const URL: &str = "schema.registry.url";
 /// The registry of `vltava dev`, and the default of Confluent's tools.
-const DEFAULT_URL: &str = "http://localhost:8081";
+pub(super) const DEFAULT_URL: &str = "http://localhost:8081";
 /// The prefix of settings for the registry among those for the cluster.
 const PREFIX: &str = "schema.registry.";
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
@@ -76,13 +76,10 @@ pub(crate) fn is_named(properties: &Properties) -> bool {
     properties.iter().any(|(name, value)| name.ends_with(URL) && !value.is_empty())
 }
 
-/// Puts a profile's registry before the properties of a formatter or a reader. If these name a registry themselves, it
-/// does not get the profile's login.
-pub(crate) fn with_profile(profile: Option<&Properties>, own: Properties) -> Properties {
-    let Some(profile) = profile.filter(|_| !is_named(&own)) else { return own };
-    // The registry on this machine is no default for the cluster of a profile.
-    let none = (URL.to_owned(), String::new());
-    [none].into_iter().chain(profile.iter().cloned()).chain(own).collect()
+/// Those of a client's properties that are for the registry.
+pub(crate) fn its_own(properties: &Properties) -> Properties {
+    let is_wanted = |name: &str| has(name) || name.starts_with("config.providers");
+    properties.iter().filter(|(name, _)| is_wanted(name)).cloned().collect()
 }
 
 /// A list of addresses without their users and passwords.
@@ -152,8 +149,12 @@ impl Registry {
             outcome = match endpoint.call(&message, [TIMEOUT, ANSWER_WAIT]).await {
                 Ok(response) => catalog::answer(response.status, &response.body),
                 Err(why) => {
-                    let message =
-                        format!("the registry at {} does not answer: {why}", endpoint.url.origin());
+                    let hint = match why.why.contains("certificate") {
+                        true => ". Its settings for TLS begin with schema.registry.ssl.",
+                        false => "",
+                    };
+                    let origin = endpoint.url.origin();
+                    let message = format!("the registry at {origin} does not answer: {why}{hint}");
                     Err(Refusal { status: 0, message })
                 }
             };

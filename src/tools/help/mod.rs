@@ -36,7 +36,8 @@ const PROFILE: Section = (
     &[opt(
         "--profile NAME",
         "Take address, login and registry from ~/.config/vltava/profiles/NAME.properties. Other options win. \
-         A command that names no cluster uses VLTAVA_PROFILE, VLTAVA_BOOTSTRAP_SERVER or a running 'vltava dev'.",
+         A command that names no cluster uses VLTAVA_PROFILE, VLTAVA_BOOTSTRAP_SERVER, 'vltava profiles use' \
+         or a running 'vltava dev'.",
     )
     .newer()],
 );
@@ -180,12 +181,17 @@ impl Program {
 
     /// The error for an option that the command does not have, with the one that may be meant.
     pub(crate) fn unknown_option(&self, typed: &str) -> String {
+        let typed = typed.split(['=', ' ']).next().unwrap_or(typed);
+        let long = format!("--{}", typed.trim_start_matches('-'));
         let successor =
-            SUCCESSORS.iter().find(|(old, new)| *old == typed && self.flag(new).is_some());
+            SUCCESSORS.iter().find(|(old, new)| *old == long && self.flag(new).is_some());
         let meant = match successor {
             Some((_, new)) => format!(" Use {new} instead."),
-            None => did_you_mean(typed, self.all_options().flat_map(Opt::flags)),
+            None => did_you_mean(&long, self.all_options().flat_map(Opt::flags)),
         };
+        // A password may be joined to a letter.
+        let is_letter = meant.is_empty() && !typed.starts_with("--");
+        let typed = typed.get(..2).filter(|_| is_letter).unwrap_or(typed);
         format!("There is no option {typed}.{meant}")
     }
 

@@ -177,7 +177,13 @@ fn minute(at: Millis) -> String {
 fn hmac(given: &Given) -> Result<(String, Bytes), Exception> {
     let text = given.value("hmac")?.unwrap_or_default().to_owned();
     let bytes = STANDARD.decode(&text).map_err(|_| Exception::plain("Illegal base64 character"))?;
-    Ok((text, bytes.into()))
+    // Kafka's tool prints the secret.
+    let shown = if crate::convention::is_kafkas() {
+        text
+    } else {
+        vltava_protocol::events::HIDDEN.to_owned()
+    };
+    Ok((shown, bytes.into()))
 }
 
 async fn renew(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {

@@ -65,20 +65,21 @@ fn offsets(given: &Given) -> Result<BTreeMap<TopicPartition, Offset>, Exception>
 
 fn parse(text: &str) -> Result<Vec<(TopicPartition, Offset)>, Exception> {
     let refuse = |why: &str| Exception::plain(why);
-    let file = json::parse(text).map_err(|_| refuse("The file is not valid JSON"))?;
-    let version = json::optional(&file, "version")?.map_or(Ok(1), json::integer)?;
+    let file =
+        json::parse(text).map_err(|why| refuse(&format!("The file is not valid JSON: {why}")))?;
+    let version = json::version(&file)?;
     if version != 1 {
         return Err(refuse(&format!("Not supported version field value {version}")));
     }
     let partitions = json::optional(&file, "partitions")?;
-    let partitions = partitions.ok_or_else(|| refuse("Missing partitions field"))?;
+    partitions.ok_or_else(|| refuse("Missing partitions field"))?;
     let entry = |entry: &Value| -> Result<_, Exception> {
-        let topic = json::text(json::field(entry, "topic")?)?;
-        let partition = json::integer(json::field(entry, "partition")?)?;
-        let offset = json::long(json::field(entry, "offset")?)?;
+        let topic = json::field(entry, "topic", json::text)?;
+        let partition = json::field(entry, "partition", json::integer)?;
+        let offset = json::field(entry, "offset", json::long)?;
         Ok((TopicPartition::new(topic, partition), offset))
     };
-    json::array(partitions)?.iter().map(entry).collect()
+    json::entries(&file, "partitions", entry)
 }
 
 type Marks = BTreeMap<TopicPartition, Result<Offset, Exception>>;
@@ -155,14 +156,20 @@ mod tests {
         let good = parse(r#"{"partitions":[{"topic":"t","partition":1,"offset":-1}]}"#);
         assert_eq!(good, Ok(vec![(TopicPartition::new("t", 1), -1)]));
         let says = |text| parse(text).expect_err("it is wrong").message;
-        assert_eq!(says("{"), "The file is not valid JSON");
+        assert!(says("{").starts_with("The file is not valid JSON: "));
         assert_eq!(says(r#"{"version":2}"#), "Not supported version field value 2");
         assert_eq!(says("{}"), "Missing partitions field");
-        assert_eq!(says(r#"{"partitions":[{"topic":"t"}]}"#), "No such field exists: `partition`");
-        assert_eq!(says(r#"{"version":"1"}"#), "Expected `Integer` value, received \"1\"");
+        assert_eq!(
+            says(r#"{"partitions":[{"topic":"t"}]}"#),
+            r#""partitions": entry 1: "partition" is missing"#
+        );
+        assert_eq!(
+            says(r#"{"version":"1"}"#),
+            r#""version": "1" is not a whole number of 32 bits"#
+        );
         assert_eq!(
             says(r#"{"partitions":[{"topic":"t","partition":0,"offset":"5"}]}"#),
-            "Expected `Long` value, received \"5\""
+            r#""partitions": entry 1: "offset": "5" is not a whole number"#
         );
     }
 }

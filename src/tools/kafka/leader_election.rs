@@ -77,16 +77,15 @@ fn parse(text: &str) -> Result<BTreeSet<TopicPartition>, Exception> {
     let refuse =
         |why: String| Exception::new("org.apache.kafka.server.common.AdminOperationException", why);
     let file =
-        json::parse(text).map_err(|_| refuse("Replica election data is empty".to_owned()))?;
+        json::parse(text).map_err(|why| refuse(format!("The file is not valid JSON: {why}")))?;
     let partitions = json::optional(&file, "partitions")?;
     let missing = "Replica election data is missing \"partitions\" field";
-    let partitions = partitions.ok_or_else(|| refuse(missing.to_owned()))?;
+    partitions.ok_or_else(|| refuse(missing.to_owned()))?;
     let topic_partition = |entry: &Value| -> Result<_, Exception> {
-        let topic = json::text(json::field(entry, "topic")?)?;
-        Ok(TopicPartition::new(topic, json::integer(json::field(entry, "partition")?)?))
+        let topic = json::field(entry, "topic", json::text)?;
+        Ok(TopicPartition::new(topic, json::field(entry, "partition", json::integer)?))
     };
-    let entries = json::array(partitions)?.iter().map(topic_partition);
-    let all: Vec<_> = entries.collect::<Result<_, _>>()?;
+    let all = json::entries(&file, "partitions", topic_partition)?;
     match joined(duplicates(all.iter().map(ToString::to_string))) {
         twice if twice.is_empty() => Ok(all.into_iter().collect()),
         twice => {
@@ -183,6 +182,6 @@ mod tests {
         assert!(parse(twice).expect_err("twice").message.ends_with("duplicate partitions: t-1"));
         let text = r#"{"partitions":[{"topic":"t","partition":"1"}]}"#;
         let says = parse(text).expect_err("it is text").message;
-        assert!(says.ends_with("Expected `Integer` value, received \"1\""), "{says}");
+        assert!(says.ends_with("\"1\" is not a whole number of 32 bits"), "{says}");
     }
 }

@@ -1,4 +1,4 @@
-//! `vltava profiles`: creates, lists and tests the files that name a cluster and a login.
+//! `vltava profiles`: creates, lists, tests and chooses the files that name a cluster and a login.
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -13,7 +13,7 @@ use crate::help::commands::cluster::PROFILES as TOOL;
 use crate::profiles::file::{self, Profile};
 use crate::profiles::{self, BROKERS};
 use crate::tool::{self, Properties, property};
-use crate::{say, user_file};
+use crate::{guesses, output, say, user_file};
 use vltava_schemas::catalog::Source;
 
 /// The time in which a cluster must answer a test.
@@ -28,10 +28,39 @@ pub(crate) fn run(args: &[String]) -> i32 {
             ("create", _) => return Err(Failure::misread("create needs a NAME and HOST:PORT")),
             ("test", [name]) => test(name).await?,
             ("test", _) => return Err(Failure::misread("test needs the NAME of one profile")),
+            ("use", [name]) if !parsed.has("none") => choose(Some(name))?,
+            ("use", []) if parsed.has("none") => choose(None)?,
+            ("use", _) => {
+                return Err(Failure::misread("use needs the NAME of one profile, or --none"));
+            }
             _ => list()?,
         }
         Ok(0)
     })
+}
+
+/// Sets or removes the profile of the commands that name no cluster.
+fn choose(name: Option<&str>) -> Result<(), Failure> {
+    let path = file::choice().map_err(Failure::new)?;
+    let failed = |error| Failure::from(user_file::refusal(&path, &error));
+    if let Some(name) = name {
+        Profile::load(name).map_err(Failure::new)?;
+        std::fs::write(&path, format!("{name}\n")).map_err(failed)?;
+        say(&format!(
+            "Commands that name no cluster now use the profile {name}, in all your terminals.\n"
+        ));
+    } else {
+        if path.exists() {
+            std::fs::remove_file(&path).map_err(failed)?;
+        }
+        say("No profile is in use.\n");
+    }
+    for variable in [profiles::PROFILE_VARIABLE, profiles::BROKERS_VARIABLE] {
+        if profiles::variable(variable).is_some() {
+            output::warn(&format!("{variable} is set in this terminal, and wins."));
+        }
+    }
+    Ok(())
 }
 
 fn list() -> Result<(), Failure> {
@@ -42,7 +71,11 @@ fn list() -> Result<(), Failure> {
             [value(BROKERS).unwrap_or("-").to_owned(), protocol.to_owned()]
         });
         let is_chosen = profiles::variable(profiles::PROFILE_VARIABLE).as_ref() == Some(&name);
-        let name = if is_chosen { format!("{name} (VLTAVA_PROFILE)") } else { name };
+        let name = match file::in_use() {
+            _ if is_chosen => format!("{name} (VLTAVA_PROFILE)"),
+            Some(used) if used == name => format!("{name} (in use)"),
+            _ => name,
+        };
         [name].into_iter().chain(about.unwrap_or_else(|why| ["-".to_owned(), why])).collect()
     };
     let rows = Vec::from_iter(file::names().into_iter().map(row));
@@ -91,7 +124,7 @@ fn create(parsed: &Parsed, name: &str, brokers: &str) -> Result<(), Failure> {
 fn given(parsed: &Parsed, brokers: &str) -> Result<Properties, Failure> {
     let mut all = Properties::new();
     let mut set = |key: &str, value: &str| all.push((key.to_owned(), value.to_owned()));
-    set(BROKERS, brokers);
+    set(BROKERS, &guesses::with_ports(brokers));
     let has_tls = parsed.has("tls") || parsed.has("ca");
     let login = if parsed.has("user") { "SASL_" } else { "" };
     set("security.protocol", &format!("{login}{}", if has_tls { "SSL" } else { "PLAINTEXT" }));
@@ -106,7 +139,13 @@ fn given(parsed: &Parsed, brokers: &str) -> Result<Properties, Failure> {
     if let Some(user) = parsed.value("user") {
         let missing = || Failure::misread("--user needs --password-file; - is standard input");
         let file = parsed.value("password-file").ok_or_else(missing)?;
-        let password = user_file::read_text(if file == "-" { "/dev/stdin" } else { file })?;
+        let password = user_file::read_text(if file == "-" { "/dev/stdin" } else { file });
+        // `--password` is short for this option, so the name of the file may be the password.
+        let password = password.map_err(|_| {
+            Failure::new(
+                "--password-file needs a text file that you can read, or - for standard input",
+            )
+        })?;
         let password = password.trim_end_matches(['\r', '\n']);
         let mechanism = parsed.value("mechanism").unwrap_or("SCRAM-SHA-512").to_uppercase();
         let module = if mechanism == "PLAIN" { "plain.Plain" } else { "scram.Scram" };
@@ -124,7 +163,27 @@ fn given(parsed: &Parsed, brokers: &str) -> Result<Properties, Failure> {
         tool::properties_in(&Vec::from_iter(parsed.values("set").iter().map(String::as_str)));
     all.retain(|(key, _)| property(&more, key).is_none());
     all.extend(more);
+    for (_, file) in
+        all.iter_mut().filter(|(key, file)| key.ends_with(".location") && Path::new(file).exists())
+    {
+        // A profile is used from any folder.
+        *file = std::path::absolute(&file).map_or(file.clone(), |it| it.display().to_string());
+    }
+    all.extend(stores_for_registry(&all));
     Ok(all)
+}
+
+/// The brokers' trust store and key store as settings of an HTTPS registry, each unless that has one of its own.
+fn stores_for_registry(all: &Properties) -> Properties {
+    let has_tls =
+        property(all, registry::URL).is_some_and(|it| it.to_lowercase().contains("https:"));
+    let renamed = |key: &str| format!("schema.registry.{key}");
+    let is_missing =
+        |store: &&str| has_tls && !all.iter().any(|(key, _)| key.starts_with(&renamed(store)));
+    let stores = ["ssl.truststore.", "ssl.key"].into_iter().filter(is_missing);
+    let settings =
+        stores.flat_map(|store| all.iter().filter(move |(key, _)| key.starts_with(store)));
+    settings.map(|(key, value)| (renamed(key), value.clone())).collect()
 }
 
 async fn test(name: &str) -> Result<(), Failure> {

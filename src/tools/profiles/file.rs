@@ -30,7 +30,7 @@ impl Profile {
         }
     }
 
-    pub(super) fn read(file: &Path) -> Result<Self, String> {
+    pub(crate) fn read(file: &Path) -> Result<Self, String> {
         let path = file.display().to_string();
         let found = std::fs::metadata(file).map_err(|error| format!("{path}: {error}"))?;
         let mode = found.permissions().mode();
@@ -49,8 +49,7 @@ impl Profile {
 
     /// The properties for a client of the registry.
     pub(crate) fn of_registry(&self) -> Properties {
-        let is_wanted = |name: &str| registry::has(name) || name.starts_with("config.providers");
-        self.properties.iter().filter(|(name, _)| is_wanted(name)).cloned().collect()
+        registry::its_own(&self.properties)
     }
 
     /// The error has the index of the wrong property, if one is to blame.
@@ -91,6 +90,18 @@ pub(crate) fn folder() -> Result<PathBuf, String> {
     let home = || Some(Path::new(&variable("HOME")?).join(".config"));
     let folder = variable("XDG_CONFIG_HOME").map(PathBuf::from).or_else(home);
     Ok(folder.ok_or("profiles need HOME or XDG_CONFIG_HOME")?.join("vltava/profiles"))
+}
+
+/// The file with the name that `vltava profiles use` has chosen.
+pub(crate) fn choice() -> Result<PathBuf, String> {
+    Ok(folder()?.with_file_name("profile-in-use"))
+}
+
+/// The name in that file.
+pub(crate) fn in_use() -> Option<String> {
+    // The results of unit tests must not depend on their user's choice.
+    let name = std::fs::read_to_string(choice().ok().filter(|_| !cfg!(test))?).ok()?;
+    Some(name.trim().to_owned())
 }
 
 /// The names of all profiles, sorted.

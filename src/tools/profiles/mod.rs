@@ -8,22 +8,25 @@
 //! - A line that names a cluster ignores the variables: it is never redirected, and never gets their login.
 //! - Logins are not mixed: a file of properties in the line takes the place of the profile's.
 //! - A command names the profile on standard error, unless it is known to change nothing.
+//! - Where two clusters may be meant, neither is chosen.
 
 pub mod dev;
 pub(crate) mod file;
 
 use std::path::Path;
+use std::sync::OnceLock;
 
 use crate::clients::registry;
 use crate::help::{Opt, Program};
 use crate::tool::{self, Properties, property};
-use crate::{complain, user_file};
+use crate::{complain, convention, guesses, secrets, user_file};
 use file::Profile;
+use vltava_protocol::types::Address;
 
 /// The property with the addresses of the brokers.
 pub(crate) const BROKERS: &str = "bootstrap.servers";
 pub(crate) const PROFILE_VARIABLE: &str = "VLTAVA_PROFILE";
-const BROKERS_VARIABLE: &str = "VLTAVA_BOOTSTRAP_SERVER";
+pub(crate) const BROKERS_VARIABLE: &str = "VLTAVA_BOOTSTRAP_SERVER";
 
 /// The error of a command that needs a cluster, and has none.
 pub(crate) const NO_CLUSTER: &str = "No cluster is named. Add -b HOST:PORT or --profile NAME, set \
@@ -42,10 +45,11 @@ const PAIRS: [&str; 4] =
     ["command-property", "consumer-property", "producer-property", "producer-props"];
 
 /// The tools, the options and the sub-commands that change nothing.
-const READING_TOOLS: [&str; 7] = [
+const READING_TOOLS: [&str; 8] = [
     "vltava broker-api-versions",
     "vltava cluster status",
     "vltava console-consumer",
+    "vltava events",
     "vltava get-offsets",
     "vltava link",
     "vltava replica-verification",
@@ -65,6 +69,9 @@ const READING_VERBS: [&str; 10] = [
     "show",
 ];
 
+/// The options with which the command line has named its cluster.
+static NAMED: OnceLock<String> = OnceLock::new();
+
 /// A command line as either parser has read it.
 pub(crate) trait Line {
     /// The values of an option; none if it was not given.
@@ -82,6 +89,8 @@ pub(crate) fn complete(
 ) -> Result<Option<Properties>, String> {
     let Some((option, key)) = program.address() else { return Ok(None) };
     let has_address = has_address(program, option, line);
+    NAMED.get_or_init(|| naming(line));
+    let mut is_remembered = false;
     let name = match line.get("profile").as_deref() {
         Some([_, _, ..]) => return Err("--profile is given twice".to_owned()),
         Some(_) if !has_address && properties_name(key, program, line) => {
@@ -90,16 +99,32 @@ pub(crate) fn complete(
         Some(names) => names.concat(),
         None if has_address || option.ignores_variables => return Ok(None),
         None => match [PROFILE_VARIABLE, BROKERS_VARIABLE].map(variable) {
-            [None, None] if dev::running().is_none() => return Ok(None),
             _ if properties_name(key, program, line) => return Ok(None),
-            [None, None] => return Ok(complete_with_dev(program, (option, key), line)),
+            // A file with other brokers does not get the registry of the default cluster.
+            [None, None] if properties_name(BROKERS, program, line) => return Ok(None),
+            [None, None] if works_alone(option, line) => return Ok(None),
+            [None, None] => match file::in_use() {
+                None => return complete_with_dev(program, (option, key), line),
+                // A choice that somebody has made in a terminal must not redirect a script for Kafka.
+                Some(_) if convention::is_kafkas() => return Ok(None),
+                Some(name) => {
+                    check_project(&name)?;
+                    is_remembered = true;
+                    name
+                }
+            },
             [Some(_), Some(_)] => {
                 return Err(format!("set {PROFILE_VARIABLE} or {BROKERS_VARIABLE}, not both"));
             }
             [Some(name), None] => name,
             [None, Some(brokers)] if key == BROKERS => {
-                announce(program, verb, line, &format!("{BROKERS_VARIABLE}: {brokers}"));
-                line.add(option.name(), brokers);
+                if !only_reads(program, verb, line) {
+                    complain(&format!(
+                        "Using {BROKERS_VARIABLE}: {}\n",
+                        secrets::in_address(&brokers)
+                    ));
+                }
+                line.add(option.name(), guesses::with_ports(&brokers));
                 return Ok(None);
             }
             [None, Some(_)] => return Ok(None),
@@ -113,7 +138,9 @@ pub(crate) fn complete(
     }
     let address = line.get(option.name()).or_else(|| line.get("bootstrap-controller"));
     let address = registry::without_users(&address.unwrap_or_default().join(","));
-    announce(program, verb, line, &format!("the profile {name}: {address}"));
+    if is_remembered || !only_reads(program, verb, line) {
+        complain(&format!("Using the profile {name}: {}\n", secrets::in_address(&address)));
+    }
     if files(program, line).next().is_none() {
         line.add("command-config", profile.path.clone());
     }
@@ -124,15 +151,70 @@ fn complete_with_dev(
     program: &Program,
     (option, key): (&'static Opt, &str),
     line: &mut impl Line,
-) -> Option<Properties> {
-    let profile = Profile::read(&dev::running()?).ok()?;
-    let address = property(&profile.properties, key)?;
-    complain(&format!("Using the cluster of 'vltava dev': {address}\n"));
+) -> Result<Option<Properties>, String> {
+    let Some(dev) = dev::meant()? else { return Ok(None) };
+    let profile = Profile::read(&dev.profile)?;
+    complain(&format!("Using the cluster of 'vltava dev': {}\n", dev.name()));
+    let address = property(&profile.properties, key);
+    let address = address.ok_or("it offers no schema registry: name one with --registry")?;
     line.add(option.name(), address.to_owned());
     if files(program, line).next().is_none() {
         line.add("command-config", profile.path.clone());
     }
-    Some(profile.of_registry())
+    Ok(Some(profile.of_registry()))
+}
+
+/// Refuses the profile of `vltava profiles use` in the folder of a `vltava dev` that is another cluster.
+fn check_project(name: &str) -> Result<(), String> {
+    let profile = Profile::load(name)?;
+    let brokers = property(&profile.properties, BROKERS).unwrap_or_default();
+    let brokers = brokers.replace("localhost", "127.0.0.1");
+    let is_same = |dev: &dev::Dev| {
+        brokers.split(',').any(|one| dev.brokers.split(',').any(|it| it == one.trim()))
+    };
+    let project = dev::of_project();
+    match project.first() {
+        Some(dev) if !project.iter().any(is_same) => Err(format!(
+            "The profile {name} is in use, but this is the folder of a 'vltava dev'. Add --profile {name} or -b {}, \
+             or run 'vltava profiles use --none'.",
+            dev.brokers
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Whether the line asks for something that needs no cluster, such as a list of backups.
+fn works_alone(address: &Opt, line: &impl Line) -> bool {
+    let is_optional = !address.is_required && address.group.is_none();
+    line.get("validate-regex").is_some()
+        || is_optional && line.get("list").and(line.get("to")).is_some()
+}
+
+/// Whether a stray word may be the cluster that was meant, in a line that would get another one.
+pub(crate) fn may_name_cluster(program: &Program, line: &impl Line, word: &str) -> bool {
+    let is_open = program.address().is_some_and(|(it, _)| !has_address(program, it, line));
+    let is_address = word.split(',').all(|it| Address::parse(it).is_ok());
+    is_open
+        && line.get("profile").is_none()
+        && (is_address || file::names().iter().any(|it| it == word))
+}
+
+fn naming(line: &impl Line) -> String {
+    let option = |name| Some(format!(" --{name} {}", for_shell(line.get(name)?.last()?)));
+    ["profile", "bootstrap-server", "command-config"].into_iter().filter_map(option).collect()
+}
+
+/// The options that lead a printed command to the cluster of this one, each after a space.
+pub(crate) fn as_named() -> &'static str {
+    NAMED.get().map_or("", String::as_str)
+}
+
+/// A word of a printed command, in quotes if a shell needs them.
+pub fn for_shell(word: &str) -> String {
+    match word.chars().all(|it| it.is_ascii_alphanumeric() || "/._-+:,".contains(it)) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
 }
 
 /// Whether the line has the address `option`, or one that takes its place.
@@ -147,9 +229,10 @@ pub(crate) fn lacks_cluster(program: &Program, line: &impl Line) -> bool {
     program.address().is_some_and(|(it, _)| it.is_required && !has_address(program, it, line))
 }
 
-/// Whether a variable names a cluster.
+/// Whether a variable or `vltava profiles use` names a cluster.
 pub fn is_chosen() -> bool {
     [PROFILE_VARIABLE, BROKERS_VARIABLE].into_iter().any(|name| variable(name).is_some())
+        || file::in_use().is_some()
 }
 
 pub(crate) fn variable(name: &str) -> Option<String> {
@@ -164,7 +247,7 @@ fn files<'a>(program: &Program, line: &'a impl Line) -> impl Iterator<Item = &'a
     FILES.into_iter().chain(older.map(Opt::name)).filter_map(|name| line.get(name)).flatten()
 }
 
-/// Whether the client properties in the line may have the address `key`. A pipe may: it can be read only once.
+/// Whether the client properties in the line may have `key`. A pipe may: it can be read only once.
 fn properties_name(key: &str, program: &Program, line: &impl Line) -> bool {
     let is_in_file = |path: &str| match std::fs::metadata(Path::new(path)) {
         Ok(found) if !found.is_file() && !found.is_dir() => true,
@@ -177,11 +260,13 @@ fn properties_name(key: &str, program: &Program, line: &impl Line) -> bool {
     property(&tool::properties_in(&pairs), key).is_some() || files(program, line).any(is_in_file)
 }
 
-fn announce(program: &Program, verb: &str, line: &impl Line, source: &str) {
-    let only_reads = READING_TOOLS.contains(&program.name)
-        || READING_VERBS.contains(&verb)
+fn only_reads(program: &Program, verb: &str, line: &impl Line) -> bool {
+    // In `undo history`, the argument is the name of a topic.
+    let is_verb = program.name == verb || program.verbs().any(|it| it == verb);
+    let reads = READING_TOOLS.contains(&program.name)
+        || is_verb && READING_VERBS.contains(&verb)
         || READING_OPTIONS.iter().any(|name| line.get(name).is_some());
-    if !only_reads {
-        complain(&format!("Using {source}\n"));
-    }
+    let commits = program.name == "vltava console-consumer"
+        && (line.get("group").is_some() || properties_name("group.id", program, line));
+    reads && !commits && line.get("execute").is_none()
 }

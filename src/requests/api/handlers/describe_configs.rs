@@ -24,6 +24,7 @@ use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::own_settings::{ENCRYPTION_KEY, former_master_key};
 use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::extensions::tag;
 use vltava_protocol::mirrors::is_of_mirrors;
 use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::messages::describe_configs::{
@@ -49,6 +50,12 @@ pub(crate) async fn handle(call: Call, request: DescribeConfigsRequest) -> Descr
     });
     let denied = take_denied(&call, &mut request).await;
     let mut response = answer(&View { config: &config, image: &image }, &request);
+    let is_of_node = |it: &DescribeConfigsResult| {
+        ResourceType(it.resource_type) == ResourceType::BROKER && it.error_code == 0
+    };
+    if request.unknown_tags.get(tag::RELEASE).is_some() && response.results.iter().any(is_of_node) {
+        response.unknown_tags.push(tag::RELEASE, env!("CARGO_PKG_VERSION").as_bytes());
+    }
     response.results.extend(denied);
     response
 }

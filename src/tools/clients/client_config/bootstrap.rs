@@ -14,6 +14,12 @@ const LOOKUP_PAUSE: Duration = Duration::from_millis(100);
 /// Kafka ignores an entry's protocol prefix. Here a TLS or SASL prefix is refused unless `security.protocol` is set:
 /// the user must not mistake the connection for a secure one.
 pub(super) fn addresses(entries: &[String], protocol: Choice) -> Result<Vec<String>, String> {
+    // A comma in a password has cut it into several entries.
+    if entries.iter().any(|entry| entry.contains('@')) {
+        return Err(
+            "Invalid url in bootstrap.servers: a login belongs in sasl.jaas.config".to_owned()
+        );
+    }
     let parse = |entry: &String| {
         let Address { protocol: scheme, host, port } =
             Address::parse(entry).map_err(|why| match why {

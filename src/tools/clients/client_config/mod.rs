@@ -177,8 +177,9 @@ impl ClientConfig {
             bootstrap::look_up,
         )
         .map_err(Exception::plain)?;
-        let unknown: Vec<_> =
-            given.keys().map(String::as_str).filter(|name| !is_known(name)).collect();
+        let unknown =
+            given.iter().filter(|(name, _)| !is_known(name) && !TOLD.lock().contains(*name));
+        let unknown = Vec::from_iter(unknown.map(|(name, value)| shown_name(name, value)));
         warn_once(&unknown, "were supplied but are not used yet.");
         warn_once(&without_effect, "were supplied but have no effect in this tool.");
         Ok(config)
@@ -355,6 +356,10 @@ pub(super) fn with_references_resolved(
         }
     }
     Ok(given)
+}
+
+fn shown_name<'a>(name: &'a str, value: &str) -> &'a str {
+    if crate::secrets::is_setting(name, value) { name } else { vltava_protocol::events::HIDDEN }
 }
 
 /// Warns about each setting once per process: some tools have several clients.

@@ -78,6 +78,9 @@ fn check_keys(added: &Properties) -> Result<(), Exception> {
     let legal = |letter: char| letter.is_ascii_alphanumeric() || "$._-".contains(letter);
     match added.iter().find(|(name, _)| !name.chars().all(legal)) {
         Some((name, _)) => {
+            // Anything but words may be a line of a key, or a password after a wrong separator.
+            let is_words = name.chars().all(|it| it.is_lowercase() || it == ' ');
+            let name = if is_words { name } else { vltava_protocol::events::HIDDEN };
             Err(Exception::plain(format!("Invalid character found for config key: {name}")))
         }
         None => Ok(()),

@@ -7,6 +7,7 @@ use super::range::Range;
 use super::search::{self, Search};
 use crate::clients::consumer::settings::Settings;
 use crate::clients::registry;
+use crate::clients::registry_choice;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::tool::{self, Properties, property};
 use vltava_client::consumer::{Start, Subject};
@@ -78,11 +79,11 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
             }
         }
     }
+    let formatting = formatting(&given, &consumer)?;
     let mut settings = Settings::new(subject, &consumer)?;
     if has_no_group || matches!(settings.subject, Subject::Partition(..)) {
         settings.group = None;
     }
-    let formatting = formatting(&given)?;
     let not_negative = |number: Option<i64>| number.and_then(|number| u64::try_from(number).ok());
     Ok(Options {
         consumer: settings,
@@ -191,8 +192,8 @@ pub(super) fn formatter(given: &Given) -> Result<String, Stop> {
     }
 }
 
-/// The formatter's properties.
-pub(super) fn formatting(given: &Given) -> Result<Properties, Exception> {
+/// The formatter's properties, with the registry of the brokers that `client` names.
+pub(super) fn formatting(given: &Given, client: &Properties) -> Result<Properties, Exception> {
     let options = ["formatter-property", "property"];
     let mut properties = tool::properties_given(given, &["formatter-config"], &options)?;
     for part in ["key", "value"] {
@@ -200,7 +201,12 @@ pub(super) fn formatting(given: &Given) -> Result<Properties, Exception> {
             properties.push((format!("{part}.deserializer"), class.to_owned()));
         }
     }
-    Ok(registry::with_profile(given.registry.as_ref(), properties))
+    let format =
+        given.value("formatter")?.and_then(|it| registry::format_of(it, "MessageFormatter"));
+    let decodes = properties.iter().any(|(key, class)| {
+        key.ends_with(".deserializer") && super::schemas::is_deserializer(class)
+    });
+    registry_choice::complete(given, client, properties, format.is_some() || decodes)
 }
 
 #[cfg(test)]

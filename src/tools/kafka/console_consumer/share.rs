@@ -83,8 +83,11 @@ fn parse(args: &[String]) -> Result<(Settings, Options), Stop> {
         (_, true) => AcknowledgeType::Release,
         _ => AcknowledgeType::Accept,
     };
-    let formatter =
-        Formatter::with_schemas(&formatter(&given)?, &formatting(&given)?, given.has("json"))?;
+    let formatter = Formatter::with_schemas(
+        &formatter(&given)?,
+        &formatting(&given, &properties)?,
+        given.has("json"),
+    )?;
     let not_negative = |number: Option<i32>| number.and_then(|number| u64::try_from(number).ok());
     let options = Options {
         max_messages: not_negative(given.number("max-messages")?).unwrap_or(u64::MAX),

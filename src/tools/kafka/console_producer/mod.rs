@@ -45,8 +45,8 @@ pub(crate) fn run_with(format: Format, args: &[String]) -> i32 {
 }
 
 fn start(format: Option<Format>, args: &[String]) -> i32 {
-    let options = match options::parse(&USAGE, args) {
-        Ok(options) => Options { format: options.format.or(format), ..options },
+    let options = match options::parse(&USAGE, args, format) {
+        Ok(options) => options,
         Err(stop) => return tool::stopped(stop, &USAGE),
     };
     match tool::run(produce(options)) {

@@ -1,7 +1,8 @@
 //! The options of `kafka-console-producer`, and the producer's settings that they stand for.
 
 use crate::clients::producer::Settings;
-use crate::clients::registry::{self, format_of};
+use crate::clients::registry::format_of;
+use crate::clients::registry_choice;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::tool::{self, Properties, property};
 use vltava_schemas::Format;
@@ -42,7 +43,11 @@ pub(super) struct Options {
 }
 
 /// Reads a command line.
-pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
+pub(super) fn parse(
+    usage: &Usage,
+    args: &[String],
+    format: Option<Format>,
+) -> Result<Options, Stop> {
     let given = usage.parse(args)?;
     given.require(&["bootstrap-server", "topic"])?;
     given.replaced(&[
@@ -53,10 +58,10 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     if ["keep-timestamps", "allow-masked"].iter().any(|name| given.has(name)) {
         given.require(&["json"])?;
     }
-    Ok(checked(&given)?)
+    Ok(checked(&given, format)?)
 }
 
-fn checked(given: &Given) -> Result<Options, Exception> {
+fn checked(given: &Given, format: Option<Format>) -> Result<Options, Exception> {
     let mut producer = tool::properties_given(
         given,
         &["command-config", "producer.config"],
@@ -84,15 +89,18 @@ fn checked(given: &Given) -> Result<Options, Exception> {
     }
     set("bootstrap.servers", given.value("bootstrap-server")?.unwrap_or_default());
     let sync = given.has("sync");
+    let format =
+        given.value("line-reader")?.and_then(|class| format_of(class, "MessageReader")).or(format);
+    let reader = registry_choice::complete(given, &producer, reader, format.is_some())?;
     let mut settings = Settings::new(&producer)?;
     settings.writing.send_now = sync;
     Ok(Options {
         topic: given.value("topic")?.unwrap_or_default().to_owned(),
-        reader: registry::with_profile(given.registry.as_ref(), reader),
+        reader,
         is_json: given.has("json"),
         keeps_timestamps: given.has("keep-timestamps"),
         allows_masked: given.has("allow-masked"),
-        format: given.value("line-reader")?.and_then(|class| format_of(class, "MessageReader")),
+        format,
         sync,
         producer: settings,
     })
@@ -107,7 +115,7 @@ mod tests {
     use vltava_protocol::wire::compression::Codec;
 
     fn parse(line: &str) -> Result<Options, Stop> {
-        super::parse(&super::super::USAGE, &words(line))
+        super::parse(&super::super::USAGE, &words(line), None)
     }
 
     #[test]

@@ -30,6 +30,14 @@ fn parse(text: &str, groups: &[String]) -> Result<BTreeMap<String, Offsets>, Exc
     let has_values =
         |line: &&str| line.chars().any(|letter| letter != ',' && !letter.is_whitespace());
     let lines: Vec<&str> = text.split(['\n', '\r']).filter(has_values).collect();
+    // No topic has these characters, and a line with a group has a comma.
+    if let Some(line) =
+        lines.iter().find(|it| !it.contains(',') && it.trim().contains([';', '\t', '|', ' ', ':']))
+    {
+        return Err(unreadable(format!(
+            "The line '{line}' needs commas between its values: TOPIC,PARTITION,OFFSET."
+        )));
+    }
     let mismatch = lines.first().and_then(|first| record(first, false).err());
     let has_group = mismatch.is_some() || groups.len() != 1;
     let mut planned: BTreeMap<String, Offsets> = BTreeMap::new();

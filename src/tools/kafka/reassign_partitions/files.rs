@@ -48,8 +48,10 @@ pub(super) fn parse(text: &str) -> Result<(Assignment, LogDirs), Exception> {
     if assignment.is_empty() {
         return Err(Exception::plain("Partition reassignment list cannot be empty"));
     }
-    if assignment.values().any(Vec::is_empty) {
-        return Err(Exception::plain("Partition replica list cannot be empty"));
+    if let Some((partition, _)) = assignment.iter().find(|(_, replicas)| replicas.is_empty()) {
+        return Err(Exception::plain(format!(
+            "Partition replica list cannot be empty: {partition}"
+        )));
     }
     if !twice.is_empty() {
         let twice = joined(twice);
@@ -76,18 +78,18 @@ fn entries(text: &str) -> Result<Vec<Entry>, Exception> {
     if text.trim().is_empty() {
         return Err(not_json("The input string shouldn't be empty"));
     }
-    let file = json::parse(text).map_err(|why| not_json(&why))?;
+    let file =
+        json::parse(text).map_err(|why| not_json(&format!("The file is not valid JSON: {why}")))?;
     check_version(&file)?;
-    let Some(partitions) = json::optional(&file, "partitions")? else { return Ok(Vec::new()) };
-    json::array(partitions)?.iter().map(entry).collect()
+    json::entries(&file, "partitions", entry)
 }
 
 fn entry(entry: &Value) -> Result<Entry, Exception> {
-    let topic = json::text(json::field(entry, "topic")?)?;
-    let partition = TopicPartition::new(topic, json::integer(json::field(entry, "partition")?)?);
-    let replicas = json::list(json::field(entry, "replicas")?, json::integer)?;
+    let topic = json::field(entry, "topic", json::text)?;
+    let partition = TopicPartition::new(topic, json::field(entry, "partition", json::integer)?);
+    let replicas = json::entries(entry, "replicas", json::integer)?;
     let dirs = match json::optional(entry, "log_dirs")? {
-        Some(dirs) => json::list(dirs, json::text)?,
+        Some(_) => json::entries(entry, "log_dirs", json::text)?,
         None => vec![ANY.to_owned(); replicas.len()],
     };
     if dirs.len() != replicas.len() {
@@ -102,7 +104,7 @@ fn entry(entry: &Value) -> Result<Entry, Exception> {
 }
 
 fn check_version(file: &Value) -> Result<(), Exception> {
-    match json::optional(file, "version")?.map_or(Ok(1), json::integer)? {
+    match json::version(file)? {
         1 => Ok(()),
         version => Err(not_json(&format!("Not supported version field value {version}"))),
     }
@@ -114,12 +116,13 @@ fn not_json(why: &str) -> Exception {
 
 /// The topics that `--topics-to-move-json-file` names.
 pub(super) fn topics(text: &str) -> Result<Vec<String>, Exception> {
-    let file = json::parse(text).map_err(|_| not_json("The file is not valid JSON"))?;
+    let file =
+        json::parse(text).map_err(|why| not_json(&format!("The file is not valid JSON: {why}")))?;
     check_version(&file)?;
-    let Some(topics) = json::optional(&file, "topics")? else { return Ok(Vec::new()) };
-    let topics = json::array(topics)?.iter();
-    let topics = topics.map(|entry| json::text(json::field(entry, "topic")?));
-    let topics = topics.collect::<Result<Vec<_>, Exception>>()?;
+    if json::optional(&file, "topics")?.is_none() {
+        return Ok(Vec::new());
+    }
+    let topics = json::entries(&file, "topics", |entry| json::field(entry, "topic", json::text))?;
     match duplicates(&topics) {
         twice if twice.is_empty() => Ok(topics),
         twice => {
@@ -154,15 +157,15 @@ mod tests {
         );
         assert_eq!(
             says(r#"{"topic":"t","partition":0,"replicas":[]}"#),
-            "Partition replica list cannot be empty"
+            "Partition replica list cannot be empty: t-0"
         );
         assert_eq!(
             says(r#"{"topic":"t","partition":0,"replicas":[1,"2"]}"#),
-            "Expected `Integer` value, received \"2\""
+            r#""partitions": entry 1: "replicas": entry 2: "2" is not a whole number of 32 bits"#
         );
         assert_eq!(
             says(r#"{"topic":"t","partition":0,"replicas":[1],"log_dirs":[null]}"#),
-            "Expected `String` value, received null"
+            r#""partitions": entry 1: "log_dirs": entry 1: null is not text in quotes"#
         );
         assert_eq!(
             says(r#"{"topic":"t","partition":0,"replicas":[1,2],"log_dirs":["any"]}"#),

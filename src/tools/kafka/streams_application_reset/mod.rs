@@ -57,6 +57,13 @@ fn execute(args: &[String]) -> Result<(), Stop> {
     // The file is often the application's own, with the settings of all its clients.
     client_config::accept(options.properties.iter().map(|(name, _)| name));
     let servers = given.value("bootstrap-server")?.unwrap_or("localhost:9092");
+    let in_file = tool::property(&options.properties, "bootstrap.servers");
+    let is_other = in_file.is_some_and(|it| it.trim().replace("127.0.0.1", "localhost") != servers);
+    if is_other && !given.has("bootstrap-server") && !crate::convention::is_kafkas() {
+        let why =
+            format!("The file names other brokers than the default, {servers}. Add -b HOST:PORT.");
+        return Err(Exception::plain(why).into());
+    }
     let mut cluster = tool::cluster(servers, &options.properties, "adminclient-1")?;
     tool::run(reset(&mut cluster, &options)).map_err(|failure| match failure {
         Failure::Usage(why) => Stop::Usage(why),

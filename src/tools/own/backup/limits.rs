@@ -112,7 +112,8 @@ impl<'a> Limits<'a> {
             let (topic, value) = (&self.topic.name, self.present.get(*name).map_or("", |it| it));
             format!(
                 "{topic}: {name} is {value} now, because {former} would delete restored records at once. To set it \
-                 back: vltava configs --alter --topic {topic} --add-config {name}={former}"
+                 back: vltava configs --alter --topic {topic} --add-config {name}={former}{}",
+                crate::profiles::as_named()
             )
         })
     }

@@ -10,8 +10,9 @@ use serde_json::Value;
 use super::command::{self, FAILED, Failure, UNANSWERED};
 use crate::argparse::Parsed;
 use crate::clients::registry::{self, Registry};
+use crate::clients::registry_choice;
 use crate::help::commands::schemas::SCHEMAS as TOOL;
-use crate::{say, tool, user_file};
+use crate::{guesses, profiles, say, tool, user_file};
 use vltava_schemas::catalog::{Catalog, Refusal, Source as _};
 
 /// The options that only some commands have, with those commands.
@@ -59,7 +60,7 @@ impl From<Refusal> for Failure {
 /// Runs the command and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     command::execute(&TOOL, args, async |parsed| {
-        let outcome = Run { catalog: connect(parsed)?, parsed }.command().await?;
+        let outcome = Run { catalog: connect(parsed).await?, parsed }.command().await?;
         say(&match parsed.has("json") {
             true => format!("{}\n", outcome.json),
             false => outcome.text,
@@ -68,7 +69,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
     })
 }
 
-fn connect(parsed: &Parsed) -> Result<Catalog<Registry>, Failure> {
+async fn connect(parsed: &Parsed) -> Result<Catalog<Registry>, Failure> {
     let properties = parsed.value("command-config").map(tool::properties_of).transpose();
     let unreadable = |thrown| {
         Failure::misread(format!("the properties cannot be read: {}", Failure::from(thrown).why))
@@ -76,6 +77,14 @@ fn connect(parsed: &Parsed) -> Result<Catalog<Registry>, Failure> {
     let mut properties = properties.map_err(unreadable)?.unwrap_or_default();
     properties
         .extend(parsed.value("registry").map(|url| (registry::URL.to_owned(), url.to_owned())));
+    let in_file = tool::property(&properties, profiles::BROKERS).map(str::to_owned);
+    let brokers = in_file.or_else(|| profiles::variable(profiles::BROKERS_VARIABLE));
+    if let Some(brokers) = brokers.filter(|_| !registry::is_named(&properties)) {
+        let mut client = properties.clone();
+        client.push((profiles::BROKERS.to_owned(), guesses::with_ports(&brokers)));
+        let found = registry_choice::on_this_machine(&client, &properties).await?;
+        properties = [found, properties].concat();
+    }
     registry::catalog(&properties).map_err(|thrown| Failure::misread(thrown.message))
 }
 

@@ -1,0 +1,169 @@
+//! The spellings that people guess from other programs, such as `topics list`, `-t` and `-o json`.
+//!
+//! A guess counts only where it can mean one thing. Under Kafka's names none does, so scripts get Kafka's answers.
+
+use crate::convention::is_kafkas;
+use crate::help::{Opt, Program, Takes};
+use vltava_protocol::types::Address;
+
+const LETTERS: [(&str, &str); 3] = [("-t", "topic"), ("-g", "group"), ("-c", "command-config")];
+/// The options that choose a cluster and a login.
+pub(crate) const CONNECTION: [&str; 5] =
+    ["-b", "--bootstrap-server", "--profile", "-c", "--command-config"];
+const SINGULARS: [&str; 9] = [
+    "topic",
+    "acl",
+    "profile",
+    "schema",
+    "table",
+    "group",
+    "consumer-group",
+    "share-group",
+    "streams-group",
+];
+const DEFAULT_PORT: u16 = 9092;
+
+/// The words after `vltava` with the command first, and under its own name.
+pub fn in_order(mut words: &[String]) -> Vec<String> {
+    if is_kafkas() {
+        return words.to_vec();
+    }
+    let mut connection = take_connection(&mut words);
+    let Some((command, mut rest)) = words.split_first() else { return Vec::new() };
+    let has = |action: &str| rest.iter().any(|word| word.trim_start_matches('-') == action);
+    let mut line = vec![match command.as_str() {
+        // `groups` can only list.
+        "group" | "groups" if has("describe") && !has("list") => "consumer-groups".to_owned(),
+        "group" if !has("list") => "consumer-groups".to_owned(),
+        one if SINGULARS.contains(&one) => format!("{one}s"),
+        other => other.to_owned(),
+    }];
+    // The options of these two belong to the sub-command.
+    if matches!(command.as_str(), "cluster" | "takeover") {
+        connection.extend(take_connection(&mut rest));
+        if let Some((verb, more)) = rest.split_first().filter(|(it, _)| !it.starts_with('-')) {
+            line.push(verb.clone());
+            rest = more;
+        }
+    }
+    [&line, &connection, rest].concat()
+}
+
+/// Takes the options of [`CONNECTION`] from the beginning of `words`.
+pub(crate) fn take_connection(words: &mut &[String]) -> Vec<String> {
+    let mut taken = Vec::new();
+    while let Some(word) = words.first() {
+        let (flag, count) = word.split_once('=').map_or((word.as_str(), 2), |(flag, _)| (flag, 1));
+        match words.split_at_checked(count) {
+            Some((option, rest)) if CONNECTION.contains(&flag) => {
+                taken.extend_from_slice(option);
+                *words = rest;
+            }
+            _ => break,
+        }
+    }
+    taken
+}
+
+/// The option that a letter stands for, if the command has not declared that letter.
+pub(crate) fn letter(program: &Program, flag: &str) -> Option<&'static Opt> {
+    let (_, name) = LETTERS.iter().find(|(letter, _)| *letter == flag && !is_kafkas())?;
+    program.option(name).filter(|_| program.flag(flag).is_none())
+}
+
+/// The option `--json`, if `word` begins `-o json` or its like. It then takes the value from `rest`.
+pub(crate) fn json(
+    program: &Program,
+    word: &str,
+    rest: &mut std::slice::Iter<'_, String>,
+) -> Option<&'static Opt> {
+    let option = program.option("json").filter(|_| !is_kafkas())?;
+    let mut flags =
+        ["-o", "--output", "--format"].into_iter().filter(|it| program.flag(it).is_none());
+    match flags.find_map(|flag| word.strip_prefix(flag))? {
+        "=json" | "json" => Some(option),
+        "" if rest.as_slice().first()? == "json" => rest.next().and(Some(option)),
+        _ => None,
+    }
+}
+
+/// The action that a word without dashes names, if the line `has` none.
+pub(crate) fn action(
+    program: &Program,
+    word: &str,
+    has: impl Fn(&str) -> bool,
+) -> Option<&'static Opt> {
+    let is_action = |it: &&Opt| {
+        it.group == Some("action")
+            || it.group.is_none() && it.is_required && it.takes() == Takes::Nothing
+    };
+    if is_kafkas() || program.all_options().filter(is_action).any(|it| has(it.name())) {
+        return None;
+    }
+    program.option(word).filter(|it| is_action(it) && it.takes() == Takes::Nothing)
+}
+
+/// The option whose value a word is, as in `topics --describe orders`, if the line `has` named nothing else.
+pub(crate) fn subject(
+    program: &Program,
+    word: &str,
+    has: impl Fn(&str) -> bool,
+) -> Option<&'static str> {
+    let name = match program.names().next()? {
+        "topics"
+        | "get-offsets"
+        | "console-producer"
+        | "console-consumer"
+        | "console-share-consumer" => "topic",
+        "consumer-groups" | "share-groups" | "streams-groups" => "group",
+        _ => return None,
+    };
+    let rivals =
+        [name, "list", "topic-id", "topic-partitions", "include", "all-groups", "validate-regex"];
+    // These are an address, a setting, and the value of a switch.
+    let is_other = word.contains([':', '=']) || matches!(word, "" | "true" | "false");
+    (!is_kafkas() && !is_other && !rivals.into_iter().any(has)).then_some(name)
+}
+
+/// The value of an option as the tool reads it: with plain numbers, and with a port for each broker.
+pub(crate) fn value(option: &Opt, text: String) -> String {
+    match option.flags().any(|flag| flag == "-b") {
+        true => with_ports(&text),
+        false => crate::amounts::of_option(option.value(), text),
+    }
+}
+
+/// A list of brokers, with Kafka's usual port for those without one.
+pub(crate) fn with_ports(brokers: &str) -> String {
+    let complete = |entry: &str| {
+        let host = entry.trim();
+        let whole = format!("{host}:{DEFAULT_PORT}");
+        // A number alone is rather a port.
+        let is_host = host.ends_with(']')
+            || !host.contains(':') && !host.bytes().all(|it| it.is_ascii_digit());
+        if is_host && !is_kafkas() && Address::parse(&whole).is_ok() {
+            whole
+        } else {
+            entry.to_owned()
+        }
+    };
+    crate::tool::joined(brokers.split(',').map(complete))
+}
+
+/// Refuses a switch such as `--execute=false`, which Kafka's parser takes for `--execute`.
+pub(crate) fn check_switch(option: &Opt, value: Option<&str>) -> Result<(), String> {
+    let is_no = |it: &str| ["false", "no", "off", "0"].contains(&it.to_lowercase().as_str());
+    match value.is_some_and(is_no) && !is_kafkas() {
+        true => Err(format!("--{} takes no value: leave it out to turn it off.", option.name())),
+        false => Ok(()),
+    }
+}
+
+/// Names a word that no option takes. After an option it may be the rest of a password, so it is not repeated.
+pub(crate) fn stray(word: &str, after: Option<&str>) -> String {
+    match after {
+        Some(option) => format!("A word after --{option} belongs to no option"),
+        None if word.chars().all(char::is_alphabetic) => format!("'{word}' follows no option"),
+        None => "A word before the options belongs to none".to_owned(),
+    }
+}
