@@ -129,7 +129,7 @@ impl Controller {
             controller.follows = Some(own.port());
             controller
         })
-        // The actor also restarts when another node becomes the leader, which is not a failure.
+        // The actor also restarts when the quorum refuses its records, which need not end the node.
         .intensity(Intensity::per_minute(60))
     }
 
@@ -343,12 +343,17 @@ impl Controller {
 
     /// Stops the actor, because its state may contain records that are never committed.
     fn resign(&mut self, code: ErrorCode, context: &mut Context<Self>) {
-        tracing::warn!(%code, "the controller resigns, its state may be ahead of the log");
+        if code == ErrorCode::NotController {
+            tracing::info!("the controller resigns, and goes on as a standby");
+            self.watch.move_on();
+        } else {
+            tracing::warn!(%code, "the controller resigns, its state may be ahead of the log");
+            self.watch.fail();
+        }
         self.role = Role::Standby;
         // Drop the state machine, or the loops that call `resign` would find the same work due forever.
         self.machine = None;
         self.refuse_all();
-        self.watch.fail();
         context.stop();
     }
 
@@ -509,7 +514,7 @@ impl Handler<QuorumEvent> for Controller {
                 context.spawn(is_retired.into_actor(self).map(move |_, _, _| proposer.resign()));
             }
             QuorumEvent::Following(leader) if self.role != Role::Standby => {
-                tracing::info!(?leader, "this node is no longer the active controller");
+                tracing::info!(leader, "this node is no longer the active controller");
                 self.resign(ErrorCode::NotController, context);
             }
             QuorumEvent::Following(None) => {

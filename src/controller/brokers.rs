@@ -28,6 +28,7 @@ use crate::machine::Machine;
 use crate::requests::Decision;
 use vltava_metadata::support::RECOVERY;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::text::in_brackets;
 use vltava_protocol::types::{Millis, NodeId, TopicIdPartition, Uuid};
 use vltava_protocol::wire::messages::broker_heartbeat::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse,
@@ -155,7 +156,7 @@ impl Machine {
             let change =
                 BrokerRegistrationChangeRecord { log_dirs: online, ..change(id, broker_epoch) };
             records.push((MetadataRecord::BrokerRegistrationChange(change), 2));
-            tracing::warn!(broker = id, ?offline, "log directories went offline");
+            tracing::warn!(broker = id, offline = %in_brackets(&offline), "log directories went offline");
         }
         if let Some(cordoned) =
             request.cordoned_log_dirs.as_ref().filter(|_| version.is_cordoned_log_dirs_supported())

@@ -9,6 +9,7 @@
 //!   `kafka/console_consumer/formatter.rs`, `kafka/transactions/hanging.rs`.
 //! * `help/commands/` declares options and help.
 //! * `profiles/` completes a line that names no cluster.
+//! * `guesses.rs`: other spellings of a command line. `secrets.rs`: what is never repeated.
 //! * `convention.rs`: Kafka's exit codes under Kafka's names.
 //! * `output.rs` prints, `exception.rs` has errors, and `amounts.rs` reads `7d` and `50MB`.
 //! * `kafka/console_consumer/range.rs`: `--last`, `--since`.
@@ -28,6 +29,7 @@ pub mod convention;
 mod destroyed;
 mod exception;
 mod group_types;
+pub mod guesses;
 mod hash_order;
 pub mod help;
 mod json;
@@ -39,6 +41,7 @@ mod own;
 mod pace;
 pub mod profiles;
 pub mod releases;
+pub mod secrets;
 mod separator;
 #[cfg(test)]
 mod testing;

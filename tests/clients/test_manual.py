@@ -35,7 +35,9 @@ def test_the_commands_of_a_page_work(tmp_path: Path, page: str, shown: list[str]
     assert all(text in printed for text in shown), printed
 
 
-@pytest.mark.parametrize("pages", [["quick-start"], ["secured-cluster", "tasks"], ["tables"]], ids="+".join)
+@pytest.mark.parametrize(
+    "pages", [["quick-start"], ["commands"], ["secured-cluster", "tasks"], ["tables"]], ids="+".join
+)
 def test_a_tutorial_prints_what_its_page_shows(tmp_path: Path, pages: list[str]) -> None:
     (tmp_path / "vltava").symlink_to(Path(binary()).resolve())
     (tmp_path / "make-certs").symlink_to(TOP / "scripts/make-certs")

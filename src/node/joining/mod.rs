@@ -25,6 +25,7 @@ use vltava_log::files::{Durability, Files, replace};
 use vltava_log::log_dir::LOCK;
 use vltava_metadata::snapshot::SnapshotId;
 use vltava_protocol::error::Error;
+use vltava_protocol::text::in_brackets;
 use vltava_protocol::types::{METADATA_TOPIC, Uuid};
 use vltava_protocol::wire::api_key::ListenerKind;
 
@@ -142,8 +143,8 @@ async fn find_cluster(
     let (obstacle, shown) = watch::channel("no controller has answered yet".to_owned());
     let answering = Answering::start(config, environment, &routes, (machine.stage(), shown))?;
     let pool = pool(config, &routes.controllers);
-    let addresses: Vec<_> = controllers.iter().map(text).collect();
-    tracing::info!(?addresses, "the disk is empty: asking the first controllers for the cluster");
+    let addresses = in_brackets(controllers.iter().map(text));
+    tracing::info!(%addresses, "the disk is empty: asking the first controllers for the cluster");
     let mut log_at = Instant::now() + Duration::from_secs(2);
     let found = loop {
         let asked = controllers.iter().map(|address| (address.clone(), text(address)));

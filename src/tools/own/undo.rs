@@ -80,7 +80,8 @@ fn list(survey: &Survey, as_json: bool) {
     if window_ms == 0 {
         line("Nothing is kept. To keep what is deleted for six hours:");
         line(&format!(
-            "  vltava configs --alter --entity-type brokers --entity-default --add-config {WINDOW}=21600000"
+            "  vltava configs --alter --entity-type brokers --entity-default --add-config {WINDOW}=21600000{}",
+            crate::profiles::as_named()
         ));
     } else if entries.is_empty() {
         line(&format!("Nothing was destroyed in the last {}.", units::span(window_ms)));

@@ -239,7 +239,7 @@ pub(crate) const CLIENT_METRICS: Program = Program::new("vltava client-metrics",
     ]);
 
 pub(crate) const PROFILES: Program = Program::new("vltava profiles",
-    "Creates, lists and tests profiles: files with the address of a cluster and a login.")
+    "Creates, lists, tests and chooses profiles: files with the address of a cluster and a login.")
     .examples(&[
         ("A cluster with TLS and a password",
             "vltava profiles create prod kafka1:9094 --ca ca.pem --user ann --password-file -"),
@@ -259,11 +259,15 @@ pub(crate) const PROFILES: Program = Program::new("vltava profiles",
                 opt("--user NAME", "Log in as this user."),
                 opt("--password-file FILE", "The file with the user's password, or - for standard input."),
                 opt("--mechanism NAME", "SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN. (default: SCRAM-SHA-512)"),
-                opt("--registry URL", "The schema registry, with the same login."),
+                opt("--registry URL", "The schema registry, with the same login and certificates."),
                 opt("--set K=V", "Any other property of Kafka's clients. May be repeated."),
             ])]),
         Program::new("list", "Prints each profile with its brokers.")
             .examples(&[("See all", "vltava profiles list")]),
+        Program::new("use", "Chooses the profile of the commands that name no cluster, in all your terminals.")
+            .examples(&[("Work with the profile test", "vltava profiles use test")])
+            .arguments("[NAME]", &[("NAME", "The name of the profile.")])
+            .options(&[("Choice", &[opt("--none", "Use no profile any more.")])]),
         Program::new("test", "Connects to each broker of a profile, and to its registry.")
             .examples(&[("Check the profile prod", "vltava profiles test prod")])
             .arguments("NAME", &[("NAME", "The name of the profile.")]),
