@@ -1,5 +1,7 @@
 //! The settings that protect records, and the role that applies each. Finds those that have no effect where they stand:
 //! in the file of the other role, or below a dynamic setting. A value that is the default asks for nothing.
+//!
+//! A line may be a leftover, so no remedy applies a value that could keep less than the present one.
 
 use std::fmt;
 
@@ -14,6 +16,7 @@ use vltava_protocol::types::NodeId;
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 const FACTOR: &str = "default.replication.factor";
 const PARTITIONS: &str = "num.partitions";
+const RETENTION_DEFAULT_MS: i64 = 168 * 3_600_000;
 
 /// The setting that pauses all deletions.
 pub const PAUSED: &str = "deletions.paused";
@@ -71,7 +74,7 @@ impl Config {
 pub struct Ineffective {
     /// The setting, its place, and the value that counts instead.
     pub cause: String,
-    /// The command or the change that puts it into effect.
+    /// The command or the change that ends the difference.
     pub remedy: String,
 }
 
@@ -131,15 +134,50 @@ pub fn in_file(config: &Config) -> Settings {
     all
 }
 
-fn ineffective(key: &str, value: &str, place: &str, why: &str) -> Ineffective {
+/// Whether `value` may keep fewer records or copies than `other`. An empty text is a setting that is not set.
+fn may_keep_less(key: &str, value: &str, other: &str) -> bool {
+    let amount = |text: &str| match text.parse::<i64>() {
+        Ok(amount @ 0..) => amount,
+        Err(_) if key == "log.retention.ms" => RETENTION_DEFAULT_MS,
+        _ => i64::MAX,
+    };
+    match key {
+        PARTITIONS | "auto.create.topics.enable" | "auto.leader.rebalance.enable" => false,
+        "healer.exclude.topics" | "healer.level" => false,
+        "delete.topic.enable" | "unclean.leader.election.enable" => value == "true",
+        PAUSED => value == "false",
+        // Each policy deletes records that another one keeps.
+        "log.cleanup.policy" => !value.is_empty(),
+        "log.flush.interval.messages" | "log.flush.interval.ms" => amount(value) > amount(other),
+        _ if is_rule(key) => !other.is_empty(),
+        _ => amount(value) < amount(other),
+    }
+}
+
+/// The remedy for a `value` that has no effect, where `other` applies.
+fn remedy(key: &str, value: &str, other: &str) -> String {
+    if may_keep_less(key, value, other) {
+        return format!(
+            "correct or remove that line, since this value of {key} could lose records"
+        );
+    }
     let is_dynamic = keys::find_setting(key).is_none_or(|key| key.mode == UpdateMode::ClusterWide);
     let role = if is_of_controllers(key) { "controllers" } else { "brokers" };
-    let remedy = match is_dynamic {
-        true => format!("to apply it, run: {}", command(key, value)),
-        false => format!("put {key}={value} into the files of all {role}, and restart them"),
-    };
-    let scope = if [FACTOR, PARTITIONS].contains(&key) { " on CreateTopics" } else { "" };
-    Ineffective { cause: format!("{key}={value} in {place} has no effect{scope}: {why}"), remedy }
+    // No node knows the files of all others.
+    match is_dynamic {
+        true => format!(
+            "unless other {role} have a safer value, apply it with: {}",
+            command(key, value)
+        ),
+        false => format!(
+            "put {key}={value} into the files of all {role} without a safer value, and restart them"
+        ),
+    }
+}
+
+/// Whether this is one of the lines of Kafka's sample files that give internal topics a single replica.
+fn is_of_sample(key: &str, value: &str) -> bool {
+    value == "1" && (key.ends_with(".replication.factor") || key.ends_with(".min.isr"))
 }
 
 /// The settings of a `file` for which `counts` gives another value, with the name of its holder.
@@ -149,9 +187,14 @@ fn overruled<'a>(
     counts: impl Fn(&str) -> Option<(&'a str, String)>,
 ) -> Vec<Ineffective> {
     let check = |(key, value): (&String, &String)| {
-        let (holder, other) = counts(key).filter(|(_, other)| other != value)?;
+        let (holder, other) =
+            counts(key).filter(|(_, other)| other != value && !is_of_sample(key, value))?;
+        let remedy = remedy(key, value, &other);
         let other = if other.is_empty() { "none" } else { &other };
-        Some(ineffective(key, value, place, &format!("{holder} has {other}")))
+        let scope =
+            if [FACTOR, PARTITIONS].contains(&key.as_str()) { " on CreateTopics" } else { "" };
+        let cause = format!("{key}={value} in {place} has no effect{scope}: {holder} has {other}");
+        Some(Ineffective { cause, remedy })
     };
     file.iter().filter_map(check).collect()
 }
@@ -204,12 +247,17 @@ pub fn beside_controller(
 pub fn of_other_role(config: &Config) -> Vec<Ineffective> {
     let check = |(key, value): (&String, &String)| {
         // The first active controller stores its `min.insync.replicas` for the cluster.
-        let (has_role, why) = match is_of_controllers(key) || key == MIN_IN_SYNC {
-            true => (config.is_controller(), "the controllers' value counts"),
-            false => (config.is_broker(), "the brokers' value counts"),
+        let (has_role, role) = match is_of_controllers(key) || key == MIN_IN_SYNC {
+            true => (config.is_controller(), "controllers"),
+            false => (config.is_broker(), "brokers"),
         };
-        let is_idle = !has_role && of_cluster(config, key).is_none();
-        is_idle.then(|| ineffective(key, value, "the node's file", why))
+        // Brokers use these too.
+        let is_used = has_role || [FACTOR, PARTITIONS, "undo.window.ms"].contains(&key.as_str());
+        let is_idle = !is_used && !is_of_sample(key, value) && of_cluster(config, key).is_none();
+        is_idle.then(|| Ineffective {
+            cause: format!("{key}={value} applies only if the {role} have it, and this check does not see their files"),
+            remedy: remedy(key, value, default_of(key)),
+        })
     };
     in_file(config).iter().filter_map(check).collect()
 }
@@ -217,6 +265,25 @@ pub fn of_other_role(config: &Config) -> Vec<Ineffective> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_remedy_applies_a_value_that_keeps_less() {
+        assert_eq!(default_of("log.retention.hours").parse(), Ok(RETENTION_DEFAULT_MS / 3_600_000));
+        for (key, less, more) in [
+            (MIN_IN_SYNC, "2", "3"),
+            ("log.retention.ms", "3600000", ""),
+            ("log.retention.ms", "", "-1"),
+            ("log.retention.bytes", "1000", "-1"),
+            ("log.flush.interval.ms", "", "10"),
+            ("log.flush.interval.messages", "100", "1"),
+            ("log.cleanup.policy", "compact", ""),
+            ("unclean.leader.election.enable", "true", "false"),
+            (PAUSED, "false", "true"),
+        ] {
+            assert!(remedy(key, less, more).starts_with("correct or remove"), "{key}");
+            assert!(remedy(key, more, less).contains(&format!("{key}={more}")), "{key}");
+        }
+    }
 
     #[test]
     fn safety_settings_exist_and_other_spellings_of_a_value_agree() {

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use serde_json::{Value, json};
 
 use super::verdict::{Finding, Lack, SILENT_MS, Seen};
-use vltava_protocol::problems::{Problem, Severity};
+use vltava_protocol::problems::{Code, Problem, Severity};
 use vltava_protocol::types::{NodeId, host_port};
 use vltava_protocol::wire::messages::describe_cluster::DescribeClusterBroker;
 use vltava_protocol::wire::messages::describe_quorum::ReplicaState;
@@ -34,8 +34,17 @@ impl Seen {
             let nodes: Vec<_> = nodes.iter().map(ToString::to_string).collect();
             let _ = writeln!(text, "service       {state}, for nodes {}", nodes.join(", "));
         }
+        // All brokers find the same wrong clock or misplaced setting.
+        let mut shared = BTreeMap::<_, Vec<_>>::new();
         for problem in self.troubles() {
-            let _ = writeln!(text, "node {:<8} {}", problem.node, problem.text);
+            if problem.code == Code::Safeguard {
+                shared.entry(problem.text).or_default().push(problem.node.to_string());
+            } else {
+                let _ = writeln!(text, "node {:<8} {}", problem.node, problem.text);
+            }
+        }
+        for (notice, nodes) in shared {
+            let _ = writeln!(text, "node {:<8} {notice}", nodes.join(","));
         }
         for why in self.unknown() {
             let _ = writeln!(text, "unknown       {why}");
