@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -22,7 +22,7 @@ use vltava_protocol::usage::{Client, Identity, Question, Report};
 use vltava_protocol::wire::api_key::ApiKey;
 
 const CLIENTS_MAX: usize = 10_000;
-/// The most pairs of a client and a topic.
+/// The most pairs of a client and a topic. Beyond that, the shared entry has one for each topic that exists.
 const USES_MAX: usize = 200_000;
 /// The longest name that is kept, in characters.
 const NAME_MAX: usize = 256;
@@ -118,8 +118,8 @@ pub struct Clients {
     table: Mutex<Table>,
     others: Arc<Usage>,
     uses: AtomicUsize,
-    /// The start of the node, or the last time at which a use found no room.
-    since: AtomicI64,
+    /// The start of the node.
+    since: Millis,
     clock: Clock,
 }
 
@@ -127,7 +127,7 @@ impl Clients {
     /// A table without clients.
     pub fn new(clock: Clock) -> Self {
         let (table, others, uses) = Default::default();
-        Self { table, others, uses, since: AtomicI64::new(clock.now()), clock }
+        Self { table, others, uses, since: clock.now(), clock }
     }
 
     /// Counts a connection at its first request after the login. By then it has told its library.
@@ -165,11 +165,11 @@ impl Clients {
         Connected(usage)
     }
 
-    /// Forgets the clients without a connection, but not that their topics were used.
-    fn sweep(&self, table: &mut Table) {
+    /// Forgets the clients without a connection, but not that their topics were used. False if it is too early.
+    fn sweep(&self, table: &mut Table) -> bool {
         let now = self.clock.monotonic();
         if now < table.next_sweep {
-            return;
+            return false;
         }
         table.next_sweep = now + SWEEP_MS;
         let mut left = self.others.topics.lock();
@@ -184,17 +184,44 @@ impl Clients {
             }
             false
         });
+        true
     }
 
-    fn note(&self, usage: &Usage, topic: TopicId, how: Use) {
-        let (now, mut topics) = (self.clock.now(), usage.topics.lock());
+    /// Notes a use under the client's name. False if there is no room for that.
+    fn note(&self, usage: &Usage, topic: TopicId, how: Use) -> bool {
+        self.note_within(USES_MAX, usage, topic, how)
+    }
+
+    fn note_within(&self, uses_max: usize, usage: &Usage, topic: TopicId, how: Use) -> bool {
+        let now = Some(self.clock.now());
+        let mut topics = usage.topics.lock();
         if let Some(last) = topics.get_mut(&topic) {
-            last[how as usize] = Some(now);
-        } else if self.uses.load(Relaxed) < USES_MAX {
+            last[how as usize] = now;
+        } else if self.uses.load(Relaxed) < uses_max {
             self.uses.fetch_add(1, Relaxed);
-            topics.entry(topic).or_default()[how as usize] = Some(now);
+            topics.entry(topic).or_default()[how as usize] = now;
         } else {
-            self.since.store(now, Relaxed);
+            return false;
+        }
+        true
+    }
+
+    /// Makes room for a use, or notes it without the client's name: a topic in use must never seem unused.
+    fn note_when_full(
+        &self,
+        usage: &Usage,
+        topic: TopicId,
+        how: Use,
+        exists: impl Fn(TopicId) -> bool,
+    ) {
+        if self.sweep(&mut self.table.lock()) {
+            let mut left = self.others.topics.lock();
+            let before = left.len();
+            left.retain(|id, _| exists(*id));
+            self.uses.fetch_sub(before - left.len(), Relaxed);
+        }
+        if !self.note(usage, topic, how) {
+            self.note_within(usize::MAX, &self.others, topic, how);
         }
     }
 
@@ -213,15 +240,20 @@ impl Clients {
             }
         };
         let clients = all.into_iter().filter_map(read).collect();
-        Report { taken_ms: self.clock.monotonic(), since: self.since.load(Relaxed), clients }
+        Report { taken_ms: self.clock.monotonic(), since: self.since, clients }
     }
 }
 
 impl Call {
     /// Notes that the client has written records to `topic`, or got some.
     pub(crate) fn uses(&self, topic: TopicId, how: Use) {
-        if let Some(usage) = self.session.usage.get() {
-            self.context.clients.note(usage, topic, how);
+        if let Some(usage) = self.session.usage.get()
+            && !self.context.clients.note(usage, topic, how)
+        {
+            let image = self.context.image();
+            self.context
+                .clients
+                .note_when_full(usage, topic, how, |id| image.topics.by_id(id).is_some());
         }
     }
 }
@@ -243,6 +275,22 @@ pub(super) async fn answer(call: &Call, question: Question) -> Result<Report, Er
 mod tests {
     use super::*;
     use vltava_protocol::types::Uuid;
+
+    #[test]
+    fn no_use_is_dropped_when_the_pairs_run_out() {
+        let clients = Clients::new(Clock::manual(7));
+        let job = clients.add(Identity { client_id: "job".to_owned(), ..Identity::default() });
+        for number in 2..USES_MAX as u128 + 2 {
+            assert!(clients.note(&job, Uuid::from_bytes(number.to_be_bytes()), Use::Reads));
+        }
+        let writer = clients.add(Identity::default());
+        clients.note_when_full(&writer, Uuid::ONE, Use::Writes, |_| true);
+        assert_eq!(clients.others.topics.lock()[&Uuid::ONE], [Some(7), None]);
+        drop(job);
+        clients.clock.advance(SWEEP_MS);
+        clients.note_when_full(&writer, Uuid::ONE, Use::Writes, |id| id == Uuid::ONE);
+        assert_eq!((writer.topics.lock().len(), clients.uses.load(Relaxed)), (1, 2));
+    }
 
     #[test]
     fn the_table_is_bounded_and_keeps_the_last_use_of_those_it_forgets() {

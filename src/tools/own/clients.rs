@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use super::command::{self, Failure, UNANSWERED};
-use super::units::size;
+use super::units::{size, span};
 use crate::argparse::Parsed;
 use crate::help::commands::cluster::CLIENTS as TOOL;
 use crate::{complain, say, tool};
 use vltava_client::Cluster;
 use vltava_client::usage::{self, Rates, Usage};
 use vltava_protocol::calendar::iso;
+use vltava_protocol::clock::Clock;
 use vltava_protocol::text::OnOneLine;
 use vltava_protocol::types::Millis;
 use vltava_protocol::usage::Identity;
@@ -61,7 +62,11 @@ fn of_topic(usage: &Usage, topic: &str, top: usize) -> String {
     let time = |at: Option<Millis>| at.map_or("-".to_owned(), |ms| iso(ms / 1_000));
     let since = time(Some(usage.since));
     match (usage.clients.is_empty(), usage.unknown.is_empty()) {
-        (true, true) => format!("No client has written or got records of {topic} since {since}.\n"),
+        (true, true) => format!(
+            "No client has written or got records of {topic} since {since}, which is {} ago.\n\
+             Earlier uses are unknown, and a consumer that only waits for records does not count.\n",
+            span(Clock::System.now() - usage.since)
+        ),
         (true, false) => format!("It is unknown whether a client uses {topic}.\n"),
         (false, _) => {
             let rows = table(usage, top, &USES, |it| vec![time(it.wrote), time(it.read)]);
