@@ -79,7 +79,8 @@ const ADVICE: [(ErrorCode, &str); 10] = [
     (ErrorCode::TopicAlreadyExists, "With --if-not-exists, 'vltava topics --create' accepts that."),
     (
         ErrorCode::InvalidReplicationFactor,
-        "Give a lower --replication-factor, or start more brokers. 'vltava cluster status' counts them.",
+        "Each replica needs its own broker, and 'vltava cluster status' counts them. Start or name the missing ones: \
+         fewer replicas survive fewer failures.",
     ),
     (
         ErrorCode::MessageTooLarge,

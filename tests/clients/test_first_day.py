@@ -19,7 +19,7 @@ MISTAKES = {
     "console-producer --broker-list localhost:9092 --topic orders": "Use --bootstrap-server instead",
     "console-consumer --new-consumer --topic orders": "Use --bootstrap-server instead",
     "console-consumer --whitelist orders": "Use --include instead",
-    "topics --create --topic wide --replication-factor 3": "lower --replication-factor",
+    "topics --create --topic wide --replication-factor 3": "Each replica needs its own broker",
     "topics --alter --topic orders --replication-factor 3": "vltava rebalance --topic NAME --replication-factor",
     "topics --alter --topic orders --config retention.ms=1": "vltava configs --alter --topic",
     "topics --delete --topic *": "Any text is written .*",

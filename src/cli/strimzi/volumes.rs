@@ -78,7 +78,7 @@ fn move_metadata(old_dir: &Path, new_dir: &Path) -> io::Result<()> {
     if !new.exists() || !is_copied(&old, &new)? {
         if new.exists() && names(&new)?.iter().any(|name| name != FIRST_SNAPSHOT) {
             return Err(io::Error::other(
-                "both have a metadata log, and they differ: remove the one that is out of date",
+                "both have a metadata log, and they differ: move the one that is out of date off its volume",
             ));
         }
         let partial = cleared_beside(new_dir)?;

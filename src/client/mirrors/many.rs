@@ -22,7 +22,14 @@ pub type Results<T = ()> = BTreeMap<String, Result<T, ClientError>>;
 
 /// [`super::change`] for many topics.
 pub async fn change(cluster: &mut Cluster, topics: &[String], action: Action) -> Results {
-    send(cluster, topics.iter().map(|topic| change_of(topic, action)).collect(), TOPICS_MAX).await
+    send(cluster, topics.iter().map(|topic| change_of(topic, action)).collect(), TOPICS_MAX, false)
+        .await
+}
+
+/// The results that [`change`] would have. Nothing changes.
+pub async fn rehearse(cluster: &mut Cluster, topics: &[String], action: Action) -> Results {
+    send(cluster, topics.iter().map(|topic| change_of(topic, action)).collect(), TOPICS_MAX, true)
+        .await
 }
 
 /// [`super::start`] for many topics, without a preview. A partition that would lose records fails, unless
@@ -34,7 +41,7 @@ pub async fn start(
     options: Start,
 ) -> Results {
     let resources = topics.iter().map(|topic| start_of(link, topic, options));
-    send(cluster, resources.collect(), STARTS_MAX).await
+    send(cluster, resources.collect(), STARTS_MAX, false).await
 }
 
 /// [`super::preview`] for many topics. Each broker reports the offsets that the partitions it leads would lose.
@@ -110,12 +117,14 @@ async fn send(
     cluster: &mut Cluster,
     mut waiting: VecDeque<AlterConfigsResource>,
     mut size: usize,
+    validate_only: bool,
 ) -> Results {
     let mut results = Results::new();
     while !waiting.is_empty() {
         let resources: Vec<_> = waiting.drain(..size.min(waiting.len())).collect();
         let (count, left) = (resources.len(), waiting.len());
-        let request = alter_request(resources);
+        let mut request = alter_request(resources);
+        request.validate_only = validate_only;
         let (responses, failure) = match cluster.ask(&request).await {
             Ok(answer) => (answer.responses, super::empty()),
             Err(error) => (Vec::new(), error),

@@ -103,7 +103,8 @@ fn check_unused(files: &dyn Files, config: &Config) -> Result<(), Error> {
     let entries = files.list(&log).unwrap_or_default();
     if is_new(&dir) && entries.iter().any(|entry| !entry.name.starts_with(&first)) {
         return Err(Error::Config(format!(
-            "{} has a metadata log but no meta.properties: bring that file back, or empty the directory",
+            "{} has a metadata log but no meta.properties: bring that file back. Move the log away only if \
+             other controllers have the metadata",
             dir.display()
         )));
     }

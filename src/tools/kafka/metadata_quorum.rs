@@ -2,6 +2,7 @@
 //! Kafka's options, output and exit codes.
 
 use std::path::Path;
+use std::time::Duration;
 
 use crate::argparse::Parsed;
 use crate::help::commands::metadata::METADATA_QUORUM as TOOL;
@@ -178,6 +179,17 @@ async fn remove(cluster: &mut Cluster, parsed: &Parsed, id: NodeId) -> Result<()
     let directory = directory(parsed.value("controller-directory-id").unwrap_or_default())?;
     let name = format!("KRaft controller {id} with directory id {directory}");
     if parsed.has("dry-run") {
+        warn_of_refusal(cluster, |voters| match voters {
+            _ if !voters
+                .iter()
+                .any(|it| (it.replica_id, it.replica_directory_id) == (id, directory)) =>
+            {
+                Some("no voter has this id and directory id")
+            }
+            [_] => Some("it is the last voter"),
+            _ => None,
+        })
+        .await;
         say(&format!("DRY RUN of removing {name}\n"));
         if parsed.has("unregister") {
             say(&format!("DRY RUN of unregistering KRaft controller {id}\n"));
@@ -193,6 +205,26 @@ async fn remove(cluster: &mut Cluster, parsed: &Parsed, id: NodeId) -> Result<()
     cluster.call(&request).await.map_err(Exception::from)?;
     say(&format!("Removed {name}\n"));
     if parsed.has("unregister") { unregister(cluster, id).await } else { Ok(()) }
+}
+
+/// Warns in a dry run if the voters rule the change out. Scripts rely on its output and exit code, so these stay.
+async fn warn_of_refusal(
+    cluster: &mut Cluster,
+    refusal: impl Fn(&[ReplicaState]) -> Option<&'static str>,
+) {
+    let asked = tokio::time::timeout(Duration::from_secs(5), quorum::describe(cluster)).await;
+    let Ok(Ok(quorum)) = asked else {
+        return crate::output::warn(
+            "The quorum cannot be described, so the change is not checked.",
+        );
+    };
+    let voters = quorum.current_voters;
+    let is_static = voters.iter().all(|voter| voter.replica_directory_id == Uuid::ZERO);
+    let why =
+        if is_static { Some("the quorum is static (kraft.version=0)") } else { refusal(&voters) };
+    if let Some(why) = why {
+        crate::output::warn(&format!("The real run would fail: {why}."));
+    }
 }
 
 async fn unregister(cluster: &mut Cluster, controller_id: NodeId) -> Result<(), Exception> {
@@ -227,7 +259,12 @@ async fn add(
     let directory = metadata_directory_id(properties)?;
     let listeners = controller_listeners(properties)?;
     let endpoints: Vec<_> = listeners.iter().map(|l| uri(&l.name, &l.host, l.port)).collect();
-    if !dry_run {
+    if dry_run {
+        warn_of_refusal(cluster, |voters| {
+            voters.iter().any(|it| it.replica_id == id).then_some("a voter has this id already")
+        })
+        .await;
+    } else {
         let request = AddRaftVoterRequest {
             cluster_id: None,
             timeout_ms: 30_000,

@@ -169,7 +169,7 @@ async fn take_back(cluster: &mut Cluster, parsed: &Parsed) -> Result<i32, Failur
             "--execute does"
         };
         line(&format!("Nothing has changed. {options} this."));
-        return Ok(if parsed.has("execute") { FAILED } else { 0 });
+        return Ok(if parsed.has("execute") || plans.len() < count { FAILED } else { 0 });
     }
     let mut done = 0;
     for (entry, plan) in plans {
@@ -204,6 +204,9 @@ async fn purge(cluster: &mut Cluster, topic: &str, executes: bool) -> Result<i32
         ));
     }
     if !executes {
+        if !survey.gaps.is_empty() {
+            line("The purge cannot be proved until all brokers answer.");
+        }
         line("Nothing has changed. --execute does this.");
         return Ok(0);
     }

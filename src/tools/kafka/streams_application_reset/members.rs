@@ -45,10 +45,16 @@ async fn ensure_no_streams_member(
     let id = options.id;
     let absent = [ErrorCode::GroupIdNotFound, ErrorCode::UnsupportedVersion].map(Some);
     match streams_groups::describe::describe_group(cluster, id, false).await {
-        Ok((group, _)) if !group.members.is_empty() && !options.is_dry => {
-            Err(Exception::plain(format!(
+        Ok((group, _)) if !group.members.is_empty() => {
+            let why = format!(
                 "Streams group '{id}' is still active. Stop the application, and wait until its sessions have ended."
-            )))
+            );
+            if !options.is_dry {
+                return Err(Exception::plain(why));
+            }
+            // Scripts rely on the exit code of the dry run.
+            crate::output::warn(&format!("The real run would fail: {why}"));
+            Ok(())
         }
         Ok(_) | Err(ClientError::Unsupported(_)) => Ok(()),
         Err(error) if absent.contains(&error.code()) => Ok(()),

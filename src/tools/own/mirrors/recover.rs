@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::loss::{self, Cut};
-use super::{change_each, complain, live_topics, print, say};
+use super::{accepted, change_each, complain, live_topics, print, say};
 use crate::argparse::Parsed;
 use crate::own::command::{FAILED, Failure};
 use vltava_client::Cluster;
@@ -18,12 +18,15 @@ pub(super) async fn recover(parsed: &Parsed, cluster: &mut Cluster) -> Result<i3
     if !parsed.has("json") {
         say(&loss::of_recovery(&cuts, is_cut));
     }
+    let action = if may_cut { Action::RecoverAndTruncate } else { Action::Recover };
     if is_dry {
+        let names = Vec::from_iter(topics.iter().map(|one| one.topic.clone()));
+        let results = mirrors::many::rehearse(cluster, &names, action).await;
+        let is_accepted = accepted(names, &results).len() == topics.len();
         let json = json!({"retried": [], "truncated": false, "cuts": cuts});
         print(parsed, &json, "this is a dry run: nothing is retried or truncated\n");
-        return Ok(if is_whole { 0 } else { FAILED });
+        return Ok(if is_whole && is_accepted { 0 } else { FAILED });
     }
-    let action = if may_cut { Action::RecoverAndTruncate } else { Action::Recover };
     let retried = change_each(cluster, &topics, action).await;
     let truncated = is_cut && cuts.iter().any(|cut| retried.contains(&cut.topic));
     let lines: Vec<_> = retried.iter().map(|topic| format!("retried {topic}\n")).collect();

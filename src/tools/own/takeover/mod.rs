@@ -73,7 +73,8 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
             true => format!("{json}\n"),
             false => text + &kept(&plan, target) + &lines(&obstacles),
         });
-        return Ok(if obstacles.is_empty() && harm.unknown().is_none() { 0 } else { FAILED });
+        harm.refuse_unless(survey.accepts_harm)?;
+        return Ok(if obstacles.is_empty() || parsed.has("accept-obstacles") { 0 } else { FAILED });
     }
     complain(&lines(&obstacles));
     if !obstacles.is_empty() && !parsed.has("accept-obstacles") {
