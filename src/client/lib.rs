@@ -24,6 +24,7 @@
 //! * `admin/`: typed administration, a file for each subject, such as `admin/topics.rs`.
 //! * `health/` surveys a cluster, and judges it.
 //! * `undo/` plans an undo.
+//! * `why/` explains the lag of a group.
 
 pub mod admin;
 pub mod cluster;
@@ -54,6 +55,7 @@ pub mod tables;
 pub mod traffic;
 pub mod undo;
 pub mod usage;
+pub mod why;
 
 pub mod testing;
 #[cfg(test)]

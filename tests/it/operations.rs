@@ -104,7 +104,8 @@ fn causes_are_found_from_outside() {
         (output.status.code(), text(&output))
     };
     let (code, said) = why(&cluster, &["isr", "t"]);
-    assert_eq!((code, said.as_str()), (Some(0), "all replicas of t are in sync\n"));
+    assert_eq!(code, Some(0));
+    assert!(said.starts_with("all replicas of t are in sync\nnothing is wrong\n"), "{said}");
     let (code, said) = why(&cluster, &["acl", "User:ann", "Read", "topic:t"]);
     assert!(code == Some(0) && said.contains("no authorizer"), "{said}");
 
@@ -120,15 +121,22 @@ fn causes_are_found_from_outside() {
     let slow = ["--num-records", "100000", "--record-size", "10", "--throughput", "20"];
     let mut producer = cluster.spawn("producer-perf-test", &[&id[..], &slow].concat());
     until("its transaction is open", || {
-        why(&cluster, &["lso", "t-0"]).1.contains("cause: the transaction of 'pay' is open")
+        why(&cluster, &["lso", "t-0", "--seconds", "0"])
+            .1
+            .contains("cause: the transaction of 'pay' is open")
     });
     producer.kill().and_then(|()| producer.wait()).expect("gone");
-    let (_, said) = why(&cluster, &["lso", "t-0"]);
-    let end =
-        said.lines().find_map(|line| line.split_once("or end it: vltava ")).expect("a command").1;
+    let (_, said) = why(&cluster, &["lso", "t-0", "--seconds", "0"]);
+    let end = said
+        .lines()
+        .find_map(|line| line.split_once("discard its records now: vltava "))
+        .expect("a command")
+        .1;
     let end: Vec<_> = end.split(' ').skip(3).collect();
     cluster.tool("transactions", &end, "");
-    until("nothing holds the offset", || why(&cluster, &["lso", "t-0"]).0 == Some(0));
+    until("nothing holds the offset", || {
+        why(&cluster, &["lso", "t-0", "--seconds", "0"]).0 == Some(0)
+    });
 
     let leader = cluster.leaders("t")[0];
     cluster.kill(leader);

@@ -1,9 +1,16 @@
 //! Describes the producers of partitions, and aborts their transactions.
 
+use std::collections::BTreeMap;
+
 use super::only;
-use crate::{ClientError, Connection};
-use vltava_protocol::types::{TopicPartition, by_topic};
+use crate::{ClientError, Cluster, Connection};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, TopicPartition, by_topic};
 use vltava_protocol::wire::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
+use vltava_protocol::wire::messages::describe_transactions::{
+    DescribeTransactionsRequest, TransactionState,
+};
+use vltava_protocol::wire::messages::list_transactions::ListTransactionsRequest;
 use vltava_protocol::wire::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
@@ -17,6 +24,33 @@ pub fn producers_request(partitions: &[TopicPartition]) -> DescribeProducersRequ
         ..Default::default()
     });
     DescribeProducersRequest { topics: topics.collect(), ..Default::default() }
+}
+
+/// The transactions of these producers, each with its coordinator. Those that the user may not describe are missing.
+pub async fn of_producers(
+    cluster: &mut Cluster,
+    producer_id_filters: Vec<i64>,
+) -> Result<BTreeMap<i64, (NodeId, TransactionState)>, ClientError> {
+    let request = ListTransactionsRequest { producer_id_filters, ..Default::default() };
+    let mut found = BTreeMap::new();
+    for id in cluster.node_ids().await? {
+        let answer = cluster.ask_coordinators_of(id, &request, |it| it.error_code).await?;
+        ClientError::check(answer.error_code, None)?;
+        let names = answer.transaction_states.into_iter().map(|state| state.transactional_id);
+        let transactional_ids: Vec<_> = names.collect();
+        if transactional_ids.is_empty() {
+            continue;
+        }
+        let request = DescribeTransactionsRequest { transactional_ids, ..Default::default() };
+        for state in cluster.node(id).await?.ask(&request).await?.transaction_states {
+            // If a moving coordinator's transaction were left out, it would seem to hang.
+            if state.error_code != ErrorCode::TransactionalIdNotFound.code() {
+                ClientError::check(state.error_code, None)?;
+                found.insert(state.producer_id, (id, state));
+            }
+        }
+    }
+    Ok(found)
 }
 
 /// The marker that aborts a producer's transaction. A producer that has had no marker yet has a negative coordinator

@@ -1,6 +1,6 @@
 //! Sizes and spans of time for people.
 
-use vltava_protocol::types::Millis;
+pub(crate) use vltava_client::why::span;
 
 /// A size in decimal units, as disks and networks have them: `3.2 GB`.
 pub(crate) fn size(bytes: u64) -> String {
@@ -10,17 +10,6 @@ pub(crate) fn size(bytes: u64) -> String {
         Some((name, unit)) if bytes / unit >= 10 => format!("{} {name}", bytes / unit),
         Some((name, unit)) => format!("{}.{} {name}", bytes / unit, bytes % unit * 10 / unit),
         None => format!("{bytes} bytes"),
-    }
-}
-
-/// A span of time in its largest unit: `40 s`, `12 min`.
-pub(crate) fn span(ms: Millis) -> String {
-    match ms.max(0) / 1000 {
-        0 => format!("{} ms", ms.max(0)),
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ ..7_200 => format!("{} min", seconds / 60),
-        seconds @ ..172_800 => format!("{} h", seconds / 3_600),
-        seconds => format!("{} days", seconds / 86_400),
     }
 }
 

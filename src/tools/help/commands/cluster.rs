@@ -110,7 +110,9 @@ pub(crate) const WHY: Program = Program::new("vltava why",
     .options(&[
         OWN_CONNECTION,
         ("Details of a question", &[
-            opt("--seconds N", "For lag: how long to watch the offsets. (default: 6)"),
+            opt("--seconds N",
+                "For lag: how long to watch the commits; otherwise 6 to 65 s, until they tell the answer. For group \
+                 and lso: how long a rebalance or a transaction may take; otherwise 12 s and 60 s."),
             opt("--host ADDRESS", "For acl: the address of the client."),
             opt("--member-of GROUP", "For acl: a group of the user's login. Repeat it for each group."),
         ]),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::answer::{Answer, Cause};
+use vltava_client::why::{Answer, Cause, quoted};
 use vltava_config::OPA_AUTHORIZER;
 use vltava_metadata::Image;
 use vltava_protocol::acl::{Acl, TAGS, tag_resource};
@@ -233,15 +233,6 @@ fn options(acl: &Acl) -> String {
     let operation = Operation::from_code(acl.operation).map_or("All", Operation::spelled);
     let principal = quoted(&acl.principal);
     format!("--{side}-principal {principal}{host} --operation {operation} {resource}{prefixed}")
-}
-
-/// Quotes a word for a shell.
-fn quoted(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:/@=,".contains(c);
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
 }
 
 #[cfg(test)]

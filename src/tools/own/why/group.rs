@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use super::answer::{Answer, Cause};
 use crate::own::command::counted;
 use crate::own::units::span;
+use vltava_client::why::{Answer, Cause};
 use vltava_protocol::types::Millis;
 
-/// A group with at least this many generations within the window rebalances too often.
-const FREQUENT_REBALANCES: usize = 4;
+/// Something that has happened this often within the window happens again and again.
+const REPEATS: usize = 3;
+/// The time that a group needs to settle after a change.
+const SETTLING_MS: Millis = 120_000;
 
 /// A group and its latest generations.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +22,8 @@ pub(crate) struct Facts {
     pub(crate) members: usize,
     /// The generations, the oldest first; none if they cannot be read.
     pub(crate) generations: Option<Vec<Generation>>,
+    /// The times at which nodes have stopped or started, by the cluster's history.
+    pub(crate) restarts: Vec<Millis>,
     /// The time window that the generations were read from.
     pub(crate) window_ms: Millis,
     pub(crate) now: Millis,
@@ -74,7 +78,9 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
         });
         return answer.because(cause);
     }
-    if generations.len() >= FREQUENT_REBALANCES {
+    let is_flapping = goes_on(&replacements(generations), facts.now);
+    if is_flapping || goes_on(&rejoins(generations, &facts.restarts), facts.now) {
+        let moves = if is_flapping { moves } else { BTreeMap::new() };
         let count = generations.len();
         let seen = format!("{count} rebalances in {}", span(facts.window_ms));
         return answer.because(cause_of_rebalances(&moves).seen(seen));
@@ -90,6 +96,39 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
         .next("wait: it ends when all have done so, after max.poll.interval.ms at the latest")
         .next("a member that takes long finishes its records first: lower its max.poll.records"),
     )
+}
+
+/// Whether something that has happened at these times is frequent, and not over yet.
+fn goes_on(times: &[Millis], now: Millis) -> bool {
+    let Some([first, .., last]) = times.last_chunk::<REPEATS>() else { return false };
+    now - last < SETTLING_MS.max(last - first)
+}
+
+/// The times in the latest long line of members that have left, each after it had taken the place of the one before. A
+/// rolling restart of the application replaces each member once, so it adds only one.
+fn replacements(generations: &[Generation]) -> Vec<Millis> {
+    let mut lines: BTreeMap<&str, Vec<Millis>> = BTreeMap::new();
+    let mut vacant = Vec::new();
+    for (before, after) in generations.iter().zip(generations.iter().skip(1)) {
+        for id in before.members.keys().filter(|id| !after.members.contains_key(*id)) {
+            let mut line = lines.remove(id.as_str()).unwrap_or_default();
+            line.push(after.at);
+            vacant.push(line);
+        }
+        for id in after.members.keys().filter(|id| !before.members.contains_key(*id)) {
+            lines.insert(id, vacant.pop().unwrap_or_default());
+        }
+    }
+    let frequent = lines.into_values().chain(vacant).filter(|line| line.len() >= REPEATS);
+    frequent.max_by_key(|line| line.last().copied()).unwrap_or_default()
+}
+
+/// The times of the rebalances that neither other members nor the restart of a node explain. A cooperative rebalance
+/// takes two generations.
+fn rejoins(generations: &[Generation], restarts: &[Millis]) -> Vec<Millis> {
+    let is_same = |three: &&[Generation]| three.iter().all(|it| it.members == three[0].members);
+    let times = generations.windows(3).filter(is_same).map(|three| three[2].at);
+    times.filter(|at| restarts.iter().all(|it| (at - it).abs() > SETTLING_MS / 4)).collect()
 }
 
 /// The joins and leaves between generations, by client.
@@ -116,7 +155,7 @@ fn moves(generations: &[Generation]) -> BTreeMap<&Client, Moves> {
 
 /// The cause of many rebalances: the client that comes and goes most often.
 fn cause_of_rebalances(moves: &BTreeMap<&Client, Moves>) -> Cause {
-    let busiest = moves.iter().max_by_key(|(_, moves)| moves.joined + moves.stays.len());
+    let busiest = moves.iter().max_by_key(|(_, moves)| moves.stays.len());
     let Some((client, moves)) = busiest else {
         return Cause::new("members rejoin although none has joined or left").next(
             "look for changes of their subscriptions, and of the partitions of their topics; the logs of the \
@@ -127,10 +166,7 @@ fn cause_of_rebalances(moves: &BTreeMap<&Client, Moves>) -> Cause {
     let seen = format!("{name} has joined {joined} times and left {left} times");
     let mut stays = moves.stays.clone();
     stays.sort_unstable();
-    let Some(stay) = stays.get(stays.len() / 2).copied() else {
-        let cause = Cause::new(format!("new members of {name} join one after the other"));
-        return cause.seen(seen).next("wait until all have started");
-    };
+    let stay = stays.get(stays.len() / 2).copied().unwrap_or(0);
     let seen = format!("{seen}, mostly after {}", span(stay));
     let (poll, session) = (client.poll_ms, client.session_ms);
     // A client that misses its poll interval leaves at that time, even if it sends heartbeats.
@@ -188,11 +224,20 @@ mod tests {
         assert_eq!(cause(310_000), "b needs longer than max.poll.interval.ms for its records");
         assert_eq!(cause(60_000), "b is lost again and again, and comes back");
         assert_eq!(cause(2_000), "b leaves and comes back again and again");
-        let same: [&[&str]; 4] = [&["a-1"]; 4];
+        let same: [&[&str]; 5] = [&["a-1"]; 5];
         assert!(told("Stable", generations(1_000, &same)).what.contains("members rejoin"));
         let growing: [&[&str]; 4] =
             [&["a-1"], &["a-1", "a-2"], &["a-1", "a-2", "a-3"], &["a-1", "a-2", "a-3", "a-4"]];
-        assert!(told("Stable", generations(1_000, &growing)).what.starts_with("new members of a"));
+        assert_eq!(told("Stable", generations(1_000, &growing)), Cause::default());
+        let rolled: [&[&str]; 4] = [
+            &["a-1", "a-2", "a-3"],
+            &["a-4", "a-2", "a-3"],
+            &["a-4", "a-5", "a-3"],
+            &["a-4", "a-5", "a-6"],
+        ];
+        assert_eq!(told("Stable", generations(1_000, &rolled)), Cause::default());
+        assert!(rejoins(&generations(1_000, &same), &[0]).is_empty());
+        assert!(!goes_on(&replacements(&generations(2_000, &ids)), 600_000));
     }
 
     #[test]

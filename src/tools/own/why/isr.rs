@@ -1,7 +1,7 @@
 //! Why is a replica not in sync? Pure.
 
-use super::answer::{Answer, Cause};
 use crate::own::units::span;
+use vltava_client::why::{Answer, Cause};
 use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition};
 
 /// A partition that lacks replicas in sync.
@@ -23,8 +23,8 @@ pub(crate) struct Missing {
     pub(crate) serves: bool,
     /// The time since the controller last heard from the replica's broker.
     pub(crate) silence_ms: Option<Millis>,
-    /// Whether the replica's log directory has failed.
-    pub(crate) is_offline: bool,
+    /// Why the replica is offline, if it is.
+    pub(crate) offline: Option<Cause>,
     /// Whether a reassignment is adding the replica.
     pub(crate) is_new: bool,
     /// The replication throttle of its broker, in bytes a second, if this replica is throttled.
@@ -64,10 +64,8 @@ fn cause(facts: &Facts, missing: &Missing) -> Cause {
             .seen(format!("{place}: the controller {heard}"))
             .next(format!("start broker {id}; if it runs, its log says why it cannot register"));
     }
-    if missing.is_offline {
-        return Cause::new(format!("a log directory of broker {id} has failed"))
-            .seen(format!("{place}: its replica there is offline"))
-            .next(format!("replace the disk of broker {id}, and restart it"));
+    if let Some(cause) = &missing.offline {
+        return cause.clone();
     }
     let Some([before, now]) = missing.behind else {
         return Cause::new(format!("broker {id} does not replicate, or its progress is unknown"))
@@ -143,7 +141,7 @@ mod tests {
         assert_eq!(told(|_| ()), "broker 3 catches up");
         assert_eq!(told(|one| one.is_new = true), "broker 3 builds its new replica");
         assert_eq!(told(|one| one.serves = false), "broker 3 does not serve");
-        assert_eq!(told(|one| one.is_offline = true), "a log directory of broker 3 has failed");
+        assert_eq!(told(|one| one.offline = Some(Cause::new("full").next("wait"))), "full");
         assert_eq!(told(|one| one.behind = Some([80, 80])), "broker 3 replicates nothing");
         assert_eq!(told(|one| one.behind = Some([80, 0])), "broker 3 has just caught up");
         assert!(told(|one| one.behind = Some([80, 90])).contains("more slowly"));

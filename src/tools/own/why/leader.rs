@@ -1,7 +1,9 @@
 //! Why has a partition no leader, or not its preferred one? Pure.
 
-use super::answer::{Answer, Cause};
+use super::problem::of_offline;
+use vltava_client::why::{Answer, Cause};
 use vltava_protocol::log_ends::{Holding, LogEnd};
+use vltava_protocol::problems::{Code, Problem};
 use vltava_protocol::types::{NodeId, Offset, TopicPartition};
 
 /// A partition and its replicas.
@@ -14,6 +16,8 @@ pub(crate) struct Facts {
     pub(crate) replicas: Vec<Replica>,
     /// Whether there is an active controller.
     pub(crate) has_controller: bool,
+    /// The problems of the replicas' brokers.
+    pub(crate) problems: Vec<Problem>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -21,7 +25,7 @@ pub(crate) struct Replica {
     pub(crate) id: NodeId,
     /// Whether the replica's broker is serving.
     pub(crate) serves: bool,
-    /// Whether the replica's log directory has failed.
+    /// Whether the metadata shows the replica as offline.
     pub(crate) is_offline: bool,
     /// Whether the replica has all committed records: it is in sync, or eligible to lead (KIP-966).
     pub(crate) is_complete: bool,
@@ -50,12 +54,11 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
             Cause::new(format!("the preferred leader, broker {id}, is not in sync"))
                 .next(format!("vltava why isr {place}"))
         }
+        Replica { is_offline: true, .. } => of_offline(id, place, &facts.problems),
         _ => {
-            Cause::new(format!("broker {id} is preferred, and was not elected yet")).next(format!(
-                "wait for leader.imbalance.check.interval.seconds, or: vltava leader-election \
-             --election-type preferred --topic {} --partition {}",
-                place.topic, place.partition
-            ))
+            let rest =
+                format!("broker {id} is in sync, and takes over at the next preferred election");
+            return Answer::new(format!("{}; {rest}", state.state));
         }
     };
     state.because(cause.seen(format!("replicas: {}", replicas(facts))))
@@ -85,6 +88,12 @@ fn without(facts: &Facts) -> Answer {
         }
         return answer.because(unclean(cause, facts));
     }
+    // A replica that only lacks room or a key still has its records, so nothing has to be given up.
+    let is_lost = |it: &Problem| matches!(it.code, Code::DiskFailed | Code::LogsOffline);
+    let may_be_lost = complete.iter().all(|one| {
+        !one.serves
+            || one.is_offline && facts.problems.iter().any(|it| it.node == one.id && is_lost(it))
+    });
     let mut answer = answer;
     for replica in complete {
         let id = replica.id;
@@ -93,16 +102,14 @@ fn without(facts: &Facts) -> Answer {
                 Cause::new(format!("broker {id} has all records, and does not serve"))
                     .next(format!("start broker {id}"))
             }
-            Replica { is_offline: true, .. } => Cause::new(format!(
-                "broker {id} has all records, and the log directory with them has failed"
-            ))
-            .next(format!("bring the disk of broker {id} back, and restart it")),
+            Replica { is_offline: true, .. } => of_offline(id, place, &facts.problems)
+                .seen(format!("broker {id} has all records: keep its disk")),
             _ => Cause::new(format!("broker {id} has all records, and is about to be elected"))
                 .next("ask again in a few seconds"),
         };
         answer = answer.because(cause.seen(seen.clone()));
     }
-    if let Some(last) = answer.causes.pop() {
+    if let Some(last) = answer.causes.pop_if(|_| may_be_lost) {
         answer.causes.push(unclean(last, facts));
     }
     answer
@@ -186,6 +193,7 @@ mod tests {
             epoch: 7,
             replicas: vec![replica(1), replica(2)],
             has_controller: true,
+            problems: Vec::new(),
         }
     }
 
@@ -200,9 +208,8 @@ mod tests {
     #[test]
     fn partitions_with_a_leader() {
         assert_eq!(explain(&facts(Some(1))), Answer::new("broker 1 leads t-1, in epoch 7"));
-        assert!(
-            told(Some(2), |_| ()).1.contains("--election-type preferred --topic t --partition 1")
-        );
+        let rolled = explain(&facts(Some(2)));
+        assert!(rolled.causes.is_empty() && rolled.state.contains("next preferred election"));
         let down = told(Some(2), |facts| facts.replicas[0].serves = false);
         assert_eq!(down.0, "the preferred leader, broker 1, does not serve");
         let behind = told(Some(2), |facts| facts.replicas[0].is_complete = false);
@@ -240,7 +247,17 @@ mod tests {
             facts.replicas[1].serves = false;
         });
         assert_eq!(both_down.1, "start broker 1");
-        assert!(told(None, |facts| facts.replicas[0].is_offline = true).0.contains("has failed"));
+        let offline = |problem: Problem| {
+            told(None, |facts| {
+                facts.replicas[0].is_offline = true;
+                facts.replicas[1].is_complete = false;
+                facts.problems.push(problem.on(1));
+            })
+        };
+        let failed = offline(Problem::has_failed("/a"));
+        assert!(failed.0.contains("has failed") && failed.1.contains("unclean"));
+        assert!(!offline(Problem::no_room("/a")).1.contains("unclean"));
+        assert!(!told(None, |facts| facts.replicas[1].is_complete = false).1.contains("unclean"));
         assert!(
             told(None, |facts| facts.has_controller = false).0.contains("no active controller")
         );

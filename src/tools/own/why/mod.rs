@@ -1,15 +1,12 @@
 //! `vltava why`: the cause of a state, the evidence, and the next step. `ask` collects the facts; a pure file for each
-//! question decides.
+//! question decides. The questions that the console asks too are in [`vltava_client::why`].
 
 mod acl;
-mod answer;
 mod ask;
 mod group;
 mod healer;
 mod isr;
-mod lag;
 mod leader;
-mod lso;
 mod problem;
 
 use std::time::Duration;
@@ -18,12 +15,9 @@ use super::command::{self, FAILED, Failure};
 use crate::argparse::Parsed;
 use crate::help::commands::cluster::WHY as TOOL;
 use crate::say;
-use answer::Answer;
 use vltava_client::Cluster;
+use vltava_client::why::Answer;
 use vltava_security::vocabulary::WILDCARD;
-
-/// The default of `--seconds`: consumers commit every five seconds unless they are told otherwise.
-const SECONDS: i64 = 6;
 
 const QUESTIONS: &str = "ask one of these questions: lag GROUP, group GROUP, isr TOPIC, leader TOPIC-PARTITION, \
     lso TOPIC-PARTITION, acl PRINCIPAL OPERATION RESOURCE, healer";
@@ -34,16 +28,16 @@ pub(crate) fn run(args: &[String]) -> i32 {
 }
 
 async fn why(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
-    let seconds = command::number(parsed, "seconds")?.unwrap_or(SECONDS);
-    let pause = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
+    let seconds = command::number(parsed, "seconds")?;
+    let time = seconds.map(|it| Duration::from_secs(u64::try_from(it).unwrap_or(0)));
     let host = parsed.value("host").unwrap_or(WILDCARD);
     let words: Vec<&str> = parsed.arguments.iter().map(String::as_str).collect();
     let answer = match words[..] {
-        ["group", name] => ask::group(cluster, name).await?,
-        ["healer"] => healer::answer(&vltava_client::healer::ask(cluster).await?),
+        ["group", name] => ask::group(cluster, name, time).await?,
+        ["healer"] => ask::healer(cluster).await?,
         ["isr", subject] => ask::isr(cluster, subject).await?,
-        ["lag", name] => ask::lag(cluster, name, pause).await?,
-        ["lso", place] => ask::lso(cluster, place).await?,
+        ["lag", name] => ask::lag(cluster, name, time).await?,
+        ["lso", place] => ask::lso(cluster, place, time).await?,
         ["leader", place] => ask::leader(cluster, place).await?,
         ["acl", principal, operation, resource] => {
             ask::acl(cluster, [principal, operation, resource], host, parsed.values("member-of"))

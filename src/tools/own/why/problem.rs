@@ -1,15 +1,38 @@
 //! The problems of a broker as causes for the partitions that it hosts. Pure.
 
-use super::answer::Cause;
+use vltava_client::why::Cause;
 use vltava_protocol::problems::{Code, Problem, Severity};
+use vltava_protocol::types::{NodeId, TopicPartition};
+
+/// Why a replica is offline, by the `problems` that its broker reports. The metadata also shows a replica as offline
+/// that only lacks room or a key.
+pub(super) fn of_offline(id: NodeId, place: &TopicPartition, problems: &[Problem]) -> Cause {
+    let find = |code| problems.iter().find(|it| (it.node, it.code) == (id, code));
+    let seen = format!("{place}: its replica there is offline");
+    let passing =
+        [Code::DiskFull, Code::DiskHangs, Code::MasterKeyMissing].into_iter().find_map(find);
+    match (passing.and_then(cause), find(Code::DiskFailed)) {
+        (Some(cause), None) => Cause { evidence: vec![seen], ..cause },
+        (_, Some(failed)) => Cause::new(format!("a log directory of broker {id} has failed"))
+            .seen(format!("{seen}, and {}", failed.text))
+            .next(format!("bring that disk back, and restart broker {id}"))
+            .next(
+                "replace the disk only if no partition is without a leader: vltava cluster status",
+            ),
+        (None, None) => Cause::new(format!("broker {id} cannot use its replica"))
+            .seen(find(Code::NotLeading).map_or(seen, |it| format!("{place}: {}", it.text)))
+            .next(format!("look for the reason in the log of broker {id}")),
+    }
+}
 
 /// Turns a broker's problem into a cause; none if it does not affect the partitions, or their metadata shows it.
 pub(super) fn cause(problem: &Problem) -> Option<Cause> {
     let id = problem.node;
     let cause = match problem.code {
         Code::DiskFull => Cause::new(format!("broker {id} takes no records: its disk is full"))
-            .next("delete topics or records, lower retention.ms, or enlarge the disk; no restart is needed")
-            .next("see what uses the space: vltava log-dirs --describe"),
+            .next("enlarge the disk, or move other files off it; no restart is needed")
+            .next("see what uses the space: vltava log-dirs --describe")
+.next("delete topics or lower retention.ms only where nobody needs the records any more"),
         Code::DiskHangs => Cause::new(format!("a disk of broker {id} does not answer"))
             .next("look at the volume, and at the kernel's log of that machine")
             .next("its replicas have handed over leadership where others are in sync, and return by themselves"),
@@ -28,6 +51,15 @@ pub(super) fn cause(problem: &Problem) -> Option<Cause> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_reported_failure_counts_as_a_broken_disk() {
+        let told =
+            |problems: &[Problem]| of_offline(0, &TopicPartition::new("t", 0), problems).what;
+        assert_eq!(told(&[Problem::has_failed("/a")]), "a log directory of broker 0 has failed");
+        assert!(told(&[Problem::no_room("/a")]).ends_with("its disk is full"));
+        assert_eq!(told(&[Problem::has_failed("/a").on(1)]), "broker 0 cannot use its replica");
+    }
 
     #[test]
     fn only_a_problem_that_stops_records_is_a_cause() {

@@ -2,10 +2,11 @@
 
 use crate::own::command::Failure;
 use crate::own::why::acl::{self, Facts};
-use crate::own::why::answer::Answer;
 use vltava_client::Cluster;
 use vltava_client::admin::acls;
 use vltava_client::admin::settings::{self, BROKER};
+use vltava_client::why::{Answer, recall};
+use vltava_protocol::events::{Event, Kind, Question};
 use vltava_protocol::principal::{GROUP, Groups};
 use vltava_security::vocabulary::Operation;
 
@@ -52,6 +53,13 @@ pub(in crate::own::why) async fn acl(
     let value = |key: &str| found.get(key).cloned().flatten().unwrap_or_default();
     let super_users = value(SUPER_USERS);
     let super_users = super_users.split(';').map(str::trim).filter(|user| !user.is_empty());
+    let is_wanted = |event: &Event| {
+        let is_of_resource = event.group == name || event.topics.contains_key(&name);
+        let mut words = event.text.split([' ', ',']);
+        event.kind == Kind::Access
+            && (is_of_resource || words.any(|it| it == principal || it == "User:*"))
+    };
+    let events = recall(cluster, vec![Question::default()], is_wanted).await;
     Ok(acl::explain(&Facts {
         principal: principal.to_owned(),
         host: host.to_owned(),
@@ -68,5 +76,6 @@ pub(in crate::own::why) async fn acl(
             .filter(|key| found.get(*key).is_some_and(Option::is_none))
             .collect(),
         acls: acls::all(cluster).await?.unwrap_or_default(),
-    }))
+    })
+    .after(&events))
 }

@@ -3,24 +3,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use super::{history, place};
+use super::{concerns, generations, of_topic, place};
 use crate::own::brokers::look::layout_of;
 use crate::own::command::Failure;
-use crate::own::why::answer::{Answer, Cause};
 use crate::own::why::isr::{self, Missing};
 use crate::own::why::leader::{self, Replica};
-use crate::own::why::problem;
+use crate::own::why::problem::{self, of_offline};
 use vltava_client::admin::settings::{self, BROKER, TOPIC};
 use vltava_client::admin::topics;
 use vltava_client::health::{self, Seen};
 use vltava_client::offsets::{self, LATEST};
+use vltava_client::why::{Answer, Cause, recall};
 use vltava_client::{ClientError, Cluster, problems};
 use vltava_planner::layout::Partition;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::collect::CollectMap;
+use vltava_protocol::events::{Event, Kind, Question};
 use vltava_protocol::extensions::tag;
 use vltava_protocol::log_ends::{self, Holding};
-use vltava_protocol::problems::Code;
+use vltava_protocol::problems::{Code, Problem};
 use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition, list_items};
 use vltava_protocol::wire::api_key::ApiKey;
 use vltava_protocol::wire::messages::describe_log_dirs::{
@@ -60,6 +61,7 @@ pub(in crate::own::why) async fn isr(
         partitions.extend([found.ok_or_else(|| missing(&seen, subject))?]);
     }
     let all = partitions.len();
+    let events = history(cluster, &partitions).await;
     let problems = problems_of(cluster, &partitions).await?;
     partitions.retain(|(_, partition)| partition.in_sync.len() < partition.replicas.len());
     let places: BTreeSet<_> = partitions.iter().map(|(place, _)| (*place).clone()).collect();
@@ -86,7 +88,7 @@ pub(in crate::own::why) async fn isr(
                 id,
                 serves: layout.serves(id),
                 silence_ms: seen.silence_ms(id),
-                is_offline: partition.offline.contains(&id),
+                offline: partition.offline.contains(&id).then(|| of_offline(id, place, &problems)),
                 is_new: is_new(&seen, place, id),
                 throttle: throttle(cluster, place, id).await,
                 behind: behind(id, &before).zip(behind(id, &now)).map(|(then, now)| [then, now]),
@@ -106,14 +108,34 @@ pub(in crate::own::why) async fn isr(
             missing,
         });
     }
-    Ok(problems.into_iter().fold(isr::explain(subject, all, &lacking), Answer::because))
+    let answer = isr::explain(subject, all, &lacking).after(&events);
+    Ok(problems.iter().filter_map(problem::cause).fold(answer, Answer::because))
+}
+
+/// The events of these partitions, which belong to one topic, and those of the brokers that they lack.
+async fn history(
+    cluster: &mut Cluster,
+    partitions: &[(&TopicPartition, &Partition)],
+) -> Vec<Event> {
+    let brokers = BTreeSet::from_iter(partitions.iter().flat_map(|(_, one)| absent(one)));
+    let mut questions = Vec::from_iter(partitions.first().map(|(place, _)| of_topic(place)));
+    questions
+        .extend(brokers.into_iter().map(|id| Question { broker: Some(id), ..Question::default() }));
+    let is_wanted = |event: &Event| match event.kind {
+        Kind::Node | Kind::Condition => event.group.is_empty(),
+        Kind::Leader | Kind::OutOfSync | Kind::InSync | Kind::Reassignment | Kind::Setting => {
+            event.topics.is_empty() || partitions.iter().any(|(place, _)| concerns(event, place))
+        }
+        _ => false,
+    };
+    recall(cluster, questions, is_wanted).await
 }
 
 /// The problems of brokers that concern these partitions, which belong to one topic.
 async fn problems_of(
     cluster: &mut Cluster,
     partitions: &[(&TopicPartition, &Partition)],
-) -> Result<Vec<Cause>, ClientError> {
+) -> Result<Vec<Problem>, ClientError> {
     let Some((first, _)) = partitions.first() else { return Ok(Vec::new()) };
     let topic = DescribableLogDirTopic {
         topic: first.topic.clone(),
@@ -122,7 +144,7 @@ async fn problems_of(
     };
     let has_replica = |id: NodeId| partitions.iter().any(|(_, one)| one.replicas.contains(&id));
     let found = problems::of_brokers(cluster, vec![topic]).await?;
-    Ok(found.iter().filter(|one| has_replica(one.node)).filter_map(problem::cause).collect())
+    Ok(found.into_iter().filter(|one| has_replica(one.node)).collect())
 }
 
 fn missing(seen: &Seen, subject: &str) -> Failure {
@@ -157,7 +179,7 @@ async fn throttle(cluster: &mut Cluster, place: &TopicPartition, id: NodeId) -> 
 /// The age of a record by its batch; none if there is no such record yet, or it cannot be read.
 async fn age(cluster: &mut Cluster, place: &TopicPartition, offset: Offset) -> Option<Millis> {
     topics::refresh(cluster, [place]).await.ok()?;
-    let bytes = history::fetch(cluster, place, offset, 1).await.ok()?;
+    let bytes = generations::fetch(cluster, place, offset, 1).await.ok()?;
     let header = BatchHeader::parse(&bytes).ok()??;
     let written = Some(header.max_timestamp).filter(|written| *written >= 0)?;
     Some((Clock::System.now() - written).max(0))
@@ -200,6 +222,7 @@ pub(in crate::own::why) async fn leader(
         );
     }
     let problems = problems_of(cluster, &[(&place, partition)]).await?;
+    let events = history(cluster, &[(&place, partition)]).await;
     let described = describe(cluster, &place).await?;
     let eligible = described.as_ref().and_then(|one| one.eligible_leader_replicas.as_deref());
     let eligible = eligible.unwrap_or_default();
@@ -221,9 +244,10 @@ pub(in crate::own::why) async fn leader(
         epoch: partition.epoch,
         replicas: partition.replicas.iter().map(replica).collect(),
         has_controller: !seen.lacks_controller(),
+        problems: problems.clone(),
         place,
     });
-    Ok(problems.into_iter().fold(answer, Answer::because))
+    Ok(problems.iter().filter_map(problem::cause).fold(answer.after(&events), Answer::because))
 }
 
 /// The reports of these brokers on their replicas of a partition without a leader.

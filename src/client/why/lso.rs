@@ -1,46 +1,60 @@
 //! Why do read_committed consumers not see the newest records? Pure.
 
-use super::answer::{Answer, Cause};
-use crate::own::units::span;
+use super::answer::{Answer, Cause, quoted, span};
 use vltava_protocol::types::{Millis, Offset, TRANSACTION_TIMEOUT_MAX_MS, TopicPartition};
+
+/// How long a transaction may be open without a remark: the default of `transaction.timeout.ms`.
+pub const TRANSACTION_USUAL_MS: Millis = 60_000;
 
 /// A partition, and the transaction that holds its last stable offset.
 #[derive(Clone, Debug)]
-pub(crate) struct Facts {
-    pub(crate) place: TopicPartition,
-    pub(crate) stable: Offset,
-    pub(crate) end: Offset,
+pub(super) struct Facts {
+    pub(super) place: TopicPartition,
+    pub(super) stable: Offset,
+    pub(super) end: Offset,
     /// The earliest open transaction.
-    pub(crate) open: Option<Open>,
-    pub(crate) now: Millis,
+    pub(super) open: Option<Open>,
+    /// Whether the last stable offset has moved on while the facts were collected.
+    pub(super) has_moved: bool,
+    /// Whether the coordinators would list any transaction to this user.
+    pub(super) sees_all: bool,
+    /// How long a transaction may be open without a remark.
+    pub(super) usual_ms: Millis,
+    pub(super) now: Millis,
 }
 
 /// A transaction that is open in a partition.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Open {
-    pub(crate) producer_id: i64,
-    pub(crate) start: Offset,
+pub(super) struct Open {
+    pub(super) producer_id: i64,
+    pub(super) start: Offset,
     /// The time of the transaction's newest record in the partition.
-    pub(crate) last_write: Millis,
+    pub(super) last_write: Millis,
     /// The transaction as its coordinator knows it, if it does.
-    pub(crate) known: Option<Known>,
+    pub(super) known: Option<Known>,
 }
 
 /// The transaction of a transactional id.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Known {
-    pub(crate) id: String,
-    pub(crate) coordinator: i32,
-    pub(crate) state: String,
+pub(super) struct Known {
+    pub(super) id: String,
+    pub(super) coordinator: i32,
+    pub(super) state: String,
     /// The start time of the transaction; none if none is in progress.
-    pub(crate) since: Option<Millis>,
-    pub(crate) timeout_ms: Millis,
+    pub(super) since: Option<Millis>,
+    pub(super) timeout_ms: Millis,
     /// Whether the coordinator counts the partition among the transaction's.
-    pub(crate) has_partition: bool,
+    pub(super) has_partition: bool,
+}
+
+impl Known {
+    fn will_end_it(&self) -> bool {
+        self.has_partition || self.state.starts_with("Prepare")
+    }
 }
 
 /// Explains the last stable offset of a partition.
-pub(crate) fn explain(facts: &Facts) -> Answer {
+pub(super) fn explain(facts: &Facts) -> Answer {
     let Facts { place, stable, end, now, .. } = facts;
     if stable >= end {
         return Answer::new(format!("the last stable offset of {place} is its end, {end}"));
@@ -49,6 +63,11 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
     let answer = Answer::new(format!(
         "the last stable offset of {place} is {stable}; read_committed hides the {held} records up to {end}"
     ));
+    if facts.has_moved {
+        return Answer::new(format!(
+            "the last stable offset of {place} was {stable}, and has moved on since"
+        ));
+    }
     let Some(open) = &facts.open else {
         return answer.because(
             Cause::new("a transaction has just ended, or its end is not replicated yet")
@@ -56,8 +75,18 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
                 .next(format!("ask again; if it stays so: vltava why isr {place}")),
         );
     };
+    if let Some(known @ Known { since: Some(since), .. }) = &open.known
+        && known.will_end_it()
+        && now - since < facts.usual_ms.min(known.timeout_ms)
+    {
+        let age = span(now - since);
+        return Answer::new(format!(
+            "{}; the transaction of '{}' began only {age} ago",
+            answer.state, known.id
+        ));
+    }
     let (producer, start) = (open.producer_id, open.start);
-    let quiet = span(now - open.last_write);
+    let quiet = span(now.saturating_sub(open.last_write));
     let seen = format!("producer {producer} began at offset {start}, and last wrote {quiet} ago");
     answer.because(cause(facts, open).seen(seen))
 }
@@ -65,9 +94,7 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
 fn cause(facts: &Facts, open: &Open) -> Cause {
     let place = &facts.place;
     let known = open.known.as_ref();
-    let Some(known) =
-        known.filter(|known| known.has_partition || known.state.starts_with("Prepare"))
-    else {
+    let Some(known) = known.filter(|known| known.will_end_it()) else {
         let why = match known {
             Some(known) => format!(
                 "the coordinator's transaction of '{}' ({}) does not include {place}",
@@ -75,7 +102,13 @@ fn cause(facts: &Facts, open: &Open) -> Cause {
             ),
             None => "no coordinator lists a transaction of this producer".to_owned(),
         };
-        let left_ms = open.last_write.saturating_add(TRANSACTION_TIMEOUT_MAX_MS) - facts.now;
+        if known.is_none() && !facts.sees_all {
+            return Cause::new("a transaction is open, and its state is unknown").seen(why).next(
+                "ask as a user who may describe all transactional ids, while all coordinators run",
+            );
+        }
+        let left_ms =
+            open.last_write.saturating_add(TRANSACTION_TIMEOUT_MAX_MS).saturating_sub(facts.now);
         if known.is_none() && left_ms > 0 {
             // Do not advise an abort yet: if the coordinator still commits the transaction, only this partition would
             // lose its records.
@@ -103,11 +136,16 @@ fn cause(facts: &Facts, open: &Open) -> Cause {
         .next("look for partitions without a leader: vltava cluster status");
     }
     let cause = Cause::new(format!("the transaction of '{id}' is open")).seen(seen);
-    let end_it =
-        format!("or end it: vltava transactions forceTerminateTransaction --transactionalId {id}");
+    let end_it = format!(
+        "only if its producer is gone, discard its records now: vltava transactions forceTerminateTransaction \
+         --transactionalId {}",
+        quoted(id)
+    );
     match age.map(|age| timeout_ms - age) {
         Some(left) if left > 0 => {
-            cause.next(format!("wait: it is aborted in {} at the latest", span(left))).next(end_it)
+            let cause = cause.next(format!("wait: it is aborted in {} at the latest", span(left)));
+            let still_writes = facts.now.saturating_sub(open.last_write) < facts.usual_ms;
+            if still_writes { cause } else { cause.next(end_it) }
         }
         _ => cause
             .seen(format!("its time-out of {} is over", span(*timeout_ms)))
@@ -131,7 +169,16 @@ mod tests {
         };
         let mut open = Open { producer_id: 5, start: 10, last_write: 45_000, known: None };
         let place = TopicPartition::new("t", 0);
-        let mut facts = Facts { place, stable: 10, end: 30, open: None, now: 50_000 };
+        let mut facts = Facts {
+            place,
+            stable: 10,
+            end: 30,
+            open: None,
+            has_moved: false,
+            sees_all: true,
+            usual_ms: 8_000,
+            now: 50_000,
+        };
         change(&mut facts, &mut open, &mut known);
         open.known = Some(known).filter(|known| !known.id.is_empty());
         facts.open = Some(open).filter(|open| open.start >= 0);
@@ -148,6 +195,18 @@ mod tests {
         assert!(next.contains("broker 2, which should have aborted it"), "{next}");
         let (cause, _) = told(|_, _, known| known.state = "PrepareCommit".to_owned());
         assert!(cause.ends_with("a partition lacks its marker"));
+    }
+
+    #[test]
+    fn a_transaction_that_may_be_alive_is_left_alone() {
+        assert!(!told(|_, _, _| ()).1.contains("vltava transactions"));
+        assert_eq!(told(|facts, _, _| facts.usual_ms = TRANSACTION_USUAL_MS).0, "");
+        let hidden = told(|facts, _, known| {
+            known.id.clear();
+            facts.sees_all = false;
+            facts.now += TRANSACTION_TIMEOUT_MAX_MS;
+        });
+        assert_eq!(hidden.0, "a transaction is open, and its state is unknown");
     }
 
     #[test]

@@ -6,10 +6,10 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::own::why::group::{Client, Generation};
-use crate::own::why::lag::owner;
 use vltava_client::admin::groups::{Group, Member};
 use vltava_client::consumer::Chunk;
 use vltava_client::offsets::{LATEST, list_offset};
+use vltava_client::why::owner;
 use vltava_client::{ClientError, Cluster, fetch};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::java::partition_for;

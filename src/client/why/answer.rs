@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use serde_json::{Value, json};
 
 use vltava_protocol::text::OnOneLine;
+use vltava_protocol::types::Millis;
 
 /// The most lines of evidence that the text has for one cause.
 const EVIDENCE_MAX: usize = 10;
@@ -13,26 +14,34 @@ const NAMED_MAX: usize = 50;
 
 /// The answer to a question. Without causes nothing is wrong.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Answer {
-    pub(crate) state: String,
-    pub(crate) causes: Vec<Cause>,
+pub struct Answer {
+    /// What is the case.
+    pub state: String,
+    /// What is wrong.
+    pub causes: Vec<Cause>,
+    /// Events that concern the question, the oldest first.
+    pub history: Vec<String>,
 }
 
+/// Something that is wrong.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Cause {
-    pub(crate) what: String,
+pub struct Cause {
+    /// The cause in a few words.
+    pub what: String,
     /// Observed values, and since when they hold.
-    pub(crate) evidence: Vec<String>,
+    pub evidence: Vec<String>,
     /// Steps to take, or commands.
-    pub(crate) next: Vec<String>,
+    pub next: Vec<String>,
 }
 
 impl Cause {
-    pub(crate) fn new(what: impl Into<String>) -> Self {
+    /// A cause without evidence or steps.
+    pub fn new(what: impl Into<String>) -> Self {
         Self { what: what.into(), ..Self::default() }
     }
 
-    pub(crate) fn seen(mut self, evidence: impl Into<String>) -> Self {
+    /// Adds evidence.
+    pub fn seen(mut self, evidence: impl Into<String>) -> Self {
         self.evidence.push(evidence.into());
         self
     }
@@ -50,7 +59,8 @@ impl Cause {
         }
     }
 
-    pub(crate) fn next(mut self, step: impl Into<String>) -> Self {
+    /// Adds a step.
+    pub fn next(mut self, step: impl Into<String>) -> Self {
         self.next.push(step.into());
         self
     }
@@ -65,12 +75,13 @@ fn about_partitions(line: &str) -> Option<(&str, &str)> {
 }
 
 impl Answer {
-    pub(crate) fn new(state: impl Into<String>) -> Self {
-        Self { state: state.into(), causes: Vec::new() }
+    /// An answer without causes.
+    pub fn new(state: impl Into<String>) -> Self {
+        Self { state: state.into(), ..Self::default() }
     }
 
     /// Adds a cause to the answer. The evidence of equal causes is merged.
-    pub(crate) fn because(mut self, cause: Cause) -> Self {
+    pub fn because(mut self, cause: Cause) -> Self {
         match self.causes.iter_mut().find(|known| known.what == cause.what) {
             Some(known) => {
                 cause.evidence.into_iter().for_each(|line| known.add_evidence(line));
@@ -84,7 +95,7 @@ impl Answer {
     }
 
     /// The answer as text. Writing to a string cannot fail.
-    pub(crate) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         // Only the healer's state has further lines, which are indented.
         let lines = self.state.split("\n  ").map(|line| OnOneLine(line).to_string());
         let mut text = format!("{}\n", Vec::from_iter(lines).join("\n  "));
@@ -101,16 +112,46 @@ impl Answer {
                 let _ = writeln!(text, "  next: {}", OnOneLine(step));
             }
         }
+        if self.causes.is_empty() {
+            text.push_str("nothing is wrong\n");
+        }
+        if !self.history.is_empty() {
+            text.push_str("\nhistory:\n");
+        }
+        for line in &self.history {
+            let _ = writeln!(text, "  {line}");
+        }
         text
     }
 
     /// The answer as JSON.
-    pub(crate) fn json(&self) -> Value {
+    pub fn json(&self) -> Value {
         let cause = |cause: &Cause| json!({"cause": cause.what, "evidence": cause.evidence, "next": cause.next});
         json!({
             "state": self.state,
+            "history": self.history,
             "causes": self.causes.iter().map(cause).collect::<Vec<_>>(),
         })
+    }
+}
+
+/// A span of time in its largest unit: `40 s`, `12 min`.
+pub fn span(ms: Millis) -> String {
+    match ms.max(0) / 1000 {
+        0 => format!("{} ms", ms.max(0)),
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7_200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// Quotes a word for a shell.
+pub fn quoted(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:/@=,".contains(c);
+    match !text.is_empty() && text.chars().all(is_plain) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
     }
 }
 

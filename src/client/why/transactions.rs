@@ -1,0 +1,132 @@
+//! The transaction that holds the last stable offset of a partition.
+
+use std::time::Duration;
+
+use super::answer::Answer;
+use super::lso::{Facts, Known, Open, explain};
+use crate::admin::topics;
+use crate::admin::transactions::{of_producers, producers_request};
+use crate::offsets::{LATEST, list_offset};
+use crate::{ClientError, Cluster};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, TRANSACTION_TOPIC, TopicPartition};
+use vltava_protocol::wire::messages::describe_producers::ProducerState;
+use vltava_protocol::wire::messages::describe_transactions::DescribeTransactionsRequest;
+
+/// The time that followers get to replicate the end of a transaction.
+const REPLICATION: Duration = Duration::from_secs(2);
+
+/// Explains the last stable offset of a partition. A transaction that is younger than `usual_ms` is no cause.
+pub async fn lso(
+    cluster: &mut Cluster,
+    place: &TopicPartition,
+    usual_ms: Millis,
+) -> Result<Answer, ClientError> {
+    Ok(explain(&cluster.retry(async |cluster| collect(cluster, place, usual_ms).await).await?))
+}
+
+async fn collect(
+    cluster: &mut Cluster,
+    place: &TopicPartition,
+    usual_ms: Millis,
+) -> Result<Facts, ClientError> {
+    topics::refresh(cluster, [place]).await?;
+    // Read the end offset last, so that it is never below the stable offset.
+    let stable = list_offset(cluster, place, LATEST, 1).await?;
+    let end = list_offset(cluster, place, LATEST, 0).await?;
+    let open = if stable < end { earliest(cluster, place).await? } else { None };
+    if stable < end && open.is_none() {
+        tokio::time::sleep(REPLICATION).await;
+    }
+    let is_unlisted = open.as_ref().is_some_and(|open| open.known.is_none());
+    let sees_all = is_unlisted && sees_all_transactions(cluster).await?;
+    let has_moved = list_offset(cluster, place, LATEST, 1).await? > stable;
+    let now = Clock::System.now();
+    Ok(Facts { place: place.clone(), stable, end, open, has_moved, sees_all, usual_ms, now })
+}
+
+async fn earliest(
+    cluster: &mut Cluster,
+    place: &TopicPartition,
+) -> Result<Option<Open>, ClientError> {
+    let all = producers(cluster, place).await?;
+    let with_start = all.into_iter().filter(|state| state.current_txn_start_offset >= 0);
+    let Some(state) = with_start.min_by_key(|state| state.current_txn_start_offset) else {
+        return Ok(None);
+    };
+    let listed = of_producers(cluster, vec![state.producer_id]).await?.remove(&state.producer_id);
+    let known = listed.map(|(coordinator, found)| Known {
+        has_partition: found
+            .topics
+            .iter()
+            .any(|it| it.topic == place.topic && it.partitions.contains(&place.partition)),
+        id: found.transactional_id,
+        coordinator,
+        state: found.transaction_state,
+        since: Some(found.transaction_start_time_ms).filter(|since| *since >= 0),
+        timeout_ms: i64::from(found.transaction_timeout_ms),
+    });
+    // Check again: a transaction that has ended meanwhile is unknown to its coordinator, but does not hang.
+    Ok(is_among(&producers(cluster, place).await?, &state).then_some(Open {
+        producer_id: state.producer_id,
+        start: state.current_txn_start_offset,
+        last_write: state.last_timestamp,
+        known,
+    }))
+}
+
+/// Whether the open transaction of `state` is among those of another reading.
+fn is_among(all: &[ProducerState], state: &ProducerState) -> bool {
+    let id = |one: &ProducerState| (one.producer_id, one.current_txn_start_offset);
+    all.iter().any(|one| id(one) == id(state))
+}
+
+async fn producers(
+    cluster: &mut Cluster,
+    place: &TopicPartition,
+) -> Result<Vec<ProducerState>, ClientError> {
+    let leader = cluster.leader(&place.topic, place.partition).unwrap_or(-1);
+    let request = producers_request(std::slice::from_ref(place));
+    let topics = cluster.node(leader).await?.ask(&request).await?.topics;
+    let found = topics.into_iter().flat_map(|topic| topic.partitions).next();
+    let found = found
+        .ok_or_else(|| ClientError::Protocol("the response lacks the partition".to_owned()))?;
+    ClientError::check(found.error_code, found.error_message)?;
+    Ok(found.active_producers)
+}
+
+/// Whether all coordinators run, and this user may describe any transactional id. Otherwise a transaction that nobody
+/// lists may be alive, however old the timestamps are that its producer has chosen.
+pub async fn sees_all_transactions(cluster: &mut Cluster) -> Result<bool, ClientError> {
+    let topics = cluster.metadata(Some(&[TRANSACTION_TOPIC.to_owned()]), false).await?.topics;
+    if topics.iter().flat_map(|topic| &topic.partitions).any(|one| one.leader_id < 0) {
+        return Ok(false);
+    }
+    // Only a permission for all ids covers this name.
+    let request = DescribeTransactionsRequest {
+        transactional_ids: vec!["*".to_owned()],
+        ..Default::default()
+    };
+    let states = cluster.any().await?.ask(&request).await?.transaction_states;
+    Ok(states
+        .iter()
+        .all(|it| it.error_code != ErrorCode::TransactionalIdAuthorizationFailed.code()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_next_transaction_of_a_producer_is_another_one() {
+        let state = |producer_id, current_txn_start_offset| ProducerState {
+            producer_id,
+            current_txn_start_offset,
+            ..Default::default()
+        };
+        let now = [state(4, 10), state(5, 30)];
+        assert!(is_among(&now, &state(5, 30)));
+        assert!(!is_among(&now, &state(5, 10)), "it has ended");
+    }
+}

@@ -1,0 +1,171 @@
+//! Watches the offsets of a group until its commits show whether it keeps up.
+
+use std::collections::BTreeSet;
+use std::ops::{ControlFlow, RangeInclusive};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::lag::{Facts, explain, is_decided, owner};
+use super::progress::{PATIENCE, Reading, Sample};
+use super::{Answer, TRANSACTION_USUAL_MS, lso, recall};
+use crate::admin::groups::Group;
+use crate::admin::partitions::known_offsets;
+use crate::admin::topics;
+use crate::consumer::Chunk;
+use crate::offsets::{EARLIEST, LATEST, committed};
+use crate::{ClientError, Cluster, fetch};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::events::{Event, Kind, Question};
+use vltava_protocol::types::{Millis, Offset, TopicPartition};
+use vltava_protocol::wire::messages::fetch::FetchRequest;
+
+/// The most samples of a partition, and the shortest time between two.
+const SAMPLES_MAX: u32 = 65;
+const PAUSE: Duration = Duration::from_secs(1);
+/// The most partitions whose transactions are explained, and the most topics whose history is read.
+const EXPLAINED_MAX: usize = 5;
+/// The most partitions in which a watch finds a record behind the commit before it stops looking.
+const FETCHED_MAX: usize = 50;
+const FETCH_BYTES: i32 = 64 << 10;
+
+fn millis(time: Duration) -> Millis {
+    Millis::try_from(time.as_millis()).unwrap_or(Millis::MAX)
+}
+
+/// Explains the lag of a group after a watch whose length is within `time`.
+pub async fn lag(
+    cluster: &mut Cluster,
+    group: &Group,
+    time: RangeInclusive<Duration>,
+) -> Result<Answer, ClientError> {
+    let mut facts = partitions_of(cluster, group).await?;
+    facts.patience_ms = millis(PATIENCE.max(*time.end()));
+    let began = Instant::now();
+    sample(cluster, &mut facts, 0).await?;
+    find_voids(cluster, &mut facts).await;
+    let mut over = Duration::ZERO;
+    while !facts.partitions.is_empty()
+        && (over < *time.start() || over < *time.end() && !is_decided(&facts))
+    {
+        sleep(PAUSE.max(*time.end() / SAMPLES_MAX)).await;
+        over = began.elapsed();
+        sample(cluster, &mut facts, millis(over)).await?;
+    }
+    if facts.has_commits() {
+        find_voids(cluster, &mut facts).await;
+    }
+    let mut held = Vec::from_iter(facts.partitions.iter().filter(|(_, it)| it.is_at_transaction()));
+    held.sort_by_key(|(_, it)| (!it.is_overdue(facts.patience_ms), -it.lag()));
+    for (place, _) in held.into_iter().take(EXPLAINED_MAX) {
+        if let Ok(found) = lso(cluster, place, TRANSACTION_USUAL_MS).await {
+            facts.transactions.insert(place.clone(), found.causes);
+        }
+    }
+    Ok(explain(&facts).after(&history(cluster, &facts).await))
+}
+
+async fn partitions_of(cluster: &mut Cluster, group: &Group) -> Result<Facts, ClientError> {
+    let mut facts = Facts {
+        group: group.name.clone(),
+        members: group.members.len(),
+        is_rebalancing: !group.members.is_empty() && group.state != "Stable",
+        ..Facts::default()
+    };
+    let mut used = Vec::from_iter(committed(cluster, &group.name, None).await?.into_keys());
+    used.extend(group.members.iter().flat_map(|member| member.partitions()));
+    // All partitions of these topics count: a member may have ended before its first commit in one.
+    for topic in topics::refresh(cluster, &used).await? {
+        let name = topic.name.unwrap_or_default();
+        let all =
+            topic.partitions.iter().map(|one| TopicPartition::new(&name, one.partition_index));
+        facts.partitions.extend(all.map(|place| (place, Reading::default())));
+    }
+    for member in &group.members {
+        for place in member.partitions() {
+            let name = Some(owner(&member.client_id, &member.host));
+            facts.partitions.entry(place).and_modify(|reading| reading.owner = name);
+        }
+    }
+    Ok(facts)
+}
+
+/// Adds a sample to each partition whose leader answers.
+async fn sample(
+    cluster: &mut Cluster,
+    facts: &mut Facts,
+    at_ms: Millis,
+) -> Result<(), ClientError> {
+    let since = Clock::System.now().saturating_sub(facts.patience_ms).max(0);
+    let places = Vec::from_iter(facts.partitions.keys().cloned());
+    let ask = async |cluster: &mut Cluster| {
+        topics::refresh(cluster, &places).await?;
+        Ok([
+            known_offsets(cluster, places.clone(), EARLIEST, 0).await?,
+            known_offsets(cluster, places.clone(), LATEST, 1).await?,
+            known_offsets(cluster, places.clone(), LATEST, 0).await?,
+            known_offsets(cluster, places.clone(), since, 0).await?,
+        ])
+    };
+    let [starts, stables, ends, recent] = cluster.retry(ask).await?;
+    // The commits come last, so that records that are deleted after their commit do not seem lost.
+    let commits = committed(cluster, &facts.group, None).await?;
+    for (place, reading) in &mut facts.partitions {
+        let found = [&starts, &stables, &ends].map(|all| all.get(place).copied());
+        let [Some(start), Some(stable), Some(end)] = found else { continue };
+        let committed = commits.get(place).map(|one| one.offset);
+        reading.samples.push(Sample { at_ms, committed, stable, end });
+        reading.start = start;
+        reading.old_until = recent.get(place).map_or(0, |at| if *at < 0 { end } else { *at });
+    }
+    Ok(())
+}
+
+/// Looks whether the lag that would be blamed begins with offsets that give a consumer no record.
+async fn find_voids(cluster: &mut Cluster, facts: &mut Facts) {
+    let mut behind =
+        Vec::from_iter(facts.partitions.iter_mut().filter(|(_, it)| {
+            !it.keeps_up() && (it.lag() == 1 || it.is_overdue(facts.patience_ms))
+        }));
+    behind.sort_by_key(|(_, reading)| reading.lag());
+    let mut left = FETCHED_MAX;
+    for (place, reading) in behind {
+        let from = reading.last().committed.unwrap_or(0).max(reading.start);
+        reading.void = from..next_record(cluster, place, from).await.unwrap_or(from);
+        left -= usize::from(reading.void.is_empty());
+        if left == 0 {
+            break;
+        }
+    }
+}
+
+/// The offset up to which a consumer of committed records gets nothing; none for a user who may not read.
+async fn next_record(
+    cluster: &mut Cluster,
+    place: &TopicPartition,
+    from: Offset,
+) -> Option<Offset> {
+    let wanted = cluster.target(place).read_from(from, FETCH_BYTES);
+    let request = FetchRequest { isolation_level: 1, ..fetch::request([wanted]) };
+    let leader = cluster.node(cluster.leader(&place.topic, place.partition)?).await.ok()?;
+    let found = fetch::send(&*leader, &request).await.ok()?.pop()?;
+    let chunk = Chunk::new(place.clone(), from, found.records?).without(found.aborted_transactions);
+    let mut first = None;
+    let end = chunk.records_within(4 << 20, |_, record| {
+        first = Some(record.offset);
+        ControlFlow::Break(())
+    });
+    first.or(end.ok())
+}
+
+/// The group's events, and the changes that may have deleted its records.
+async fn history(cluster: &mut Cluster, facts: &Facts) -> Vec<Event> {
+    let overtaken = facts.partitions.iter().filter(|(_, reading)| reading.deleted() > 0);
+    let topics = BTreeSet::from_iter(overtaken.map(|(place, _)| place.topic.clone()));
+    let of_topic = |topic| Question { topic: Some(topic), ..Question::default() };
+    let mut questions = vec![Question { group: Some(facts.group.clone()), ..Question::default() }];
+    questions.extend(topics.into_iter().take(EXPLAINED_MAX).map(of_topic));
+    let is_change =
+        |it: &Event| it.group.is_empty() && matches!(it.kind, Kind::Setting | Kind::Data);
+    recall(cluster, questions, |event| event.group == facts.group || is_change(event)).await
+}
