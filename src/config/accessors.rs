@@ -380,6 +380,7 @@ accessors! {
     pub logging_format: text = "logging.format";
     pub(super) metrics_prometheus_listener_text: text = "metrics.prometheus.listener";
     pub console_broker_listener: text = "console.broker.listener";
+    pub console_cluster_name: text = "console.cluster.name";
     pub console_host_names: list = "console.host.names";
     pub(super) strimzi_agent_listener_text: text = "strimzi.agent.listener";
     pub(super) console_listener_text: text = "console.listener";

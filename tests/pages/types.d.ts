@@ -38,8 +38,10 @@ interface Question {
 
 interface Session {
   login: boolean; passwords: boolean; tokens: boolean; signOn: string | null;
-  user: string | null; groups: string[] | null; token: string | null; version: string;
+  user: string | null; groups: string[] | null; token: string | null; version: string; cluster: string | null;
 }
+interface ClusterEvent { time: Long; kind: string; text: string }
+interface Why { causes: { cause: string; evidence: string[]; next: string[] }[]; history: string[] }
 interface Actor {
   name: string; state: string; uptime_ms: number | null; detail: string | null; restarts: number; children: Actor[];
 }
@@ -129,7 +131,7 @@ interface Client {
 }
 interface Transaction {
   topic: string; partition: number; producerId: Long; transactionalId: string | null;
-  startOffset: Long; lastTimestamp: Long; hangs: boolean;
+  startOffset: Long; lastTimestamp: Long; hangs: boolean; isLong: boolean; ageMs: Long | null;
 }
 
 interface MirrorPartition {
@@ -184,6 +186,8 @@ interface Answers {
   "schema-configure": unknown;
   "groups": { groups: Group[] };
   "group": { state: string; coordinator: number; assignor: string | null; members: Member[]; offsets: GroupOffset[] };
+  "group-why": Why;
+  "events": { events: ClusterEvent[]; gaps: string[] };
   "group-reset": ResetPlan;
   "group-delete": unknown;
   "counters": Counters;
@@ -204,6 +208,7 @@ interface Answers {
   "clients": { clients: Client[]; since: Long; unknownBrokers: Record<string, string> };
   "transactions": { open: Transaction[] };
   "transaction-abort": unknown;
+  "transaction-end": unknown;
   "acts": { acts: Act[]; notes: string[]; windowMs: number };
   "act-undo": { plan: UndoPlan; done: boolean };
   "mirrors": { mirrors: Mirror[] };

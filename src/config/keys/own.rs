@@ -20,6 +20,8 @@ pub static OWN: &[Key] = keys! {
     "console.broker.listener": String = "", Any, Low, ReadOnly,
         "The broker listener whose users may log in to the console. Empty: the first one whose users have passwords, \
          else tokens, or any if none has users.";
+    "console.cluster.name": String = "", Any, Low, ReadOnly,
+        "The cluster's name in the header of the console. Empty: the cluster's id.";
     "console.host.names": List = "", List, Low, ReadOnly,
         "The names by which browsers may reach the console, besides addresses and localhost.";
     "console.listener": String = "", Endpoint, Medium, ReadOnly,

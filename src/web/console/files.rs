@@ -51,6 +51,8 @@ static FILES: &[File] = files! {
     "/topic.js", SCRIPT, "topic.js";
     "/messages.js", SCRIPT, "messages.js";
     "/send.js", SCRIPT, "send.js";
+    "/events.js", SCRIPT, "events.js";
+    "/why.js", SCRIPT, "why.js";
     "/lag.js", SCRIPT, "lag.js";
     "/record.js", SCRIPT, "record.js";
     "/schemas.js", SCRIPT, "schemas.js";

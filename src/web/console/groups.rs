@@ -1,6 +1,7 @@
 //! Groups: the list, the members and offsets of one, and its deletion.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -9,10 +10,10 @@ use super::fault::Fault;
 use super::lag::Lag;
 use super::topics::offsets;
 use crate::members;
-use vltava_client::Cluster;
 use vltava_client::admin::groups::{self, Group, Member, listed};
 use vltava_client::admin::topics;
 use vltava_client::offsets::{EARLIEST, LATEST, committed};
+use vltava_client::{Cluster, why};
 use vltava_protocol::types::TopicPartition;
 use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
 
@@ -79,6 +80,13 @@ pub(super) async fn describe(cluster: &mut Cluster, asked: &Named) -> Result<Val
         "members": members.iter().map(shown).collect::<Vec<_>>(),
         "offsets": rows.collect::<Vec<_>>(),
     }))
+}
+
+/// The answer of `vltava why lag`, after a watch that is short enough for a page.
+pub(super) async fn explain(cluster: &mut Cluster, asked: &Named) -> Result<Value, Fault> {
+    let (_, found) = members::find(cluster, &asked.group).await?;
+    let group = members::describe(cluster, &found, true).await?;
+    Ok(Box::pin(why::lag(cluster, &group, Duration::ZERO..=Duration::from_secs(1))).await?.json())
 }
 
 fn shown(member: &Member) -> Value {

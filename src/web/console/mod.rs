@@ -22,12 +22,14 @@
 //! | name | asks with | answer |
 //! |---|---|---|
 //! | `session` | | `login` (if one is needed), `passwords`, `tokens`, `signOn`, `user`, `groups`, `token`, `version` |
+//! | | | `cluster`: its name, or else its id |
 //! | `sign-on` | | `url` of the identity provider's page, and the `attempt` that the tab keeps |
 //! | `login` | `user` and `password`; `token`; or `returned` with `code`, `state` and `attempt` | as `session` |
 //! | `logout` | | `provider`: the page that logs out there too, if there is one |
 //! | `cluster` | | `id`, `controller`, `node`, `brokers`, `quorum` or why there is none |
 //! | `disks` | | `brokers` with their log directories, `topics` with the bytes of all replicas |
 //! | `healer` | | `lines`: the healer's state and decisions, each with `kind`, `reason` and `detail` |
+//! | `events` | `since`, [`until`, `topic`, `group`, `broker`, `user`] | as `vltava events --json` |
 //! | `actors` | | the actors of this node as a tree |
 //! | `topics` | | `topics` with the number of partitions, and of those that lack replicas or a leader |
 //! | `topic` | `topic` | its partitions with leaders, replicas and offsets |
@@ -56,6 +58,7 @@
 //! | `schema-configure` | \[`subject`\], `setting` (compatibility, mode), `value`: null inherits | |
 //! | `groups` | | `groups` with type, state and coordinator |
 //! | `group` | `group` | its members, and its offsets by partition |
+//! | `group-why` | `group` | as `vltava why lag --json` |
 //! | `group-reset` | `group`, [`topic`, `partition`], `to`, \[`at`\], `apply` | `offsets`: the old and the new ones |
 //! | `group-delete` | `group` | |
 //! | `counters` | | `topics`: the records of each; `groups`: the lag of each, by topic; null if unknown; `age` in ms |
@@ -71,7 +74,7 @@
 //! | `clients` | `topic`, or nothing | as `vltava clients --json` |
 //! | `tables` | | as `vltava tables --json` |
 //! | `transactions` | | `open`: transactions of partitions, and whether a coordinator knows them |
-//! | `transaction-abort` | one of `open` | |
+//! | `transaction-abort`, `transaction-end` | one of `open` | |
 //! | `acts` | | as `vltava undo --json` |
 //! | `act-undo` | `id`, perhaps `name`, and the `confirmed` plan | `plan`, and whether it is `done` |
 //! | `mirrors` | | `mirrors`: the links to other clusters, with their topics and partitions |

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::fault::Fault;
+use super::fault::{Fault, check};
 use super::topics::{found, offsets};
+use crate::members;
 use vltava_client::Cluster;
 use vltava_client::admin::topics;
 use vltava_client::offsets::{Committer, EARLIEST, LATEST, commit, committed};
 use vltava_protocol::collect::CollectMap;
+use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
@@ -59,6 +61,14 @@ fn target(
 }
 
 pub(super) async fn reset(cluster: &mut Cluster, asked: &Asked) -> Result<Value, Fault> {
+    if let Ok((_, group)) = members::find(cluster, &asked.group).await
+        && !group.group_state.eq_ignore_ascii_case("empty")
+    {
+        check(
+            ErrorCode::NonEmptyGroup.code(),
+            Some("The group has members. Stop them first.".to_owned()),
+        )?;
+    }
     let old = committed(cluster, &asked.group, None).await?;
     let mut places: Vec<TopicPartition> = match &asked.topic {
         Some(name) => {
@@ -77,6 +87,13 @@ pub(super) async fn reset(cluster: &mut Cluster, asked: &Asked) -> Result<Value,
         Target::Time => offsets(cluster, places.iter().cloned(), asked.at).await?,
         _ => BTreeMap::new(),
     };
+    // A failed search for the time must not pass for "no record since then", which moves the group to the end.
+    if let Some(place) = ends.keys().find(|it| asked.to == Target::Time && !since.contains_key(it))
+    {
+        return Err(Fault::unavailable(format!(
+            "{place} has not told its offset at that time. Try again."
+        )));
+    }
     let new: BTreeMap<_, _> = places
         .into_iter()
         .filter_map(|place| {

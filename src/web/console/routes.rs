@@ -11,7 +11,7 @@ use super::{
     undo,
 };
 use crate::local_registry::Schemas;
-use vltava_client::Cluster;
+use vltava_client::{Cluster, events};
 
 /// Answers a call with the rights of the user that `cluster` acts for. `known` has that user's schemas, if the
 /// cluster has a registry.
@@ -29,6 +29,7 @@ pub(super) async fn answer(
         "troubles" => brokers::problems(cluster).await,
         "health" => brokers::health(cluster).await,
         "healer" => brokers::healer(cluster).await,
+        "events" => Ok(events::json(&events::read(cluster, &read(body)?).await?)),
         "actors" => brokers::actors(cluster, node).await,
         "topics" => topics::list(cluster).await,
         "topic" => topics::describe(cluster, &read(body)?).await,
@@ -57,6 +58,7 @@ pub(super) async fn answer(
         "schema-configure" => schema_changes::configure(registry()?, read(body)?).await,
         "groups" => groups::list(cluster).await,
         "group" => groups::describe(cluster, &read(body)?).await,
+        "group-why" => groups::explain(cluster, &read(body)?).await,
         "group-details" => details::of_groups(cluster, &read(body)?).await,
         "group-reset" => reset::reset(cluster, &read(body)?).await,
         "group-delete" => groups::delete(cluster, &read(body)?).await,
@@ -74,6 +76,7 @@ pub(super) async fn answer(
         "clients" => clients::list(cluster, read(body)?).await,
         "transactions" => transactions::list(cluster, node.clock.now()).await,
         "transaction-abort" => transactions::abort(cluster, &read(body)?, node.clock.now()).await,
+        "transaction-end" => transactions::end(cluster, &read(body)?, node.clock.now()).await,
         "acts" => undo::list(cluster).await,
         "act-undo" => undo::undo(cluster, &read(body)?).await,
         "mirrors" => mirrors::list(cluster).await,
@@ -98,7 +101,7 @@ pub(super) fn memory(name: &str) -> usize {
     match name {
         "messages" | "message" | "schemas" | "schema" | "schema-check" | "permissions" | "acts"
         | "act-undo" | "masks" | "message-send" | "message-send-again" | "message-schemas"
-        | "message-sample" | "clients" | "tables" => 24 << 20,
+        | "message-sample" | "clients" | "tables" | "events" | "group-why" => 24 << 20,
         _ => 2 << 20,
     }
 }

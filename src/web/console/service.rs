@@ -295,7 +295,10 @@ impl Service {
             }
         };
         let groups = |one: &Session| Value::from_iter(one.login().principal.groups().names());
+        let context = self.node.registry.context();
+        let name = context.config.load().console_cluster_name().to_owned();
         json!({
+            "cluster": session.map(|_| if name.is_empty() { &context.cluster_id } else { &name }),
             "login": gate.needs_login(),
             "passwords": gate.takes_passwords,
             "tokens": gate.takes_tokens,

@@ -2,23 +2,23 @@
 //!
 //! A transaction that no coordinator knows hangs: it holds back `read_committed` consumers until somebody aborts it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::fault::{Fault, check};
+use super::fault::Fault;
 use super::groups::named;
 use super::topics::found;
 use vltava_client::Cluster;
 use vltava_client::admin::transactions;
+use vltava_client::cluster::CoordinatorKind;
+use vltava_client::why::{TRANSACTION_USUAL_MS, sees_all_transactions};
 use vltava_protocol::types::{
     Millis, NodeId, Offset, PartitionId, TRANSACTION_TIMEOUT_MAX_MS, TopicPartition,
 };
-use vltava_protocol::wire::messages::describe_transactions::{
-    DescribeTransactionsRequest, TransactionState,
-};
-use vltava_protocol::wire::messages::list_transactions::ListTransactionsRequest;
+use vltava_protocol::wire::messages::describe_transactions::TransactionState;
+use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
 
 /// An open transaction in one partition.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -46,24 +46,35 @@ impl Open {
 fn hangs(one: &Open, owner: Option<&TransactionState>, now: Millis) -> bool {
     let Some(owner) = owner else { return now - one.last_timestamp > TRANSACTION_TIMEOUT_MAX_MS };
     let mut topics = owner.topics.iter().filter(|topic| topic.topic == one.topic);
-    !topics.any(|topic| topic.partitions.contains(&one.partition))
+    // A coordinator that writes the markers no longer lists the partitions that have theirs.
+    !owner.transaction_state.starts_with("Prepare")
+        && !topics.any(|topic| topic.partitions.contains(&one.partition))
 }
 
 pub(super) async fn list(cluster: &mut Cluster, now: Millis) -> Result<Value, Fault> {
     let open = open(cluster).await?;
     let known = match open.is_empty() {
         true => BTreeMap::new(),
-        false => known(cluster, open.iter().map(|one| one.producer_id).collect()).await?,
+        false => {
+            transactions::of_producers(cluster, open.iter().map(|one| one.producer_id).collect())
+                .await?
+        }
     };
+    let has_unlisted = open.iter().any(|one| !known.contains_key(&one.producer_id));
+    let sees_all = has_unlisted && sees_all_transactions(cluster).await?;
     // Check again: a transaction that has ended meanwhile is unknown to its coordinator, but does not hang.
     let still = self::open(cluster).await?;
     let rows = open.iter().map(|one| {
-        let owner = known.get(&one.producer_id);
+        let owner = known.get(&one.producer_id).map(|(_, state)| state);
         let mut row = json!(one);
         row["transactionalId"] = json!(owner.map(|state| &state.transactional_id));
         row["timeoutMs"] = json!(owner.map(|state| state.transaction_timeout_ms));
         let is_open = still.iter().any(|other| other.is(one));
-        row["hangs"] = json!(is_open && hangs(one, owner, now));
+        row["hangs"] = json!(is_open && (owner.is_some() || sees_all) && hangs(one, owner, now));
+        let since = owner.map(|state| state.transaction_start_time_ms).filter(|since| *since >= 0);
+        row["ageMs"] = json!(since.map(|since| now - since));
+        row["isLong"] =
+            json!(is_open && since.is_some_and(|since| now - since >= TRANSACTION_USUAL_MS));
         row
     });
     Ok(json!({"open": rows.collect::<Vec<_>>()}))
@@ -101,30 +112,27 @@ async fn open(cluster: &mut Cluster) -> Result<Vec<Open>, Fault> {
     Ok(open)
 }
 
-/// The transactions of these producers, as their coordinators know them.
-async fn known(
-    cluster: &mut Cluster,
-    producers: BTreeSet<i64>,
-) -> Result<BTreeMap<i64, TransactionState>, Fault> {
-    let request = ListTransactionsRequest {
-        producer_id_filters: producers.into_iter().collect(),
+/// Has the coordinator abort a transaction that has been open for long, in all of its partitions.
+pub(super) async fn end(cluster: &mut Cluster, asked: &Open, now: Millis) -> Result<Value, Fault> {
+    // Check again, since the page may be stale, and the producer at work on its next transaction.
+    let listed = list(cluster, now).await?;
+    let is_it = |row: &&Value| {
+        row["isLong"] == true && Open::deserialize(*row).is_ok_and(|one| one.is(asked))
+    };
+    let row = listed["open"].as_array().and_then(|open| open.iter().find(is_it));
+    let id = row.and_then(|row| row["transactionalId"].as_str());
+    let id =
+        id.ok_or_else(|| Fault::wrong("This transaction has ended, or has only just begun."))?;
+    let request = InitProducerIdRequest {
+        transactional_id: Some(id.to_owned()),
+        // No transaction follows, and every broker accepts this timeout.
+        transaction_timeout_ms: 1,
+        producer_id: -1,
+        producer_epoch: -1,
         ..Default::default()
     };
-    let mut found = BTreeMap::new();
-    for id in cluster.node_ids().await? {
-        let answer = cluster.ask_coordinators_of(id, &request, |it| it.error_code).await?;
-        check(answer.error_code, None)?;
-        let names = answer.transaction_states.into_iter().map(|state| state.transactional_id);
-        let transactional_ids: Vec<_> = names.collect();
-        if transactional_ids.is_empty() {
-            continue;
-        }
-        let request = DescribeTransactionsRequest { transactional_ids, ..Default::default() };
-        let described = cluster.node(id).await?.ask(&request).await?.transaction_states;
-        let described = described.into_iter().filter(|state| state.error_code == 0);
-        found.extend(described.map(|state| (state.producer_id, state)));
-    }
-    Ok(found)
+    cluster.ask_coordinator(CoordinatorKind::Transaction, id, &request, |it| it.error_code).await?;
+    Ok(json!({}))
 }
 
 /// Ends a transaction in one partition by the marker that its coordinator does not send.

@@ -140,3 +140,34 @@ export function tabs(known, current, ...path) {
     h("a", { href: to(...path, name), "aria-current": name === current && "page" }, title);
   return h("nav", { class: "tabs", "aria-label": "Parts of this page" }, known.map(tab));
 }
+
+/**
+ * Sets controls from the address, and returns a function that writes them there: a search can be kept as a link.
+ * @param {Record<string, Control>} controls
+ * @param {AbortSignal} signal
+ */
+export function keptInAddress(controls, signal) {
+  /** @type {[string, Control & { selectedIndex?: number }, string][]} */
+  const all = Object.entries(controls).map(([name, control]) => [name, control, control.value]);
+  const given = new URLSearchParams(location.hash.split("?")[1]);
+  for (const [name, control, usual] of all.filter(([name]) => given.has(name))) {
+    control.value = /** @type {string} */ (given.get(name));
+    if (control.selectedIndex === -1) control.value = usual;
+  }
+  return () => {
+    const changed = all.filter(([, control, usual]) => control.value !== usual);
+    const query = String(new URLSearchParams(changed.map(([name, control]) => [name, control.value])));
+    if (!signal.aborted) history.replaceState(null, "", location.hash.split("?")[0] + (query && `?${query}`));
+  };
+}
+
+/**
+ * Has the browser save a file.
+ * @param {string} name
+ * @param {BlobPart[]} parts
+ */
+export function save(name, parts) {
+  const address = URL.createObjectURL(new Blob(parts));
+  h("a", { href: address, download: name }).click();
+  URL.revokeObjectURL(address);
+}

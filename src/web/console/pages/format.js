@@ -2,7 +2,10 @@
 
 import { indent } from "./json.js";
 
+export const LONG_MAX = "9223372036854775807";
 const grouped = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
+/** The zone of all times that the pages show. */
+export const ZONE = new Intl.DateTimeFormat().resolvedOptions().timeZone;
 
 /** @param {Maybe<Long>} value */
 export function number(value) {
@@ -36,6 +39,14 @@ export function ascending(a, b) {
  */
 export function count(value, word) {
   return `${number(value)} ${word}${value === 1 ? "" : "s"}`;
+}
+
+/**
+ * Whether the cluster keeps a topic for itself.
+ * @param {Topic} topic
+ */
+export function isInternal(topic) {
+  return topic.internal || topic.name === "_schemas";
 }
 
 /** @param {number} value */
@@ -80,9 +91,10 @@ export function duration(ms) {
  * @param {Maybe<string>} value
  */
 export function inUnits(name, value) {
+  if (value === LONG_MAX) return "no limit";
   const isTime = name.endsWith(".ms");
   if (!isTime && !name.includes(".bytes") || !/^-?\d+$/.test(value ?? "")) return "";
-  if (value === "9223372036854775807" || value === "-1" && name.includes("retention")) return "no limit";
+  if (value === "-1" && name.includes("retention")) return "no limit";
   if (Number(value) < (isTime ? 1000 : 1024)) return "";
   if (!isTime) return bytes(Number(value));
   const [size, unit] = /** @type {[number, string]} */ (
@@ -116,7 +128,7 @@ export function decode(piece) {
  * @param {Uint8Array} data
  * @param {boolean} isPart
  */
-function strictText(data, isPart) {
+export function strictText(data, isPart) {
   try {
     // The cut may have split a letter.
     return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(data, { stream: isPart });

@@ -11,6 +11,7 @@ import { gapsColumn, gapsNotes } from "./lag.js";
 import * as samples from "./samples.js";
 import { table } from "./table.js";
 import { integer, moment } from "./typed.js";
+import { causes, explanation } from "./why.js";
 
 /** No topic has a space in its name. */
 const ALL_TOPICS = "all topics";
@@ -19,9 +20,10 @@ const ALL_TOPICS = "all topics";
  * A group without members is healthy as long as no records wait for it.
  * @param {string} text
  * @param {Maybe<Long>} lag
+ * @param {string} [cause] what holds the group up
  */
-function state(text, lag) {
-  const kind = { stable: "good", empty: /** @type {Long} */ (lag) > 0 ? "warn" : "faint" }[text.toLowerCase()];
+function state(text, lag, cause) {
+  const kind = { stable: cause ? "warn" : "good", empty: /** @type {Long} */ (lag) > 0 ? "warn" : "faint" }[text.toLowerCase()];
   return h("span", { class: kind ?? "warn" }, text);
 }
 
@@ -31,10 +33,16 @@ async function list(signal) {
   const more = details("group-details", () => shown.update(groups));
   /** @param {Group} group */
   const lag = (group) => samples.latest(`lag:${group.group}`);
+  const causeOf = causes(signal, () => shown.update(groups));
+  /** @param {Group} group */
+  const stateWithCause = (group) => {
+    const cause = Number(lag(group)) > 0 && group.state !== "Empty" ? causeOf(group.group) : undefined;
+    return [state(group.state, lag(group), cause), cause && h("div", { class: "warn" }, cause)];
+  };
   /** @type {Column<Group>[]} */
   const columns = [
     { title: "Group", value: (group) => group.group, show: (group) => link(group.group, "groups", group.group) },
-    { title: "State", value: (group) => group.state, show: (group) => state(group.state, lag(group)) },
+    { title: "State", value: (group) => group.state, show: stateWithCause },
     { title: "Members", show: (group) => number(more.of(group.group)?.members), number: true },
     { title: "Topics", value: (group) => samples.topicsOf(group.group).join(", "), show: (group) => topicLinks(samples.topicsOf(group.group)) },
     { title: "Protocol", value: (group) => group.type },
@@ -108,6 +116,8 @@ async function remove(group) {
 async function describe(name) {
   const group = await call("group", { group: name });
   const lag = group.offsets.reduce((sum, row) => sum + BigInt(row.lag ?? 0), 0n);
+  const why = lag > 0 ? await call("group-why", { group: name }).catch((/** @type {Error} */ error) => error) : null;
+  const cause = why instanceof Error ? undefined : why?.causes[0]?.cause;
   const isPartial = group.offsets.some((row) => row.lag === null);
   const topics = [...new Set(group.offsets.map((row) => row.topic))];
   const clients = new Map(group.members.map((member) => [member.id, member.client]));
@@ -138,9 +148,11 @@ async function describe(name) {
   const card = (value, title) => h("div", { class: "card" }, h("strong", {}, value), h("span", {}, title));
   return [
     h("div", { class: "bar" }, h("button", { onclick: () => reset(name, topics) }, "Reset offsets"),
-      h("button", { class: "danger", onclick: () => remove(name) }, "Delete")),
-    h("div", { class: "cards" }, card(state(group.state, lag), "state"), card(number(lag), isPartial ? "lag at least" : "lag"),
-      card(number(group.members.length), "members"), card(group.coordinator, "coordinator"), card(group.assignor || "–", "assignor")),
+      h("button", { class: "danger", onclick: () => remove(name) }, "Delete"),
+      h("a", { class: "right", href: `${to("events")}?${new URLSearchParams({ group: name })}` }, "Events of this group")),
+    h("div", { class: "cards" }, card(state(group.state, lag, cause), "state"), card(number(lag), isPartial ? "lag at least" : "lag"),
+      card(number(group.members.length), group.members.length === 1 ? "member" : "members"), card(group.coordinator, "coordinator"), card(group.assignor || "–", "assignor")),
+    why && explanation(why),
     panel("Offsets", gapsNotes(group.offsets),
       table({ label: `offsets of ${name}`, columns: offsets, rows: group.offsets, empty: "The group has no offsets." })),
     panel("Members", table({ label: `members of ${name}`, columns: members, rows: group.members, empty: "The group has no members." })),

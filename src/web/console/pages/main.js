@@ -12,6 +12,7 @@ import { finishSignOn } from "./sign-on.js";
  */
 const PAGES = {
   "": ["Overview", "./overview.js"],
+  events: ["Events", "./events.js"],
   topics: ["Topics", "./topics.js"],
   schemas: ["Schemas", "./schemas.js"],
   tables: ["Tables", "./tables.js"],
@@ -42,6 +43,7 @@ function header(current) {
   const brand = h("a", { class: "brand", href: "#/" }, h("img", { src: "./icon.svg", alt: "" }), "Vltava");
   /** @type {HTMLElement} */ (document.getElementById("top")).replaceChildren(
     brand,
+    h("span", { class: "cluster tag", title: `Cluster ${known.cluster}` }, known.cluster),
     h("nav", { "aria-label": "Pages" }, Object.entries(PAGES).map(entry)),
     h("div", { class: "user" }, user, h("span", { title: "version" }, known.version)),
   );

@@ -1,9 +1,9 @@
 // The records of a topic: search, read on in both directions, watch new ones, send one.
 
 import { call } from "./api.js";
-import { every, fault, h, note } from "./dom.js";
-import { ascending, count } from "./format.js";
-import { rows } from "./record.js";
+import { every, fault, h, keptInAddress, note } from "./dom.js";
+import { ascending, count, ZONE } from "./format.js";
+import { exportAll, rows } from "./record.js";
 import { send } from "./send.js";
 import { integer, moment } from "./typed.js";
 
@@ -32,26 +32,6 @@ function choice(label, options, onchange) {
  */
 function byTime(a, b) {
   return ascending(a.timestamp, b.timestamp) || a.partition - b.partition || ascending(a.offset, b.offset);
-}
-
-/**
- * Sets controls from the address, and returns a function that writes them there: a search can be kept as a link.
- * @param {Record<string, Control>} controls
- * @param {AbortSignal} signal
- */
-function keptInAddress(controls, signal) {
-  /** @type {[string, Control & { selectedIndex?: number }, string][]} */
-  const all = Object.entries(controls).map(([name, control]) => [name, control, control.value]);
-  const given = new URLSearchParams(location.hash.split("?")[1]);
-  for (const [name, control, usual] of all.filter(([name]) => given.has(name))) {
-    control.value = /** @type {string} */ (given.get(name));
-    if (control.selectedIndex === -1) control.value = usual;
-  }
-  return () => {
-    const changed = all.filter(([, control, usual]) => control.value !== usual);
-    const query = String(new URLSearchParams(changed.map(([name, control]) => [name, control.value])));
-    if (!signal.aborted) history.replaceState(null, "", location.hash.split("?")[0] + (query && `?${query}`));
-  };
 }
 
 /**
@@ -166,9 +146,10 @@ export async function messages(topic, signal) {
   showStart();
   await begin();
   /** @type {[string, boolean?][]} */
-  const titles = [["Partition", true], ["Offset", true], ["Time", true], ["Key"], ["Value"]];
+  const titles = [["Partition", true], ["Offset", true], [`Time (${ZONE})`, true], ["Key"], ["Value"]];
   const head = titles.map(([title, isNumber]) => h("th", { scope: "col", class: isNumber && "number" }, title));
   return [form,
     h("div", { class: "scroll" }, h("table", { class: "records", "aria-label": "records" }, h("thead", {}, h("tr", {}, head)), body)),
-    h("div", { class: "bar" }, older, newer, state)];
+    h("div", { class: "bar" }, older, newer, state,
+      h("button", { class: "right", onclick: () => exportAll(topic, records).catch((error) => note(error.message)) }, "Export this list"))];
 }

@@ -3,11 +3,13 @@
 import { call } from "./api.js";
 import { chart } from "./chart.js";
 import { every, h, later, link, panel } from "./dom.js";
-import { count, duration, number } from "./format.js";
+import { count, duration, isInternal, number } from "./format.js";
 import * as samples from "./samples.js";
 
 /** A mirror that is further behind is named, as by `vltava cluster status`. */
 const LAGGING_MS = 60_000;
+/** The style of a warning that leaves the cluster healthy. */
+const NOTICE = "warn notice";
 /** The states of partitions, each with its style and its words. */
 const LACKS = [
   ["offline", "bad", "without a leader"],
@@ -46,8 +48,14 @@ function mirrorProblems({ name, copier, topics }) {
 function problems(report) {
   /** @param {number} id */
   const node = (id) => (report.brokers.some((one) => one.id === id) ? link(`Broker ${id}`, "brokers", id) : `Controller ${id}`);
-  /** @type {Problem[]} */
-  const found = report.troubles.map((one) => [one.severity === "failing" ? "bad" : "warn", node(one.node), `: ${one.why}.`]);
+  /** @type {Map<string, Problem>} */
+  const troubles = new Map();
+  for (const { node: id, severity, why } of report.troubles) {
+    // What several nodes report is said once.
+    if (troubles.has(why)) troubles.get(why)?.splice(-1, 0, ", ", node(id));
+    else troubles.set(why, [{ failing: "bad", notice: NOTICE }[severity] ?? "warn", node(id), `: ${why}.`]);
+  }
+  const found = [...troubles.values()];
   for (const why of report.unknown) found.push(["warn", `Unknown: ${why}.`]);
   for (const { id } of report.brokers.filter((broker) => !broker.serves)) found.push(["bad", node(id), " does not serve."]);
   for (const { id } of report.quorum?.voters.filter((voter) => voter.silent) ?? []) found.push(["bad", `Controller ${id} is silent.`]);
@@ -81,16 +89,18 @@ async function summary() {
   const [cluster, { topics }, groups, found, { mirrors }] = await Promise.all([
     call("cluster"), call("topics"), call("groups").catch(() => null), call("health").then(problems, unknown),
     call("mirrors").catch(() => ({ mirrors: [] }))]);
-  const visible = topics.filter((topic) => !topic.internal);
+  const visible = topics.filter((topic) => !isInternal(topic));
   const partitions = visible.reduce((sum, topic) => sum + topic.partitions, 0);
   /**
    * @param {string | number | undefined} value
    * @param {string} title
    */
-  const card = (value, title) => h("div", { class: "card" }, h("strong", {}, typeof value === "string" ? value : number(value)), h("span", {}, title));
+  const card = (value, title) => h("div", { class: "card" }, h("strong", {}, typeof value === "string" ? value : number(value)), h("span", {}, value === 1 ? title.slice(0, -1) : title));
   const [serving, all] = [cluster.brokers.filter((broker) => !broker.fenced).length, cluster.brokers.length];
+  const warnings = found.filter(([kind]) => kind === NOTICE);
   return [
-    panel("Health", health([...found, ...mirrors.flatMap(mirrorProblems)])),
+    panel("Health", health([...found.filter(([kind]) => kind !== NOTICE), ...mirrors.flatMap(mirrorProblems)])),
+    warnings.length > 0 && panel("Warnings", health(warnings)),
     h("div", { class: "cards" },
       card(serving < all ? `${serving} of ${all}` : all, "brokers"), card(visible.length, "topics"),
       card(partitions, "partitions"), card(groups?.groups.length, "groups")),

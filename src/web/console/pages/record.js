@@ -2,8 +2,8 @@
 
 import { call } from "./api.js";
 import { coloured } from "./coloured.js";
-import { fault, h, link, note } from "./dom.js";
-import { bytes, count, decode, isCut, preview, read, schemaType, time } from "./format.js";
+import { fault, h, link, note, save } from "./dom.js";
+import { bytes, count, decode, isCut, preview, read, schemaType, strictText, time } from "./format.js";
 import { stringify } from "./json.js";
 import { sendAgain } from "./send.js";
 
@@ -77,9 +77,29 @@ function whole(topic, { partition, offset }) {
 async function download(topic, record, name) {
   const piece = isCut(record[name]) ? (await whole(topic, record))[name] : record[name];
   if (isCut(piece)) throw new Error(`The ${name} is too large for the console. The console consumer can read it.`);
-  const address = URL.createObjectURL(new Blob([decode(/** @type {Piece} */ (piece))]));
-  h("a", { href: address, download: `${topic}-${record.partition}-${record.offset}-${name}` }).click();
-  URL.revokeObjectURL(address);
+  save(`${topic}-${record.partition}-${record.offset}-${name}`, [decode(/** @type {Piece} */ (piece))]);
+}
+
+/**
+ * Saves the records of a list, one JSON object on each line. It fails rather than save a part of a record.
+ * @param {string} topic
+ * @param {Message[]} records
+ */
+export async function exportAll(topic, records) {
+  /** @param {Message} record */
+  const pieces = (record) => [meant(record.key, "auto"), meant(record.value, "auto"), ...record.headers.map(([, value]) => value)];
+  /** @param {Message} record */
+  const isPart = (record) => record.error || pieces(record).some(isCut) || record.headerCount > record.headers.length;
+  const lines = [];
+  for (const listed of records) {
+    const record = isPart(listed) ? await whole(topic, listed) : listed;
+    const { partition, offset, timestamp } = record;
+    if (isPart(record)) throw new Error(`The console cannot export offset ${offset} of partition ${partition}. Try the console consumer.`);
+    const [key, value, ...rest] = pieces(record).map((piece) => piece && (strictText(decode(piece), false) ?? { base64: piece.data }));
+    const headers = record.headers.map(([name], at) => [name, rest[at]]);
+    lines.push(`${stringify({ topic, partition, offset, timestamp, key, value, headers, marks: marks(record) })}\n`);
+  }
+  save(`${topic}.jsonl`, lines);
 }
 
 /**
@@ -163,7 +183,7 @@ export function rows(list, record) {
    * @param {Child} text
    * @param {PieceName} name
    */
-  const line = (text, name) => h("td", { class: "text" }, h("div", { class: "piece" },
+  const line = (text, name) => h("td", { class: `text of-${name}` }, h("div", { class: "piece" },
     h("span", { class: "format faint" }, format(record, name)),
     name === "value" && marks(record).map((mark) => h("span", { class: `tag ${MARKS[mark][0]}`, title: MARKS[mark][1] }, mark)),
     h("span", { class: `preview mono ${name}` }, text)));

@@ -3,11 +3,11 @@
 import { call } from "./api.js";
 import { ask } from "./dialog.js";
 import { h, note } from "./dom.js";
-import { inUnits } from "./format.js";
+import { inUnits, LONG_MAX } from "./format.js";
 import { table } from "./table.js";
 
 /**
- * Kafka's numbers of the places.
+ * Kafka's numbers of the places. Their order puts what somebody has set before the defaults.
  * @type {Record<number, string>}
  */
 const SOURCES = {
@@ -59,14 +59,17 @@ export async function settings(type, name) {
     h("button", { onclick: () => edit(config), "aria-label": `Change ${config.name}` }, "Change"), " ",
     isOwn(config) && h("button", { onclick: () => reset(config), "aria-label": `Remove ${config.name}` }, "Remove"),
   ];
+  /** @param {Config} config */
+  const source = (config) => SOURCES[config.configSource] ?? "–";
   /** @type {Column<Config>[]} */
   const columns = [
     { title: "Setting", value: (config) => config.name, show: (config) => h("span", { title: config.documentation }, config.name) },
-    { title: "Value", value, show: (config) => [h(isOwn(config) ? "strong" : "span", { class: "mono" }, value(config)),
-      " ", h("span", { class: "faint" }, inUnits(config.name, config.value))] },
-    { title: "From", value: (config) => SOURCES[config.configSource] ?? "–" },
+    { title: "Value", value, show: (config) => [h(isOwn(config) ? "strong" : "span", { class: "mono", title: value(config) },
+      config.value === LONG_MAX ? "no limit" : value(config)), " ", config.value !== LONG_MAX && h("span", { class: "faint" }, inUnits(config.name, config.value))] },
+    { title: "From", value: (config) => `${config.configSource} ${source(config)} ${config.name}`,
+      show: (config) => h("span", { class: source(config) === "default" && "faint" }, source(config)) },
     { title: "", show: (config) => actions(config) || "" },
   ];
-  const shown = table({ label: `settings of ${type} ${name}`, columns, rows: await load(), perPage: 400 });
+  const shown = table({ label: `settings of ${type} ${name}`, columns, rows: await load(), sort: 2, perPage: 400 });
   return shown;
 }

@@ -11,7 +11,7 @@ import * as samples from "./samples.js";
 import { settings } from "./settings.js";
 import { table } from "./table.js";
 
-const TABS = [["messages", "Messages"], ["partitions", "Partitions"], ["consumers", "Consumers"], ["settings", "Settings"], ["masks", "Masks"]];
+const TABS = [["messages", "Records"], ["partitions", "Partitions"], ["consumers", "Consumers"], ["settings", "Settings"], ["masks", "Masks"]];
 
 /** @param {string} name */
 async function summary(name) {

@@ -4,7 +4,7 @@ import { call } from "./api.js";
 import { details, keepFresh } from "./details.js";
 import { ask } from "./dialog.js";
 import { h, later, link, note, to } from "./dom.js";
-import { bytes, number } from "./format.js";
+import { bytes, isInternal, number } from "./format.js";
 import * as samples from "./samples.js";
 import { table } from "./table.js";
 import { pairs } from "./typed.js";
@@ -54,7 +54,7 @@ async function list(signal) {
       shown.update(rows());
     },
   });
-  const rows = () => topics.filter((topic) => !(hide.checked && (topic.internal || topic.name === "_schemas")));
+  const rows = () => topics.filter((topic) => !(hide.checked && isInternal(topic)));
   /** @param {Topic} topic */
   const rate = (topic) => samples.rates(`topic:${topic.name}`).at(-1)?.[1];
   /** @type {Column<Topic>[]} */

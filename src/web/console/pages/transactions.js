@@ -11,12 +11,21 @@ import { table } from "./table.js";
  * @param {Action} again
  */
 async function abort(one, again) {
-  const text = `The records of producer ${one.producerId} since offset ${one.startOffset} of ${one.topic}-${one.partition} are aborted.`;
-  const run = () => call("transaction-abort", one);
+  const text = one.hangs
+    ? `The records of producer ${one.producerId} since offset ${one.startOffset} of ${one.topic}-${one.partition} are aborted.`
+    : `Do this only if the producer ${one.transactionalId} is gone. The records of its transaction are discarded in all partitions, `
+      + "and a producer that still runs fails.";
+  const run = () => call(one.hangs ? "transaction-abort" : "transaction-end", one);
   if (await ask({ title: "Abort the transaction", text, submit: "Abort", danger: true, run })) {
     note("The transaction is aborted.");
     again();
   }
+}
+
+/** @param {Transaction} one */
+function state({ hangs, isLong, ageMs }) {
+  if (hangs) return h("span", { class: "bad" }, "hangs");
+  return isLong ? h("span", { class: "warn" }, `open for ${duration(Number(ageMs))}`) : "open";
 }
 
 /** @param {Action} again */
@@ -25,14 +34,14 @@ async function list(again) {
   /** @param {Transaction} one */
   const age = (one) => Date.now() - Number(one.lastTimestamp);
   /** @param {Transaction} one */
-  const stop = (one) => one.hangs && h("button", { onclick: () => abort(one, again), "aria-label": `Abort in ${one.topic}` }, "Abort");
+  const stop = (one) => (one.hangs || one.isLong) && h("button", { onclick: () => abort(one, again), "aria-label": `Abort in ${one.topic}` }, "Abort");
   /** @type {Column<Transaction>[]} */
   const columns = [
     { title: "Topic", value: (one) => one.topic, show: (one) => link(one.topic, "topics", one.topic) },
     { title: "Partition", value: (one) => one.partition, number: true },
-    { title: "State", value: (one) => (one.hangs ? "hangs" : "open"), show: (one) => h("span", { class: one.hangs ? "bad" : "good" }, one.hangs ? "hangs" : "open") },
+    { title: "State", value: (one) => (one.hangs ? "hangs" : "open"), show: state },
     { title: "Transactional id", value: (one) => one.transactionalId ?? "unknown" },
-    { title: "Producer", value: (one) => one.producerId, number: true },
+    { title: "Producer", value: (one) => one.producerId, show: (one) => String(one.producerId), number: true },
     { title: "Since offset", value: (one) => one.startOffset, number: true },
     { title: "Last record", value: age, show: (one) => (age(one) < 0 ? time(one.lastTimestamp) : `${duration(age(one))} ago`), number: true },
     { title: "", show: (one) => stop(one) || "" },
