@@ -349,3 +349,51 @@ groups:
         annotations:
           summary: "Parts of {{ $labels.instance }} keep failing"
           description: "`vltava status --actors` shows which, and the log why."
+
+      - alert: VltavaCertificateNeedsRenewal
+        expr: vltava_conditions{code=~"certificate-expires|renewal-refused|revocation-list-outdated"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate, an authority or a revocation list of {{ $labels.instance }} needs renewal"
+          description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/conditions.md."
+
+      - alert: VltavaNewConnectionsFail
+        expr: vltava_conditions{code=~"certificate-invalid|connection-refused"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "New connections of {{ $labels.instance }} fail, so a restarted node may not return"
+          description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/conditions.md."
+
+      - alert: VltavaNodeRunsOut
+        expr: vltava_conditions{code=~"disk-fills|limit-near"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is running out of room, files or connections"
+          description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/conditions.md."
+
+      - alert: VltavaNodeFails
+        expr: vltava_conditions{code=~"disk-full|master-key-missing|other-history|second-quorum|logs-offline|coordinator-failed"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A part of {{ $labels.instance }} does not work"
+          description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/conditions.md."
+
+      - alert: VltavaGroupNeedsHelp
+        expr: vltava_conditions{code=~"group-stuck|group-near-retention|transaction-hangs"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} sees consumers that stand still, or are about to lose records"
+          description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/conditions.md."
+
+      - alert: VltavaNodeNeedsAttention
+        expr: vltava_conditions{code=~"object-store|unreadable|table-differs|table-unmasked|not-leading|compaction-waits|safeguard"} > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a condition that does not pass"
+          description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/conditions.md."

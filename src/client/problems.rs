@@ -3,13 +3,20 @@
 
 use std::time::Duration;
 
-use crate::{ClientError, Cluster};
+use tokio::io::AsyncWriteExt;
+
+use crate::connection::read_frame;
+use crate::{ClientError, Cluster, Route, Settings};
 use vltava_network::dependency::{self, Report};
+use vltava_network::tls;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::tag;
 use vltava_protocol::problems::{self, Code, Problem, Severity};
+use vltava_protocol::text::OnOneLine;
 use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::codec::UnknownTags;
+use vltava_protocol::wire::exchange;
+use vltava_protocol::wire::messages::api_versions::ApiVersionsRequest;
 use vltava_protocol::wire::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
 };
@@ -19,13 +26,54 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// Adds the state of this process's other services to the tagged fields of a response, as their last one.
 pub fn attach_services(tags: &mut UnknownTags) {
-    let line = |one: &Report| {
-        let state = one.state.name();
-        format!("{state} {}: {}", one.service, if one.why.is_empty() { state } else { &one.why })
-    };
     let lines: Vec<_> = dependency::reports().iter().map(line).collect();
     if !lines.is_empty() {
         tags.push(tag::SERVICES, lines.join("\n").as_bytes());
+    }
+}
+
+fn line(one: &Report) -> String {
+    let state = one.state.name();
+    format!("{state} {}: {}", one.service, if one.why.is_empty() { state } else { &one.why })
+}
+
+/// What is wrong with this process's other services.
+pub fn of_services() -> Vec<Problem> {
+    let all = dependency::reports().into_iter().filter_map(|one| service(0, &line(&one)));
+    all.filter(|one| one.severity != Severity::Fine).collect()
+}
+
+/// Makes a new connection, and one request. Returns the [`refusal`], if there is one.
+pub async fn try_connecting(route: &Route, address: &str, client_id: &str) -> Option<String> {
+    // Not a `Connection`, which keeps no reason for its end.
+    let trial = async {
+        let (stream, _attempt) =
+            route.transport.connect(address, Settings::default().buffers).await?;
+        let (mut stream, _) = route.security.protect(stream, address, client_id).await?;
+        let request = exchange::frame(&ApiVersionsRequest::default(), 0, 0, Some(client_id))?;
+        // A peer that has closed the connection may have sent its reason first.
+        if stream.write_all(&request).await.is_ok() {
+            drop(stream.flush().await);
+        }
+        Ok::<_, ClientError>(read_frame(&mut stream, None).await?)
+    };
+    refusal(&tokio::time::timeout(ANSWER_MAX, trial).await.ok()?.err()?)
+}
+
+/// The reason why a new connection has failed, if that is TLS or the login, and not the network.
+pub fn refusal(error: &ClientError) -> Option<String> {
+    match error {
+        ClientError::Tls(why) | ClientError::Login(why) => Some(OnOneLine(why).to_string()),
+        // In TLS 1.3, a client learns only with the first response that its certificate is refused.
+        ClientError::Disconnected(error)
+            if matches!(
+                tls::cause(error),
+                tls::Cause::RefusedByPeer | tls::Cause::NoCertificate
+            ) =>
+        {
+            Some(tls::explain(error))
+        }
+        _ => None,
     }
 }
 

@@ -59,8 +59,11 @@ impl GroupMachine {
     /// The state of every group.
     pub(super) fn survey(&self) -> Vec<Surveyed> {
         let surveyed = |(id, group): (&Arc<str>, &Group)| {
-            let topics = self.offsets.of_group(id).into_iter().flatten();
-            let offsets = topics.flat_map(|(topic, partitions)| {
+            let topics = || self.offsets.of_group(id).into_iter().flatten();
+            let is_read =
+                |topic: &&Arc<str>| group.member_count() > 0 && self.is_subscribed(id, topic);
+            let commits = topics().flat_map(|(_, partitions)| partitions.values());
+            let offsets = topics().flat_map(|(topic, partitions)| {
                 let offset = |(partition, committed): (&PartitionId, &Committed)| {
                     (topic.clone(), *partition, committed.offset)
                 };
@@ -72,6 +75,8 @@ impl GroupMachine {
                 protocol: group.kind().name(),
                 members: group.member_count(),
                 offsets: offsets.collect(),
+                subscribed: topics().map(|(topic, _)| topic).filter(is_read).cloned().collect(),
+                committed_at: commits.map(|committed| committed.commit_timestamp).max(),
             }
         };
         self.groups.iter().map(surveyed).collect()

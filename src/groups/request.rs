@@ -143,6 +143,10 @@ pub struct Surveyed {
     pub members: usize,
     /// The group's committed offsets by topic and partition: the next offset to read.
     pub offsets: Vec<(Arc<str>, PartitionId, Offset)>,
+    /// The topics of these offsets to which members subscribe.
+    pub subscribed: Vec<Arc<str>>,
+    /// The time of the latest of these commits.
+    pub committed_at: Option<i64>,
 }
 
 /// The reply to the [`GroupRequest`] of the same name.

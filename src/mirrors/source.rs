@@ -39,7 +39,8 @@ fn security(link: &Link, config: &Config) -> Result<Security, String> {
     };
     let (protocol, mut protection) = (link.protocol(), Protection::default());
     if protocol.ends_with("SSL") {
-        protection.tls = Some(Arc::new(tls::Client::load(&setting)?));
+        let user = format!("the link {}", link.name);
+        protection.tls = Some(tls::Client::load(&setting)?.watched(user, tls::Role::Link));
     }
     if protocol.starts_with("SASL") {
         let name = link.get("sasl.mechanism").unwrap_or("GSSAPI").trim();

@@ -37,6 +37,7 @@
 //! * `wiring/strimzi.rs`: Strimzi's agent; `free_space.rs`: its stop for producers.
 
 mod binding;
+mod conditions;
 mod connection_bounds;
 mod connections;
 pub mod controls;

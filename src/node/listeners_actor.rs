@@ -46,7 +46,7 @@ impl Listeners {
     /// Creates the actor with the listeners that the node bound at startup.
     pub(super) fn new(parts: Arc<NodeParts>, watch: DeathWatch) -> Self {
         let protection = parts.config.dynamic_protection();
-        let rehearsal = Arc::new(Rehearsal::new(&parts.config));
+        let rehearsal = parts.features.listeners.rehearsal.clone();
         Self { parts, protection, rehearsal, watch }
     }
 
@@ -106,6 +106,8 @@ async fn apply_listeners(parts: Arc<NodeParts>, config: Arc<Config>, supervisor:
 /// a certificate or a password that it refuses itself.
 async fn reload_security(parts: &Arc<NodeParts>, config: &Arc<Config>, rehearsal: Arc<Rehearsal>) {
     let mut is_refused = false;
+    let refusals = &parts.features.listeners.refusals;
+    refusals.lock().clear();
     let bound: Vec<_> = {
         let bound = parts.bound.lock();
         bound.iter().map(|one| (one.listener.name.clone(), one.security.clone())).collect()
@@ -133,6 +135,7 @@ async fn reload_security(parts: &Arc<NodeParts>, config: &Arc<Config>, rehearsal
                     why,
                     "cannot reload a listener's security settings; the old certificate and users stay in force"
                 );
+                refusals.lock().push((format!("the listener {name}"), why));
             }
             Err(_) => {}
         }
@@ -148,6 +151,7 @@ async fn reload_security(parts: &Arc<NodeParts>, config: &Arc<Config>, rehearsal
             "cannot reload the security settings for connections to other nodes; the old certificate and login stay \
              in force"
         );
+        refusals.lock().push(("connections to other nodes".to_owned(), why));
     }
 }
 
@@ -175,11 +179,13 @@ async fn reload_certificates(parts: Arc<NodeParts>, rehearsal: Arc<Rehearsal>) {
                 report(&name, reloaded);
             }
         }
+        // It must see each change of the files, as the listeners do.
+        let rehearsed = rehearsal.reload();
         // Connections to other nodes are updated together with the listeners, as in `reload_security`.
         if !is_refused {
             report("brokers", parts.routes.brokers.security.reload());
             let controllers = || parts.routes.controllers.security.reload();
-            report("controllers", rehearsal.reload().and_then(|()| controllers()));
+            report("controllers", rehearsed.and_then(|()| controllers()));
         }
     });
     // The reload task fails only if it panics, and then the old certificates stay in use.

@@ -18,6 +18,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::conditions;
 use crate::parts::NodeParts;
 use crate::recover::rivals;
 use crate::wiring::{
@@ -102,6 +103,7 @@ fn children(shape: &Shape<'_>) -> Vec<Entry> {
         all.push(actor("rivals", "node: looks for a second quorum of this cluster", rivals::actor));
     }
     all.push(actor("survey", "node: compares clocks and safety settings", crate::survey::actor));
+    all.push(actor("conditions", "node: finds what fails, or soon will", conditions::actor));
     if strimzi::checks_free_space(config) {
         all.push(actor(
             "free-space",

@@ -9,6 +9,13 @@
 pub mod tag {
     /// In DescribeLogDirs and DescribeQuorum: asks for a node's problems, and returns them ([`crate::problems`]).
     pub const REPORT: u32 = 30_352;
+    /// In DescribeQuorum, beside `REPORT`: asks for the problems of the other controllers too. The response has the
+    /// tagged fields of each in its entry among the voters.
+    pub const STANDBYS: u32 = 30_402;
+    /// Empty, in DescribeQuorum between controllers: asks only for the receiver's problems.
+    pub const OWN_REPORT: u32 = 30_403;
+    /// In DescribeLogDirs between brokers: asks what groups have not read, and returns that ([`crate::unread`]).
+    pub const UNREAD: u32 = 30_404;
     /// In the responses to requests without `REPORT`: the texts of a node's failures.
     pub const PROBLEMS: u32 = 30_303;
     /// Empty, in ApiVersions responses and in registrations: the node runs Vltava (`client::identity`).

@@ -4,7 +4,7 @@
 //! in `tests/released`, and all later ones must read it.
 
 use crate::json::{Private, Unreadable, decode, encode, listed, seal, unseal};
-use crate::{comparison, events, problems, tables, undo, usage};
+use crate::{comparison, events, problems, tables, undo, unread, usage};
 
 macro_rules! private {
     ($($name:literal: $type:ty,)*) => {
@@ -42,4 +42,6 @@ private! {
     "undo-receipt": undo::Position,
     "undo-restoring": undo::Restoring,
     "undo-source": undo::Source,
+    "unread-answer": Vec<Option<unread::Unread>>,
+    "unread-question": Vec<unread::Position>,
 }

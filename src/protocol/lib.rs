@@ -85,6 +85,7 @@ pub mod log_ends;
 
 // Destructive acts, and the notes on what they have destroyed.
 pub mod undo;
+pub mod unread;
 
 // The fields of streamed replication.
 pub mod stream;

@@ -1,4 +1,6 @@
-//! The problems of a node as values. Verdicts depend on the code and the severity; the text is only for people.
+//! The conditions of a node as values: THE ONE LIST for the status, `roll`, `drain`, the console, the log and the
+//! alerts. Verdicts depend on the code and the severity; the text is only for people. `node::conditions` looks for
+//! them, and docs/conditions.md has a row for each.
 //!
 //! A tool asks with the empty field [`tag::REPORT`], and gets the problems there as JSON. Tools of earlier releases do
 //! not ask, and get the texts in three fields, by their severity.
@@ -7,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::extensions::tag;
 use crate::json::{decode, encode};
+use crate::text::OnOneLine;
 use crate::types::NodeId;
 use crate::wire::codec::UnknownTags;
 
@@ -20,12 +23,32 @@ pub struct Problem {
     pub code: Code,
     /// Its weight. It is sent, so that a tool can judge a code that it does not know.
     pub severity: Severity,
-    /// A description with the remedy. It does not name the node.
+    /// A description with the remedy. It does not name the node. See [`Problem::headline`].
     pub text: String,
+    /// The nodes that could not return after a stop.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub strands: Option<Strands>,
+    /// The group that it is about.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
+    /// The topic that it is about, and the text without the names of group and topic.
+    #[serde(skip)]
+    pub topic: Option<(String, String)>,
+}
+
+/// The nodes that a problem would keep from returning after a stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Strands {
+    /// The node that has the problem.
+    Itself,
+    /// Any node.
+    #[serde(other)]
+    All,
 }
 
 /// The kinds of problems. `cluster status --json` prints them, so their names must stay.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Code {
     /// A log directory is full.
@@ -76,6 +99,30 @@ pub enum Code {
     Safeguard,
     /// The state of another service that the node needs. A restart would not change it.
     Service,
+    /// A certificate or an authority expires soon, or an authority that may be unused has expired.
+    CertificateExpires,
+    /// A certificate that the node shows has expired, or is not valid yet.
+    CertificateInvalid,
+    /// The node has not taken changed certificates or security settings.
+    RenewalRefused,
+    /// A revocation list should have been replaced.
+    RevocationListOutdated,
+    /// A new connection between two nodes fails in TLS or at the login.
+    ConnectionRefused,
+    /// A disk is nearly full, or will be at its present growth.
+    DiskFills,
+    /// Open files or connections are near their limit.
+    LimitNear,
+    /// A group has members and unread records, but its offset stands still.
+    GroupStuck,
+    /// Retention is about to delete records that a group has not read.
+    GroupNearRetention,
+    /// A transaction is open beyond every timeout.
+    TransactionHangs,
+    /// The healer cannot repair something.
+    HealerStuck,
+    /// Parts of the node keep failing.
+    ActorsFail,
     /// The node does not keep up with the metadata.
     MetadataLags,
     /// The broker has not answered the tool. It may be healthy, but out of its reach.
@@ -105,6 +152,53 @@ pub enum Severity {
 }
 
 impl Code {
+    /// All that this release knows.
+    pub const ALL: [Self; Self::Other as usize] = [
+        Self::DiskFull,
+        Self::DiskFailed,
+        Self::DiskHangs,
+        Self::MasterKeyMissing,
+        Self::MasterKeyUnconfirmed,
+        Self::OtherHistory,
+        Self::SecondQuorum,
+        Self::LogsOffline,
+        Self::CoordinatorFailed,
+        Self::ObjectStore,
+        Self::RecordsSetAside,
+        Self::JournalIncomplete,
+        Self::Unreadable,
+        Self::ReplicasDiffer,
+        Self::SchemaAwaited,
+        Self::TableBehind,
+        Self::TableDiffers,
+        Self::TableUnmasked,
+        Self::TableRejects,
+        Self::LogsKept,
+        Self::NotLeading,
+        Self::CompactionWaits,
+        Self::Safeguard,
+        Self::Service,
+        Self::CertificateExpires,
+        Self::CertificateInvalid,
+        Self::RenewalRefused,
+        Self::RevocationListOutdated,
+        Self::ConnectionRefused,
+        Self::DiskFills,
+        Self::LimitNear,
+        Self::GroupStuck,
+        Self::GroupNearRetention,
+        Self::TransactionHangs,
+        Self::HealerStuck,
+        Self::ActorsFail,
+        Self::MetadataLags,
+        Self::Unanswered,
+    ];
+
+    /// Its name in JSON, in logs and in metrics.
+    pub fn name(self) -> String {
+        encode(&self).trim_matches('"').to_owned()
+    }
+
     /// A problem of this kind, with its usual severity.
     pub fn problem(self, text: impl Into<String>) -> Problem {
         let severity = match self {
@@ -116,6 +210,7 @@ impl Code {
             | Self::LogsOffline
             | Self::CoordinatorFailed
             | Self::ObjectStore
+            | Self::CertificateInvalid
             | Self::Other => Severity::Failing,
             Self::DiskFailed | Self::MasterKeyUnconfirmed | Self::MetadataLags => {
                 Severity::Degraded
@@ -128,15 +223,34 @@ impl Code {
             | Self::TableBehind
             | Self::TableDiffers
             | Self::TableUnmasked
+            | Self::ConnectionRefused
             | Self::Service => Severity::Attention,
             Self::LogsKept
             | Self::TableRejects
             | Self::NotLeading
             | Self::CompactionWaits
+            | Self::CertificateExpires
+            | Self::RenewalRefused
+            | Self::RevocationListOutdated
+            | Self::DiskFills
+            | Self::LimitNear
+            | Self::GroupStuck
+            | Self::GroupNearRetention
+            | Self::TransactionHangs
+            | Self::HealerStuck
+            | Self::ActorsFail
             | Self::Safeguard => Severity::Notice,
             Self::Unanswered => Severity::Unknown,
         };
-        Problem { node: NodeId::default(), code: self, severity, text: text.into() }
+        Problem {
+            node: NodeId::default(),
+            code: self,
+            severity,
+            text: text.into(),
+            strands: None,
+            group: None,
+            topic: None,
+        }
     }
 }
 
@@ -144,6 +258,35 @@ impl Problem {
     /// The same problem as that of `node`.
     pub fn on(self, node: NodeId) -> Self {
         Self { node, ..self }
+    }
+
+    /// The same problem as one of `topic`. `nameless` says it without that name.
+    pub fn of_topic(self, topic: &str, nameless: impl Into<String>) -> Self {
+        Self { topic: Some((topic.to_owned(), nameless.into())), ..self }
+    }
+
+    /// The same problem as that of a group in a topic. Its text must go on after the group's name.
+    pub fn of_group(self, group: &str, topic: &str) -> Self {
+        let nameless = format!("a group {}", self.text);
+        let text = format!("the group {}, which reads {topic}, {}", OnOneLine(group), self.text);
+        Self { text, group: Some(group.to_owned()), ..self }.of_topic(topic, nameless)
+    }
+
+    /// The text without the names of its group and topic.
+    pub fn nameless(&self) -> &str {
+        self.topic.as_ref().map_or(&self.text, |(_, text)| text)
+    }
+
+    /// That text up to its first colon. But for whole numbers, it stays the same while the condition lasts.
+    pub fn headline(&self) -> &str {
+        self.nameless().split(": ").next().unwrap_or_default()
+    }
+
+    /// Whether `node` could not return after a stop.
+    pub fn would_strand(&self, node: NodeId) -> bool {
+        // Earlier releases send only the code of a key that a restart would lose.
+        let is_own = self.strands.is_some() || self.code == Code::MasterKeyUnconfirmed;
+        self.strands == Some(Strands::All) || is_own && self.node == node
     }
 
     /// The problem of a full log directory.

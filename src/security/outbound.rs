@@ -45,7 +45,8 @@ fn to(config: &Config, listener: &str, mechanism: &str) -> Result<Security, Stri
     let mut security = Protection::default();
     if protocol.has_tls() {
         let client = tls::Client::load(&|key| config.of_listener(listener, None, key))?;
-        security.tls = Some(Arc::new(client));
+        security.tls =
+            Some(client.watched(format!("connections to {listener}"), tls::Role::Outbound));
     }
     if protocol.has_sasl() {
         let mechanism = Mechanism::from_name(mechanism).ok_or_else(|| {
@@ -81,6 +82,13 @@ impl Rehearsal {
     /// Errors: the reason why the broker should not use the files.
     pub fn reload(&self) -> Result<(), String> {
         self.0.load().as_ref().map_or(Ok(()), |listener| listener.reload().map(drop))
+    }
+
+    /// Adds what [`Rehearsal::reload`] refuses for connections to `listener`. Blocks on disk I/O.
+    pub fn look_ahead(&self, listener: &str, outlook: &mut tls::Outlook) {
+        if let Some(server) = &*self.0.load() {
+            server.look_ahead(&format!("connections to {listener}"), tls::Role::Outbound, outlook);
+        }
     }
 
     /// Tests the certificate files of new settings. Blocks on disk I/O.

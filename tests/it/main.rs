@@ -2,6 +2,7 @@
 
 mod chains;
 mod cluster;
+mod conditions;
 mod coordinators;
 mod disks;
 mod docs;

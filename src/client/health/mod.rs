@@ -19,8 +19,10 @@ use crate::admin::{self, quorum, topics};
 use crate::{ClientError, Cluster, problems};
 use verdict::lacks_replicas;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::tag;
 use vltava_protocol::problems::{Code, question};
 use vltava_protocol::types::NodeId;
+use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::describe_quorum::{
     DescribeQuorumRequest, PartitionDataResponse,
 };
@@ -40,9 +42,14 @@ const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 pub async fn examine(cluster: &mut Cluster) -> Result<Seen, ClientError> {
     let mut seen = brokers(cluster).await?;
     seen.problems = problems::with_services(cluster, &seen.asked_brokers(), Vec::new()).await;
-    ask_quorum(cluster, &mut seen).await;
+    let mut asked = question();
+    asked.push(tag::STANDBYS, &[]);
+    ask_quorum(cluster, &mut seen, asked).await;
     if let Some(quorum) = &seen.quorum {
         seen.problems.extend(problems::reported(quorum.leader_id, &quorum.unknown_tags));
+        for voter in &quorum.current_voters {
+            seen.problems.extend(problems::reported(voter.replica_id, &voter.unknown_tags));
+        }
     }
     await_catching_up(cluster, &mut seen).await;
     read_topics(cluster, &mut seen).await?;
@@ -52,7 +59,7 @@ pub async fn examine(cluster: &mut Cluster) -> Result<Seen, ClientError> {
 /// Asks only for the metadata of the cluster. That is enough for a plan, but not for a verdict.
 pub async fn look(cluster: &mut Cluster) -> Result<Seen, ClientError> {
     let mut seen = brokers(cluster).await?;
-    ask_quorum(cluster, &mut seen).await;
+    ask_quorum(cluster, &mut seen, question()).await;
     read_topics(cluster, &mut seen).await?;
     seen.read_min_isr(cluster).await?;
     Ok(seen)
@@ -64,8 +71,8 @@ async fn brokers(cluster: &mut Cluster) -> Result<Seen, ClientError> {
 }
 
 /// Describes the quorum. One broker that cannot reach the active controller does not prove that there is none.
-async fn ask_quorum(cluster: &mut Cluster, seen: &mut Seen) {
-    let request = DescribeQuorumRequest { unknown_tags: question(), ..quorum::request() };
+async fn ask_quorum(cluster: &mut Cluster, seen: &mut Seen, unknown_tags: UnknownTags) {
+    let request = DescribeQuorumRequest { unknown_tags, ..quorum::request() };
     let mut brokers = seen.asked_brokers();
     // A broker that is connected has just answered.
     brokers.sort_by_key(|id| !cluster.is_connected(*id));
@@ -125,7 +132,7 @@ async fn await_catching_up(cluster: &mut Cluster, seen: &mut Seen) {
             return;
         }
         sleep(CATCH_UP_PAUSE).await;
-        ask_quorum(cluster, seen).await;
+        ask_quorum(cluster, seen, question()).await;
     }
 }
 

@@ -137,7 +137,16 @@ impl Seen {
                 "why": found.why,
             })
         };
-        let problem = |Problem { node, code, severity, text }| json!({"node": node, "code": code, "severity": severity, "why": text});
+        let problem = |one: Problem| {
+            json!({
+                "node": one.node,
+                "code": one.code,
+                "severity": one.severity,
+                "why": one.text,
+                "group": one.group,
+                "strands": one.strands,
+            })
+        };
         json!({
             "cluster": self.cluster_id,
             "state": self.verdict().name(),

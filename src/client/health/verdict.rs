@@ -62,8 +62,10 @@ impl Level {
         }
     }
 
-    const fn of(severity: Severity) -> Self {
-        match severity {
+    const fn of(problem: &Problem) -> Self {
+        match problem.severity {
+            // A restart may be what brings the new certificate. If it would fail, the problem says so itself.
+            _ if matches!(problem.code, Code::CertificateInvalid) => Self::Healthy,
             Severity::Fine | Severity::Notice | Severity::Attention => Self::Healthy,
             Severity::Degraded => Self::Degraded,
             Severity::Unknown => Self::Unknown,
@@ -120,8 +122,12 @@ pub fn lacks_permission<'a>(
 impl Seen {
     /// The state that the report gives. Unlike [`Seen::level`], it counts problems that hold up no restart.
     pub fn verdict(&self) -> Level {
-        let needs_person = self.problems.iter().any(|it| it.severity == Severity::Attention);
-        self.level().max(if needs_person { Level::Degraded } else { Level::Healthy })
+        let level = |problem: &Problem| match problem.severity {
+            Severity::Attention => Level::Degraded,
+            Severity::Failing => Level::Failing,
+            _ => Level::Healthy,
+        };
+        self.problems.iter().map(level).fold(self.level(), Level::max)
     }
 
     /// The health of the whole cluster.
@@ -138,7 +144,7 @@ impl Seen {
             (true, false) => Level::Degraded,
             (true, true) => Level::Healthy,
         };
-        self.troubles().iter().map(|problem| Level::of(problem.severity)).fold(own, Level::max)
+        self.troubles().iter().map(Level::of).fold(own, Level::max)
     }
 
     /// Whether brokers that answer at once find no active controller.
@@ -174,8 +180,7 @@ impl Seen {
     pub fn unhealthy_nodes(&self) -> BTreeSet<NodeId> {
         let mut nodes = &self.silent_voters() | &self.stale;
         nodes.extend(self.brokers.iter().filter(|one| one.is_fenced).map(|one| one.broker_id));
-        let is_bad =
-            |one: &&Problem| matches!(one.severity, Severity::Degraded | Severity::Failing);
+        let is_bad = |one: &&Problem| matches!(Level::of(one), Level::Degraded | Level::Failing);
         nodes.extend(self.problems.iter().filter(is_bad).map(|problem| problem.node));
         for topic in &self.topics {
             let name = topic.name.as_deref().unwrap_or_default();
@@ -303,10 +308,18 @@ impl Seen {
 
     /// The reason why a replica is not in sync or cannot lead.
     fn reason(&self, id: NodeId, partition: &MetadataResponsePartition) -> String {
+        let has = |code| self.problems.iter().any(|one| (one.node, one.code) == (id, code));
+        let is_offline = partition.offline_replicas.contains(&id);
         if !self.serves(id) {
             format!("broker {id} does not serve")
-        } else if partition.offline_replicas.contains(&id) {
+        } else if is_offline && has(Code::DiskFailed) {
             format!("the log directory of broker {id} is offline")
+        } else if has(Code::DiskFull) && (is_offline || partition.leader_id >= 0) {
+            format!("a disk of broker {id} is full")
+        } else if is_offline && has(Code::DiskHangs) {
+            format!("a disk of broker {id} does not answer")
+        } else if is_offline {
+            format!("the replica on broker {id} is offline")
         } else if partition.leader_id < 0 {
             format!("broker {id} waits for an election (vltava why leader)")
         } else {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -45,7 +46,7 @@ pub struct Endpoint {
     /// The server's URL.
     pub url: Url,
     /// Trusted authorities. None for `http:`.
-    tls: Option<tls::Client>,
+    tls: Option<Arc<tls::Client>>,
     pub(super) proxies: Proxies,
     /// The idle keep-alive connections; none if each connection closes after its request.
     kept: Option<IdleConnections<Ends>>,
@@ -124,7 +125,8 @@ impl Endpoint {
         let tls = url
             .is_secure
             .then(|| tls::Client::for_https(&|key| options.get(key).cloned()))
-            .transpose()?;
+            .transpose()?
+            .map(|tls| tls.watched(format!("connections to {}", url.host), tls::Role::Outbound));
         let proxies = Proxies::read(&java_switch, &|name| std::env::var(name).ok());
         if let Err(why) = proxies.choose(&url) {
             tracing::warn!("{why}");

@@ -1,6 +1,7 @@
 //! The settings `ldap.*`. One that is not known is an error: a misspelled filter would let more users in.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ldap3_proto::proto::{LdapFilter, LdapSearchScope};
@@ -39,7 +40,7 @@ pub(super) struct Search {
 pub(super) struct Settings {
     pub(super) servers: Vec<Address>,
     pub(super) start_tls: bool,
-    pub(super) tls: tls::Client,
+    pub(super) tls: Arc<tls::Client>,
     /// The name and the password for searches; none if they are anonymous.
     pub(super) account: Option<(String, Secret)>,
     pub(super) users: Search,
@@ -153,7 +154,7 @@ impl Settings {
         let settings = Self {
             servers: servers.into_iter().map(|(server, _)| server).collect(),
             start_tls: unread.one_of("starttls.enable", &["false", "true"])? == "true",
-            tls,
+            tls: tls.watched("connections to LDAP".to_owned(), tls::Role::Outbound),
             account,
             users: unread.search("user", ["ou=users", "person", "uid"], &root)?,
             groups: has_groups.then_some(groups),

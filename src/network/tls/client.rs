@@ -1,18 +1,24 @@
 //! The client's side of TLS: a tool, or a node that connects to another.
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 
 use super::identity::Identities;
+use super::outlook::{Outlook, Role};
 use super::server::{named_authorities, trust_in};
 use super::settings::{Files, Settings};
+use super::trust::Trust;
 use super::verifier::{ServerCheck, of_browsers};
 use super::{Lookup, store, suites};
 use vltava_protocol::clock::Clock;
+
+/// The clients of this process whose certificates are watched, each with its user.
+static WATCHED: Mutex<Vec<(Weak<Client>, String, Role)>> = Mutex::new(Vec::new());
 
 /// Trusted authorities, and the certificate that this side may show.
 pub struct Client {
@@ -25,6 +31,8 @@ pub struct Client {
 
 struct Loaded {
     config: Arc<ClientConfig>,
+    identities: Arc<Identities>,
+    trust: Arc<Trust>,
     files: Files,
 }
 
@@ -72,13 +80,35 @@ impl Client {
     /// Reloads the files if any has changed, and returns whether one had. On an error nothing changes. Does blocking
     /// file I/O.
     pub fn reload(&self) -> Result<bool, String> {
-        if !self.current.load().files.have_changed() {
-            return Ok(false);
+        Ok(self.renewal()?.map(|new| self.current.store(Arc::new(new))).is_some())
+    }
+
+    fn renewal(&self) -> Result<Option<Loaded>, String> {
+        let read =
+            || Loaded::read(&self.settings, &self.clock, self.checks_names, self.is_for_https);
+        self.current.load().files.have_changed().then(read).transpose()
+    }
+
+    /// Has [`Client::look_ahead`] include this client for as long as it is held.
+    pub fn watched(self, user: String, role: Role) -> Arc<Self> {
+        let client = Arc::new(self);
+        let mut all = WATCHED.lock();
+        all.retain(|(one, ..)| one.strong_count() > 0);
+        all.push((Arc::downgrade(&client), user, role));
+        client
+    }
+
+    /// Adds what ends soon or is refused for the watched clients of this process. Does blocking file I/O.
+    pub fn look_ahead(outlook: &mut Outlook) {
+        let all = WATCHED.lock().clone();
+        for (client, user, role) in all {
+            let Some(client) = client.upgrade() else { continue };
+            let loaded = client.current.load();
+            outlook.add_stores(&user, role, &loaded.identities, &loaded.trust);
+            if let Err(why) = client.renewal() {
+                outlook.add_refusal(&user, &why, role == Role::Link);
+            }
         }
-        let loaded =
-            Loaded::read(&self.settings, &self.clock, self.checks_names, self.is_for_https)?;
-        self.current.store(Arc::new(loaded));
-        Ok(true)
     }
 
     /// The name that rustls expects for a connection to `host`.
@@ -105,21 +135,23 @@ impl Loaded {
         let mut files = Files::default();
         let identities = Identities::new(store::key_entries(settings, &mut files)?)
             .map_err(|error| format!("the key store: {error}"))?;
+        let identities = Arc::new(identities);
         let named = named_authorities(settings, &mut files)?;
         let is_usual =
             named.is_none() && checks_names && settings.filled("ssl.crl.location").is_none();
         let trust = Arc::new(trust_in(named, settings, &mut files, clock)?);
         let public =
             (is_for_https && is_usual).then(|| of_browsers(trust.certificates())).flatten();
-        let verifier = public.unwrap_or_else(|| Arc::new(ServerCheck { trust, checks_names }));
+        let verifier =
+            public.unwrap_or_else(|| Arc::new(ServerCheck { trust: trust.clone(), checks_names }));
         let builder =
             suites::builder(ClientConfig::builder_with_details, settings, clock)?.dangerous();
         let builder = builder.with_custom_certificate_verifier(verifier);
         let config = if identities.is_empty() {
             builder.with_no_client_auth()
         } else {
-            builder.with_client_cert_resolver(Arc::new(identities))
+            builder.with_client_cert_resolver(identities.clone())
         };
-        Ok(Self { config: Arc::new(config), files })
+        Ok(Self { config: Arc::new(config), identities, trust, files })
     }
 }

@@ -29,6 +29,8 @@ struct List {
     bytes: Vec<u8>,
     issuer: Name,
     serials: HashSet<Vec<u8>>,
+    /// When the next list is due, in seconds since 1970.
+    next: Option<i64>,
     /// The key that signed the list, cached because a large list is slow to verify.
     signer: OnceLock<Vec<u8>>,
 }
@@ -51,8 +53,8 @@ impl Revocations {
                 return Err(explain("there is no revocation list in it".to_owned()));
             }
             for bytes in found {
-                let (list, next) = List::read(path, bytes).map_err(explain)?;
-                if let Some(next) = next.filter(|next| *next < now) {
+                let list = List::read(path, bytes).map_err(explain)?;
+                if let Some(next) = list.next.filter(|next| *next < now) {
                     tracing::warn!(
                         "{KEY}={path}: the list should have been replaced on {}",
                         time::show(next)
@@ -62,6 +64,11 @@ impl Revocations {
             }
         }
         Ok(Self(lists))
+    }
+
+    /// The file of each list, and when its successor is due.
+    pub(super) fn due(&self) -> impl Iterator<Item = (&str, i64)> {
+        self.0.iter().filter_map(|list| Some((list.path.as_str(), list.next?)))
     }
 
     /// Refuses a list that none of the authorities with its name has signed. `keys` gives the keys of those that are
@@ -100,15 +107,14 @@ impl Revocations {
 }
 
 impl List {
-    /// Reads a list, and when the next one is due.
-    fn read(path: &str, bytes: Vec<u8>) -> Result<(Self, Option<i64>), String> {
+    fn read(path: &str, bytes: Vec<u8>) -> Result<Self, String> {
         let parsed = Parsed::read(&bytes).ok_or("the revocation list is damaged")?;
         if parsed.is_partial {
             return Err("delta and indirect revocation lists are not supported".to_owned());
         }
         let Parsed { issuer, serials, next, .. } = parsed;
         let (path, issuer) = (path.to_owned(), Name::of(&issuer));
-        Ok((Self { path, bytes, issuer, serials, signer: OnceLock::new() }, next))
+        Ok(Self { path, bytes, issuer, serials, next, signer: OnceLock::new() })
     }
 
     fn is_by(&self, key: &[u8]) -> bool {

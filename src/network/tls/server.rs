@@ -1,6 +1,7 @@
 //! The server's side of TLS: one listener.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -12,6 +13,8 @@ use rustls::time_provider::TimeProvider;
 
 use super::certificate::Certificate;
 use super::identity::Identities;
+use super::outlook::{Outlook, Role};
+use super::path::Peer;
 use super::revocation::Revocations;
 use super::rules::Rules;
 use super::settings::{Files, Settings};
@@ -45,6 +48,21 @@ pub struct Server {
     /// The attribute of a client's subject that has its groups.
     groups_attribute: Option<&'static [u8]>,
     current: ArcSwap<Loaded>,
+    /// Whether changed files were refused because their trust store did not accept their own certificate.
+    awaits_trust: AtomicBool,
+}
+
+/// The reason why changed files are not used.
+struct Refused {
+    why: String,
+    /// Whether the node could start with them, and join the others.
+    allows_restart: bool,
+}
+
+impl From<String> for Refused {
+    fn from(why: String) -> Self {
+        Self { why, allows_restart: false }
+    }
 }
 
 /// The expiry of a certificate.
@@ -91,8 +109,11 @@ impl Server {
         let groups_attribute = settings.filled("ssl.groups.attribute").map(name::attribute);
         let groups_attribute =
             groups_attribute.transpose().map_err(|why| format!("ssl.groups.attribute: {why}"))?;
-        let current = ArcSwap::from_pointee(Loaded::read(&settings, &clock, is_for_nodes)?);
-        Ok(Self { settings, clock, is_for_nodes, rules, groups_attribute, current })
+        let loaded = Loaded::read(&settings, &clock, is_for_nodes)?;
+        loaded.try_with_itself()?;
+        let current = ArcSwap::from_pointee(loaded);
+        let awaits_trust = AtomicBool::new(false);
+        Ok(Self { settings, clock, is_for_nodes, rules, groups_attribute, current, awaits_trust })
     }
 
     /// The current configuration. Call this again for each connection.
@@ -112,19 +133,40 @@ impl Server {
     /// An inter-node listener also refuses those with which nodes could not connect to each other. Does blocking file
     /// I/O.
     pub fn reload(&self) -> Result<bool, String> {
+        let renewal = self.renewal().map_err(|refused| refused.why)?;
+        let has_changed = renewal.map(|new| self.current.store(Arc::new(new))).is_some();
+        self.awaits_trust.store(false, Ordering::Relaxed);
+        Ok(has_changed)
+    }
+
+    /// Reads and checks the files, if any has changed.
+    fn renewal(&self) -> Result<Option<Loaded>, Refused> {
         let old = self.current.load();
         if !old.files.have_changed() {
-            return Ok(false);
+            return Ok(None);
         }
         let new = Loaded::read(&self.settings, &self.clock, self.is_for_nodes)?;
-        old.check_change(&new, &self.settings)?;
-        self.current.store(Arc::new(new));
-        Ok(true)
+        new.try_with_itself().inspect_err(|_| self.awaits_trust.store(true, Ordering::Relaxed))?;
+        // The certificate came before its authority. That is now as if the two had come in the right order.
+        let is_mended = self.awaits_trust.load(Ordering::Relaxed) && new.trusts(&old, &self.clock);
+        old.check_change(&new, &self.settings, is_mended)?;
+        Ok(Some(new))
+    }
+
+    /// Adds what ends soon or is refused here. `user` names the listener. Does blocking file I/O.
+    pub fn look_ahead(&self, user: &str, role: Role, outlook: &mut Outlook) {
+        let loaded = self.current.load();
+        outlook.add_stores(user, role, &loaded.identities, &loaded.trust);
+        if let Err(Refused { why, allows_restart }) = self.renewal() {
+            outlook.add_refusal(user, &why, allows_restart);
+        }
     }
 
     /// Refuses `newer` in the place of this one for the same reasons as [`reload`](Self::reload) does.
     pub fn check_change(&self, newer: &Self) -> Result<(), String> {
-        self.current.load().check_change(&newer.current.load(), &newer.settings)
+        let checked =
+            self.current.load().check_change(&newer.current.load(), &newer.settings, false);
+        checked.map_err(|refused| refused.why)
     }
 
     /// The server certificate that expires first.
@@ -222,29 +264,50 @@ impl Loaded {
         config.send_tls13_tickets = 1;
         config.session_storage = Arc::new(NoServerSessionStorage {});
         let node = is_for_nodes.then(|| node(settings, clock)).transpose()?;
-        let loaded = Self { config: Arc::new(config), identities, trust, files, node };
-        if let Some(node) = &loaded.node {
-            loaded.try_with(node).map_err(|error| {
-                format!("a client with these ssl settings cannot connect to a server with the same ones: {error}")
-            })?;
-        }
-        Ok(loaded)
+        Ok(Self { config: Arc::new(config), identities, trust, files, node })
     }
 
-    /// Checks whether `settings` allow `newer` to replace this configuration.
-    fn check_change(&self, newer: &Self, settings: &Settings) -> Result<(), String> {
+    /// Checks that two nodes with these settings can connect to each other.
+    fn try_with_itself(&self) -> Result<(), String> {
+        self.node.iter().try_for_each(|node| self.try_with(node)).map_err(|error| {
+            format!("a client with these ssl settings cannot connect to a server with the same ones: {error}")
+        })
+    }
+
+    /// Whether this trust store accepts the certificates of `other`.
+    fn trusts(&self, other: &Self, clock: &Clock) -> bool {
+        let Some(now) = Time(clock.clone()).current_time() else { return false };
+        let mut chains = other.identities.chains().filter_map(<[_]>::split_first);
+        chains.all(|(own, others)| self.trust.check(Peer::Server, own, others, now).is_ok())
+    }
+
+    /// Checks whether `settings` allow `newer` to replace this configuration. `is_mended`: other nodes are taken to
+    /// have its trust store.
+    fn check_change(
+        &self,
+        newer: &Self,
+        settings: &Settings,
+        is_mended: bool,
+    ) -> Result<(), Refused> {
         // Allows the change if nodes cannot connect with the old settings either, as after a certificate's expiry.
         if self.node.as_ref().is_some_and(|node| self.try_with(node).is_err()) {
             return Ok(());
         }
         let [subjects, names] =
             ["ssl.allow.dn.changes", "ssl.allow.san.changes"].map(|key| settings.flag(key));
-        self.identities.allow(&newer.identities, subjects, names)?;
+        let beside = if is_mended { Ok(()) } else { self.try_beside(newer) };
+        let allowed = self.identities.allow(&newer.identities, subjects, names);
+        allowed.map_err(|why| Refused { why, allows_restart: beside.is_ok() })?;
+        Ok(beside?)
+    }
+
+    /// Checks that nodes with this configuration and nodes with the `newer` one can connect to each other.
+    fn try_beside(&self, newer: &Self) -> Result<(), String> {
         let (Some(old_node), Some(new_node)) = (&self.node, &newer.node) else { return Ok(()) };
         newer.try_with(old_node).and_then(|()| self.try_with(new_node)).map_err(|error| {
             format!(
                 "nodes with the old certificates and nodes with the new ones cannot connect to each other: {error}. \
-                 First add the new authority to the trust stores of all nodes"
+                 First add the new authority to the trust stores of all nodes, with the old certificate in its place"
             )
         })
     }

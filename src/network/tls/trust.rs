@@ -29,7 +29,7 @@ pub(super) struct Trust {
     certificates: Vec<CertificateDer<'static>>,
     /// The subjects of the certificates that may sign others, with their indexes.
     authorities: Vec<(Name, usize)>,
-    revocations: Revocations,
+    pub(super) revocations: Revocations,
 }
 
 impl Trust {

@@ -197,6 +197,8 @@ mod tests {
                 _ => "classic",
             },
             members: 2,
+            subscribed: Vec::new(),
+            committed_at: None,
             offsets: offsets.iter().map(|(at, offset)| ("t".into(), *at, *offset)).collect(),
         };
         let groups = [

@@ -38,7 +38,7 @@ use vltava_runtime::supervision::StatusTree;
 use vltava_transactions::request::{TransactionReply, TransactionRequest};
 
 /// How long after its longest timeout a transaction counts as late, in ms.
-const LATE_MS: Millis = 5 * 60_000;
+pub(crate) const LATE_MS: Millis = 5 * 60_000;
 
 /// Registers the collectors that read the node's state at each scrape.
 pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
@@ -61,6 +61,7 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     metrics.on_scrape(reading(parts, move |parts| threads.families(parts.clock.monotonic())));
     metrics.on_scrape(reading(parts, node));
     metrics.on_scrape(reading(parts, crate::survey::families));
+    metrics.on_scrape(reading(parts, crate::conditions::families));
     metrics.on_scrape(reading(parts, masked_waits));
     metrics.on_scrape(reading(parts, healer::families));
     metrics.on_scrape(services::families);

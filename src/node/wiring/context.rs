@@ -89,6 +89,7 @@ pub(crate) fn build(
             refused_batches: Default::default(),
             lost_topics: Default::default(),
             notices: Mutex::default(),
+            outlook: Default::default(),
             metrics,
             listeners: Mutex::default(),
             authorizer: Authorizer::of(config),

@@ -13,7 +13,7 @@ use vltava_web::access::logins::Users;
 /// A bound port with its certificate.
 pub(crate) struct Endpoint {
     pub(super) socket: Arc<TcpListener>,
-    pub(super) tls: Option<Arc<tls::Server>>,
+    pub(crate) tls: Option<Arc<tls::Server>>,
 }
 
 impl Endpoint {

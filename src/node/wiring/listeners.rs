@@ -19,10 +19,14 @@ use vltava_requests::net::limits::ConnectionLimits;
 use vltava_requests::net::listener_actor::{ListenerActor, ListenerSpec};
 use vltava_runtime::host_name::host_name;
 use vltava_runtime::supervision::{Child, Handle};
+use vltava_security::outbound::Rehearsal;
 
 pub(crate) struct Parts {
     pub(super) manager: Handle<Listeners>,
     pub(crate) limits: Arc<ConnectionLimits>,
+    pub(crate) rehearsal: Arc<Rehearsal>,
+    /// Those who have refused the latest dynamic security settings, each with the reason.
+    pub(crate) refusals: Mutex<Vec<(String, String)>>,
 }
 
 impl Parts {
@@ -30,6 +34,8 @@ impl Parts {
         Self {
             manager: Handle::default(),
             limits: ConnectionLimits::new(connection_bounds(config)),
+            rehearsal: Arc::new(Rehearsal::new(config)),
+            refusals: Mutex::default(),
         }
     }
 }

@@ -58,10 +58,11 @@ pub(crate) struct Features {
     transactions: Handle<ShardManager<TransactionMachine>>,
     share: Handle<ShardManager<ShareMachine>>,
     pub(crate) listeners: listeners::Parts,
+    pub(crate) conditions: crate::conditions::Parts,
     /// The socket of `metrics.prometheus.listener`.
     pub(crate) metrics: Option<Arc<TcpListener>>,
     /// The listener of `strimzi.agent.listener`.
-    agent: Option<vltava_network::http::Listener>,
+    pub(crate) agent: Option<vltava_network::http::Listener>,
     pub(crate) console: Option<console::Console>,
     pub(crate) registry: Option<registry::Gateway>,
     pub(crate) replicas: replicas::Parts,
@@ -89,6 +90,7 @@ impl Features {
             transactions: Handle::default(),
             share: Handle::default(),
             listeners: listeners::Parts::new(config),
+            conditions: Default::default(),
             metrics: bind_metrics(config)?,
             agent: strimzi::bind_agent(config, agent?)?,
             console: console::Console::prepare(config, console?)?,

@@ -378,6 +378,8 @@ pub struct Context {
     pub lost_topics: LostTopics,
     /// Lines for `cluster status` about clocks, settings without effect and paused deletions.
     pub notices: Mutex<Vec<String>>,
+    /// The conditions that the node finds by looking ahead.
+    pub outlook: super::outlook::Board,
     /// The group coordinator's shards.
     pub groups: Shards<GroupMachine>,
     /// The transaction coordinator's shards.

@@ -66,9 +66,11 @@ pub mod authorize;
 pub mod context;
 mod handlers;
 pub(crate) mod measured;
+pub mod outlook;
 pub mod problems;
 mod table;
 pub mod tables;
+pub mod unread;
 
 pub mod auto_create;
 pub mod clients;

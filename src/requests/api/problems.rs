@@ -4,14 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::context::Context;
+use super::context::{Call, Context};
+use super::permissions;
 use vltava_groups::request::GroupRequest;
 use vltava_log::kept::Kind;
 use vltava_log::log_dir::LogDir;
 use vltava_metadata::support;
 use vltava_protocol::collect::CollectMap;
+use vltava_protocol::extensions::tag;
 use vltava_protocol::problems::{Code, Problem};
 use vltava_protocol::types::{NONE, OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
+use vltava_protocol::wire::codec::UnknownTags;
 use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::partition::status::{Cause, Status};
 use vltava_replicas::partition::undo::unreadable;
@@ -44,9 +47,33 @@ pub fn unready(context: &Context) -> Vec<Problem> {
     find(context, |_| true)
 }
 
+/// What the node finds by looking ahead, if a tool has `asked` for problems. A group is named only to those who may
+/// describe it.
+pub(super) async fn ahead(call: &Call, asked: &UnknownTags) -> Vec<Problem> {
+    if asked.get(tag::REPORT).is_none() {
+        return Vec::new();
+    }
+    call.context.outlook.refresh().await;
+    let mut found = call.context.outlook.problems();
+    for problem in &mut found {
+        if let Some(group) = &problem.group
+            && !call.may(&permissions::LIST_GROUPS, group).await
+        {
+            *problem = problem.code.problem(problem.headline());
+        }
+    }
+    found
+}
+
+/// The problems that a controller sees in its quorum.
+pub fn of_quorum(context: &Context) -> impl Iterator<Item = Problem> {
+    let stranger = context.quorum.stranger().map(|text| Code::OtherHistory.problem(text));
+    stranger.into_iter().chain(context.quorum.rivals().map(|text| Code::SecondQuorum.problem(text)))
+}
+
 /// The problems that DescribeLogDirs has no field for. Those of tiered storage and of keys are listed only here: a
 /// service that is away must not take all brokers out of service at once.
-pub(super) fn beside_log_dirs(context: &Context) -> Vec<Problem> {
+pub fn beside_log_dirs(context: &Context) -> Vec<Problem> {
     let listed = context.config.load().log_dirs();
     let mut problems = find(context, |dir| listed.iter().all(|path| path != dir.path()));
     problems.extend(of_tiered_storage(context).into_iter().map(|it| Code::ObjectStore.problem(it)));
@@ -61,9 +88,11 @@ pub(super) fn beside_log_dirs(context: &Context) -> Vec<Problem> {
                 format!("{at} at offset {}", wait.offset)
             };
             let why = wait.why;
-            Code::SchemaAwaited.problem(format!(
-                "readers of masked fields wait in {place} (docs/masked-fields.md): {why}"
-            ))
+            Code::SchemaAwaited
+                .problem(format!(
+                    "readers of masked fields wait in {place} (docs/masked-fields.md): {why}"
+                ))
+                .of_topic(&at.topic, "readers of masked fields wait for a schema")
         },
     ));
     let mut of_tables = super::tables::problems(context);
@@ -87,10 +116,12 @@ fn losses(context: &Context) -> Vec<Problem> {
     }
     let findings = context.comparer.as_ref().map(|it| it.findings()).unwrap_or_default();
     found.extend(findings.iter().take(NAMED_MAX).map(|finding| {
-        Code::ReplicasDiffer.problem(format!(
-            "the replicas of {} differ (docs/recovery.md): {}",
-            finding.name, finding.difference
-        ))
+        Code::ReplicasDiffer
+            .problem(format!(
+                "the replicas of {} differ (docs/recovery.md): {}",
+                finding.name, finding.difference
+            ))
+            .of_topic(&finding.name.topic, "replicas differ")
     }));
     if findings.len() > NAMED_MAX {
         let more = findings.len() - NAMED_MAX;

@@ -155,10 +155,11 @@ fn problems_of(context: &Context, image: &Image, topic: &str, writer: &Writing) 
     let now = context.clock.now();
     let mut found = Vec::new();
     let mut add = |code: Code, text: String| {
-        found.push(code.problem(format!(
-            "the table of {topic} (docs/tables.md) {}",
-            text.replace(char::is_control, " ")
-        )));
+        let text = text.replace(char::is_control, " ");
+        let problem = code.problem(format!("the table of {topic} (docs/tables.md) {text}"));
+        // The details may have paths with the topic's name.
+        let state = text.split(": ").next().unwrap_or_default();
+        found.push(problem.of_topic(topic, format!("a table {state}")));
     };
     let recent =
         |count: Count| count.last.filter(|last| *last > now - REPORTED_MS).map(|_| count.total);

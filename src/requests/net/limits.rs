@@ -171,6 +171,14 @@ impl ConnectionLimits {
         wait.max(arrivals.wait(own.creation_rate, now))
     }
 
+    /// The connections and their limit: of the node, and of each listener by its name.
+    pub fn use_of_limits(&self) -> Vec<(Option<String>, usize, usize)> {
+        let bounds = self.bounds.load();
+        let listeners = bounds.listeners.iter();
+        let own = listeners.map(|(name, own)| (Some(name.clone()), self.count_of(name), own.max));
+        own.chain([(None, self.count(), bounds.max)]).collect()
+    }
+
     /// The current number of connections.
     pub(crate) fn count(&self) -> usize {
         self.count.load(Ordering::Relaxed)

@@ -14,6 +14,7 @@ use crate::argparse::Parsed;
 use crate::help::commands::replicas::DRAIN as TOOL;
 use crate::{complain, say};
 use vltava_client::Cluster;
+use vltava_client::health::Seen;
 use vltava_planner::layout::Layout;
 use vltava_planner::{Goal, Plan};
 use vltava_protocol::types::NodeId;
@@ -43,17 +44,15 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     if undo && !layout.serves(id) {
         return Err(Failure::new(format!("broker {id} does not serve: start it first")));
     }
-    if parsed.has("dry-run") {
-        let text = preview(&layout, id, parsed);
-        match parsed.has("json") {
-            true => say(&format!("{}\n", json!({"broker": id, "preview": text}))),
-            false => say(&format!("{text}\n")),
-        }
-        return Ok(0);
-    }
     moving::check_idle(cluster).await?;
     // A move may have ended since the layout was first read.
     let layout = look::layout_with_sizes(cluster, &[id].into()).await?;
+    if parsed.has("dry-run") {
+        let seen = look::before_stop(cluster).await?;
+        let text = preview(&layout, id, parsed);
+        let (after, stuck) = imagine(layout, id, parsed);
+        return Ok(conclude(&seen, after, id, parsed, stuck, Some(text)));
+    }
     if !moving::cordon(cluster, id, !undo).await? && !undo {
         complain(&format!(
             "broker {id} could not be cordoned: new topics may still be placed on it\n"
@@ -73,7 +72,45 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         let layout = look::layout(cluster).await?;
         moving::hand_over(cluster, &layout, &leading::give_to(&layout, id)).await?;
     }
-    conclude(cluster, id, parsed, stuck).await
+    settle(cluster, id, undo).await?;
+    let seen = look::before_stop(cluster).await?;
+    Ok(conclude(&seen, look::layout_of(&seen), id, parsed, stuck, None))
+}
+
+/// The layout after the steps of a real drain, and the number of replicas that could not leave.
+fn imagine(mut layout: Layout, id: NodeId, parsed: &Parsed) -> (Layout, usize) {
+    let mut stuck = 0;
+    if parsed.has("undo") {
+        layout.cordoned.remove(&id);
+    } else {
+        let handover = leading::take_from(&layout, id);
+        apply(&mut layout, handover);
+    }
+    if parsed.has("replicas") {
+        let plan = replicas(&layout, id, parsed);
+        stuck = plan.stuck.len();
+        apply(&mut layout, Handover { targets: plan.targets, ..Handover::default() });
+    }
+    if parsed.has("undo") {
+        let handover = leading::give_to(&layout, id);
+        apply(&mut layout, handover);
+    }
+    (layout, stuck)
+}
+
+fn apply(layout: &mut Layout, mut handover: Handover) {
+    for (place, partition) in &mut layout.partitions {
+        if let Some(replicas) = handover.targets.remove(place) {
+            let is_in_sync =
+                |id: &NodeId| partition.in_sync.contains(id) || !partition.replicas.contains(id);
+            partition.in_sync = replicas.iter().copied().filter(is_in_sync).collect();
+            partition.replicas = replicas;
+        }
+        let has_left = partition.leader.is_some_and(|id| !partition.replicas.contains(&id));
+        if has_left || handover.elections.contains(place) {
+            partition.leader = partition.replicas.first().copied();
+        }
+    }
 }
 
 /// The plan that moves replicas away from a broker, or back to it.
@@ -119,34 +156,48 @@ async fn settle(cluster: &mut Cluster, id: NodeId, undo: bool) -> Result<(), Fai
     }
 }
 
-/// Prints the result, with the number of replicas that cannot leave. Returns the exit code.
-async fn conclude(
-    cluster: &mut Cluster,
+/// Prints the result, with the number of replicas that cannot leave. A dry run has a `preview`. Returns the exit code.
+fn conclude(
+    seen: &Seen,
+    mut layout: Layout,
     id: NodeId,
     parsed: &Parsed,
     stuck: usize,
-) -> Result<i32, Failure> {
+    preview: Option<String>,
+) -> i32 {
     let undo = parsed.has("undo");
-    settle(cluster, id, undo).await?;
-    let seen = look::before_stop(cluster).await?;
-    let mut layout = look::layout_of(&seen);
-    stopping::discount_failing(&seen, &mut layout);
+    stopping::discount_failing(seen, &mut layout);
     let (leads, replicas) = (layout.led(id), layout.hosted(id).count());
-    let harm = stopping::harm(&seen, &layout, id);
+    let mut harm = stopping::harm(seen, &layout, id);
+    // A broker that is emptied for good need not return.
+    let is_leaving = parsed.has("replicas") && !layout.voters.contains_key(&id);
+    harm.retain(|one| !(is_leaving && matches!(one, stopping::Harm::NoReturn(..))));
     let is_safe = harm.is_empty() && leads == 0 && !seen.lacks_controller();
     // The broker may have got new replicas meanwhile: topics get created, and not every broker can be cordoned.
     let is_emptied = !parsed.has("replicas") || replicas == 0;
     let code = if undo || is_safe && is_emptied { 0 } else { FAILED };
     if parsed.has("json") {
         let harm: Vec<_> = harm.iter().map(ToString::to_string).collect();
-        let result = json!({"broker": id, "leads": leads, "replicas": replicas, "safe": is_safe, "stuck": stuck, "harm": harm});
+        let mut result = json!({"broker": id, "leads": leads, "replicas": replicas, "safe": is_safe, "stuck": stuck, "harm": harm});
+        if let Some(text) = preview {
+            result["preview"] = text.into();
+        }
         say(&format!("{result}\n"));
-        return Ok(code);
+        return code;
     }
     let (led, held) = (counted(leads, "partition"), counted(replicas, "replica"));
-    say(&format!("broker {id} leads {led} and has {held}\n"));
+    say(&match &preview {
+        Some(text) => format!("{text}\nthen it would lead {led} and have {held}\n"),
+        None => format!("broker {id} leads {led} and has {held}\n"),
+    });
+    let (safe, not_safe) = match preview {
+        Some(_) => ("it would be safe to stop it\n", "it would not be safe to stop it:\n"),
+        None => {
+            ("it is safe to stop it; --undo gives its share back\n", "it is not safe to stop it:\n")
+        }
+    };
     if undo {
-        return Ok(code);
+        return code;
     }
     if stuck > 0 {
         let count = counted(stuck, "replica");
@@ -156,10 +207,10 @@ async fn conclude(
         say("it is not empty yet: run this command again\n");
     }
     if is_safe {
-        say("it is safe to stop it; --undo gives its share back\n");
-        return Ok(code);
+        say(safe);
+        return code;
     }
-    say("it is not safe to stop it:\n");
+    say(not_safe);
     for one in harm.iter().take(LISTED_MAX) {
         say(&format!("  {one}\n"));
     }
@@ -171,5 +222,5 @@ async fn conclude(
     } else if harm.is_empty() {
         say("  it still leads partitions: run this command again\n");
     }
-    Ok(FAILED)
+    FAILED
 }

@@ -14,6 +14,7 @@ use crate::argparse::Parsed;
 use crate::help::commands::nodes::ROLL as TOOL;
 use crate::{complain, say};
 use vltava_client::Cluster;
+use vltava_client::health::{Level, Seen};
 use vltava_protocol::types::NodeId;
 
 /// Runs the command and returns the exit code.
@@ -43,9 +44,7 @@ async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     }
     let harm = Harm::of(&seen, &layout, &left);
     if parsed.has("dry-run") {
-        let (text, nodes) = report::plan(left, seen.active(), &harm);
-        say(&if parsed.has("json") { format!("{}\n", json!({"nodes": nodes})) } else { text });
-        return Ok(if harm.unknown().is_none() { 0 } else { FAILED });
+        return Ok(rehearse(parsed, &seen, left, &harm));
     }
     let accepts_harm = parsed.has("accept-harm");
     harm.refuse_unless(accepts_harm)?;
@@ -53,6 +52,23 @@ async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let surprise =
         restart_all(&mut watcher, template, accepts_harm, &mut left, &mut done).await.err();
     Ok(Outcome { verb: "restarted", done: &done, left: &left, surprise }.print(parsed.has("json")))
+}
+
+/// Prints the order, and the verdict of a real roll. Returns the exit code.
+fn rehearse(parsed: &Parsed, seen: &Seen, left: Vec<Member>, harm: &Harm) -> i32 {
+    let refusal = |accepts_harm| {
+        let unhealthy = || format!("the cluster is not healthy:\n{}", seen.text().trim_end());
+        let refused = harm.refuse_unless(accepts_harm).err().map(|failure| failure.why);
+        refused.or_else(|| (seen.level() != Level::Healthy).then(unhealthy))
+    };
+    let verdict = refusal(parsed.has("accept-harm"));
+    let (mut text, nodes) = report::plan(left, seen.active(), harm);
+    text.extend(verdict.iter().map(|why| format!("a roll would not begin now: {why}\n")));
+    let json = json!({"nodes": nodes, "refusal": verdict});
+    say(&if parsed.has("json") { format!("{json}\n") } else { text });
+    // Without a command, scripts ask for the list of outages, to decide on --accept-harm.
+    let only_lists = !parsed.has("restart") && harm.unknown().is_none() && refusal(true).is_none();
+    if verdict.is_none() || only_lists { 0 } else { FAILED }
 }
 
 /// Restarts the nodes that are `left`. The error is the problem at which it stops.

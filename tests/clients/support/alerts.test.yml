@@ -243,3 +243,24 @@ tests:
           - {labels: '{alertname="VltavaServiceIsUnavailable", service="oidc"}', value: 1}
           - {labels: '{alertname="VltavaCredentialsExpire", service="vault"}', value: 1}
           - {labels: '{alertname="VltavaServiceRequestsFail", service="opa"}', value: 1}
+
+  - name: conditions raise alerts by their codes
+    interval: 1m
+    input_series:
+      - {series: 'vltava_conditions{code="second-quorum"}', values: "0x40"}
+      - {series: 'vltava_conditions{code="certificate-expires"}', values: "1x40"}
+      - {series: 'vltava_conditions{code="certificate-invalid"}', values: "1x40"}
+      - {series: 'vltava_conditions{code="disk-fills"}', values: "1x40"}
+      - {series: 'vltava_conditions{code="disk-full"}', values: "1x40"}
+      - {series: 'vltava_conditions{code="group-stuck"}', values: "1x40"}
+      - {series: 'vltava_conditions{code="object-store"}', values: "1x40"}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", code!=""})
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="VltavaCertificateNeedsRenewal"}', value: 1}
+          - {labels: '{alertname="VltavaNewConnectionsFail"}', value: 1}
+          - {labels: '{alertname="VltavaNodeRunsOut"}', value: 1}
+          - {labels: '{alertname="VltavaNodeFails"}', value: 1}
+          - {labels: '{alertname="VltavaGroupNeedsHelp"}', value: 1}
+          - {labels: '{alertname="VltavaNodeNeedsAttention"}', value: 1}

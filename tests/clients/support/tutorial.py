@@ -18,6 +18,8 @@ END = "-- end of the command"
 READING = re.compile(r"cluster status|--describe|--dry-run|vltava why|vltava tables$|profiles test")
 # The pages leave out the line that names the cluster, and the one that only scripts get. Ids are random.
 VARYING = [(r"(?m)^(Using the|Error while executing) .*\n", ""), (r"(?<=cluster )[\w-]{22}|(?<=Undo )\w{8}", "ID")]
+# The disk of the machine may be nearly full.
+VARYING += [(r"(?m)^.*the disk of \S+ is running out of .*\n", "")]
 
 
 def steps(page: str) -> Iterator[tuple[str, str, str]]:

@@ -123,6 +123,10 @@ fn changed_files_of_nodes() {
         put("trust", trust);
         assert_eq!(server.reload(), Ok(true), "{key} {trust:?}");
     }
+    // Both at once are refused, since no other node may have the authority.
+    put("key", &["node.pem"]);
+    put("trust", &["house.pem", "elsewhere.pem"]);
+    refused("First add the new authority to the trust stores");
 }
 
 #[test]

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use crate::api::clients;
 use crate::api::context::Call;
 use crate::api::tables::statuses;
-use crate::api::{events, permissions, problems, undo};
+use crate::api::{events, permissions, problems, undo, unread};
 use vltava_client::problems::attach_services;
 use vltava_log::log_dir::LogDir;
 use vltava_log::manager::LogManager;
@@ -25,6 +25,7 @@ use vltava_protocol::json::{decode, encode};
 use vltava_protocol::log_ends::{self, Report};
 use vltava_protocol::problems::attach;
 use vltava_protocol::types::PartitionId;
+use vltava_protocol::unread::Position;
 use vltava_protocol::wire::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest,
     DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -47,6 +48,9 @@ pub(crate) async fn handle(
         };
         call.check_cluster(needed).await?;
         return Ok(comparer.answer(question).await.response());
+    }
+    if let Some(json) = request.unknown_tags.get(tag::UNREAD) {
+        return tell_unread(&call, json).await;
     }
     let mut response = DescribeLogDirsResponse::default();
     if let Some(json) = request.unknown_tags.get(tag::EVENTS) {
@@ -105,12 +109,22 @@ async fn of_directories(
                 &surveyor.survey(&asked, &Report::new()).await.0,
             );
         } else {
-            let found = problems::beside_log_dirs(&call.context);
+            let mut found = problems::beside_log_dirs(&call.context);
+            found.extend(problems::ahead(&call, &request.unknown_tags).await);
             attach(&request.unknown_tags, &mut response.unknown_tags, &found);
         }
         attach_services(&mut response.unknown_tags);
         undo::list(&call, &request.unknown_tags, &mut response.unknown_tags).await?;
     }
+    Ok(response)
+}
+
+async fn tell_unread(call: &Call, json: &[u8]) -> Result<DescribeLogDirsResponse, ErrorCode> {
+    call.check_cluster(&permissions::DIGEST_REPLICA).await?;
+    let positions: Vec<Position> = decode(json).map_err(|_| ErrorCode::InvalidRequest)?;
+    let found = unread::answer(&call.context, &positions).await;
+    let mut response = DescribeLogDirsResponse::default();
+    response.unknown_tags.push(tag::UNREAD, encode(&found).as_bytes());
     Ok(response)
 }
 

@@ -5,15 +5,20 @@
 //! Only the leader knows the offsets of the others: a broker forwards the request to it, and another controller answers
 //! NOT_LEADER_OR_FOLLOWER, after which the client asks the next. UNKNOWN_TOPIC_OR_PARTITION: any other partition.
 
+use std::time::Duration;
+
 use crate::api::context::Call;
 use crate::api::{forward, permissions, problems};
-use vltava_client::problems::attach_services;
+use vltava_client::admin::quorum;
+use vltava_client::problems::{attach_services, refusal};
 use vltava_controller::handle::ControllerHandle;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::tag;
 use vltava_protocol::healer::{self, Kind, Line};
-use vltava_protocol::problems::{Code, attach};
-use vltava_protocol::types::{METADATA_TOPIC, NONE};
+use vltava_protocol::problems::{Code, Problem, Severity, Strands, attach, question};
+use vltava_protocol::types::{METADATA_TOPIC, Millis, NONE, NodeId, host_port};
 use vltava_protocol::wire::api_key::ListenerKind;
+use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, PartitionDataResponse,
     ReplicaState, TopicDataResponse,
@@ -21,23 +26,32 @@ use vltava_protocol::wire::messages::describe_quorum::{
 use vltava_raft::handle::Description;
 use vltava_raft::machine::leader::Progress;
 use vltava_raft::voters::ReplicaKey;
+use vltava_runtime::together::together;
 
 /// The longest wait for a leader.
 const TIMEOUT_MS: i32 = 30_000;
+/// The longest wait for the problems of another controller.
+const STANDBY_MAX: Duration = Duration::from_millis(1_500);
+/// A controller that has not fetched for so long is not asked: the response shows that it is silent.
+const SILENT_MS: Millis = 3_000;
 
 pub(crate) async fn handle(call: Call, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
+    if request.unknown_tags.get(tag::OWN_REPORT).is_some() && call.session.is_controllers() {
+        if let Err(code) = call.check_cluster(&permissions::BROKER_HEARTBEAT).await {
+            return refused(code);
+        }
+        let unknown_tags = own_report(&call, &request.unknown_tags).await;
+        return DescribeQuorumResponse { unknown_tags, ..Default::default() };
+    }
     if let Err(code) = call.check_cluster(&permissions::DESCRIBE_QUORUM).await {
         return refused(code);
     }
     if !is_metadata_log(&request) {
         return refuse_each(&request, ErrorCode::UnknownTopicOrPartition);
     }
-    if !call.context.config.load().is_broker() {
-        problems::check_free_space(&call.context).await;
-    }
     let local = async |_: &ControllerHandle| match call.context.quorum.describe().await {
         Ok(description) => {
-            Ok(with_healer(describe(&description, &request, &call), &request, &call))
+            Ok(with_healer(describe(&description, &request, &call).await, &request, &call))
         }
         // The quorum has just elected another leader.
         Err(ErrorCode::NotLeaderOrFollower) if call.session.kind == ListenerKind::Broker => {
@@ -113,7 +127,52 @@ fn state(&(key, progress): &(ReplicaKey, Progress), version: i16) -> ReplicaStat
     }
 }
 
-fn describe(
+/// Only dedicated controllers report all their problems here. Tools ask a broker for its problems directly.
+async fn own_report(call: &Call, asked: &UnknownTags) -> UnknownTags {
+    let is_broker = call.context.config.load().is_broker();
+    let mut found = Vec::new();
+    if !is_broker {
+        problems::check_free_space(&call.context).await;
+        found = problems::unready(&call.context);
+        found.extend(problems::ahead(call, asked).await);
+    }
+    found.extend(problems::of_quorum(&call.context));
+    let mut tags = UnknownTags::default();
+    attach(asked, &mut tags, &found);
+    if !is_broker {
+        attach_services(&mut tags);
+    }
+    tags
+}
+
+/// The report of another controller, which tools often cannot reach. That of Kafka or an earlier release is empty.
+async fn report_of(call: &Call, description: &Description, id: NodeId) -> Option<UnknownTags> {
+    let at = description.voters.get(id)?.at(call.context.quorum.listener())?;
+    let address = host_port(&at.host, at.port);
+    let mut request = DescribeQuorumRequest { unknown_tags: question(), ..quorum::request() };
+    request.unknown_tags.push(tag::OWN_REPORT, &[]);
+    let asking = call.context.controller.connections.ask(&address, &request);
+    let why = match tokio::time::timeout(STANDBY_MAX, asking).await {
+        Ok(Ok(answer)) => return Some(answer.unknown_tags),
+        Ok(Err(error)) => refusal(&error),
+        Err(_) => None,
+    };
+    let problem = match why {
+        Some(why) => {
+            let text = format!("the active controller cannot make a new connection to it: {why}");
+            Problem { strands: Some(Strands::All), ..Code::ConnectionRefused.problem(text) }
+        }
+        None => {
+            let text = "has not told the active controller of its disk and its certificates";
+            Problem { severity: Severity::Notice, ..Code::Unanswered.problem(text) }
+        }
+    };
+    let mut tags = UnknownTags::default();
+    attach(&request.unknown_tags, &mut tags, &[problem]);
+    Some(tags)
+}
+
+async fn describe(
     description: &Description,
     request: &DescribeQuorumRequest,
     call: &Call,
@@ -128,15 +187,17 @@ fn describe(
         observers: states(&description.replicas.observers),
         ..Default::default()
     };
-    // Only dedicated controllers attach their problems here. Tools ask a broker for its problems directly.
-    let is_broker = call.context.config.load().is_broker();
-    let mut found = if is_broker { Vec::new() } else { problems::unready(&call.context) };
-    found.extend(call.context.quorum.stranger().map(|text| Code::OtherHistory.problem(text)));
-    found.extend(call.context.quorum.rivals().map(|text| Code::SecondQuorum.problem(text)));
-    attach(&request.unknown_tags, &mut partition.unknown_tags, &found);
-    if !is_broker {
-        attach_services(&mut partition.unknown_tags);
-    }
+    let standbys = partition.current_voters.iter_mut().filter(|voter| {
+        request.unknown_tags.get(tag::STANDBYS).is_some()
+            && voter.replica_id != call.context.node_id
+            && call.context.image().cluster.broker(voter.replica_id).is_none()
+            && voter.last_fetch_timestamp > call.context.clock.now() - SILENT_MS
+    });
+    let asking = together(standbys.map(async |voter| {
+        voter.unknown_tags =
+            report_of(call, description, voter.replica_id).await.unwrap_or_default();
+    }));
+    partition.unknown_tags = tokio::join!(own_report(call, &request.unknown_tags), asking).0;
     let listeners = |voter: &vltava_raft::voters::Voter| {
         let listener = |endpoint: &vltava_raft::voters::Endpoint| Listener {
             name: endpoint.name.clone(),

@@ -21,7 +21,7 @@ pub(crate) const ROLL: Program = Program::new("vltava roll", "Restarts the nodes
                 "Continue although some partitions do not work while a node is down. --dry-run names them."),
         ]),
         ("Output", &[
-            opt("--dry-run", "Print the order and what would be unavailable, and restart nothing."),
+            opt("--dry-run", "Print the order, the outages and whether a roll would begin, and restart nothing."),
             opt("--json", "Print the result as JSON, for programs."),
         ]),
     ])

@@ -137,7 +137,7 @@ pub(crate) const DRAIN: Program = Program::new("vltava drain",
             opt("--undo", "Give the broker its share of leaderships back, and with --replicas of replicas too."),
         ]),
         ("Output", &[
-            opt("--dry-run", "Print what would change, and change nothing."),
+            opt("--dry-run", "Print what would change and whether a stop would be safe, and change nothing."),
             opt("--json", "Print the result as JSON, for programs."),
         ]),
     ])

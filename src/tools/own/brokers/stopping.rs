@@ -16,6 +16,8 @@ pub(crate) enum Harm {
     NoWrites { partition: TopicPartition, left: usize, needed: usize },
     /// The remaining controllers are not a majority.
     NoMajority { left: usize, voters: usize },
+    /// The node could not return, because of this problem of this node.
+    NoReturn(NodeId, String),
     /// Harm cannot be ruled out, for this reason.
     Unknown(String),
 }
@@ -35,6 +37,9 @@ impl fmt::Display for Harm {
                 f,
                 "metadata cannot change meanwhile: {left} of {voters} controllers are not a majority"
             ),
+            Self::NoReturn(node, why) => {
+                write!(f, "it could not return, since node {node} reports: {why}")
+            }
             Self::Unknown(why) => write!(f, "unknown: {why}"),
         }
     }
@@ -50,7 +55,9 @@ pub(crate) fn harm(seen: &Seen, layout: &Layout, id: NodeId) -> Vec<Harm> {
             unknown.push(format!("broker {} {}", problem.node, problem.text));
         }
     }
-    unknown.into_iter().map(Harm::Unknown).chain(known_harm(layout, id)).collect()
+    let stranding = seen.problems.iter().filter(|problem| problem.would_strand(id));
+    let no_return = stranding.map(|problem| Harm::NoReturn(problem.node, problem.text.clone()));
+    no_return.chain(unknown.into_iter().map(Harm::Unknown)).chain(known_harm(layout, id)).collect()
 }
 
 /// Marks the nodes that cannot stand in for another, although the metadata does not show that yet.

@@ -30,16 +30,22 @@ impl Harm {
         Self(members.iter().filter_map(of).collect_map())
     }
 
-    /// The first reason why harm cannot be ruled out.
+    /// The first reason why harm cannot be ruled out, or why a node may not return.
     pub(in crate::own) fn unknown(&self) -> Option<&str> {
         self.0.values().flatten().find_map(|harm| match harm {
-            stopping::Harm::Unknown(why) => Some(why.as_str()),
+            stopping::Harm::Unknown(why) | stopping::Harm::NoReturn(_, why) => Some(why.as_str()),
             _ => None,
         })
     }
 
-    /// Fails if stopping any node would break something, unless the operator has `accepted` that.
+    /// Fails if stopping any node would break something, unless the operator has `accepted` that. An outage that would
+    /// not end cannot be accepted.
     pub(in crate::own) fn refuse_unless(&self, accepted: bool) -> Result<(), Failure> {
+        for (id, harm) in &self.0 {
+            if let Some(one) = harm.iter().find(|it| matches!(it, stopping::Harm::NoReturn(..))) {
+                return Err(Failure::new(format!("node {id} must not be stopped: {one}")));
+            }
+        }
         if self.0.is_empty() || accepted {
             return Ok(());
         }

@@ -114,7 +114,12 @@ impl Watcher<'_> {
         }
         while reachable && self.reconnect(member).await.is_none() {
             if Instant::now() >= end {
-                return Err(format!("node {} is not back in time", member.id));
+                let seen = health::examine(self.cluster).await;
+                let state = seen.map_or_else(|error| error.to_string(), |seen| seen.text());
+                return Err(format!(
+                    "node {} is not back in time; read the end of its log:\n{state}",
+                    member.id
+                ));
             }
             tokio::time::sleep(PAUSE).await;
         }

@@ -327,7 +327,7 @@ fn stop(layout: &Layout, id: NodeId, findings: &mut Findings) {
         match found {
             Harm::Offline(at) => offline.push(at),
             Harm::NoWrites { partition, .. } => unwritable.push(partition),
-            Harm::Unknown(_) => {}
+            Harm::Unknown(_) | Harm::NoReturn(..) => {}
             Harm::NoMajority { voters, .. } => {
                 let level = if voters < 3 { Level::Difference } else { Level::Obstacle };
                 findings.add(
