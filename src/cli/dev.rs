@@ -12,12 +12,13 @@ use super::client_config::{Client, ClientConfig};
 use super::dev_advertised::Advertised;
 use super::{complain, dev_cluster, dev_secure, dev_test, hello, say, server, status, tool};
 use crate::cli::help::DEV;
+use vltava_client::why::quoted;
 use vltava_config::{Config, Sources};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Address;
 use vltava_runtime::task;
-use vltava_tools::profiles::{self, for_shell};
+use vltava_tools::profiles;
 use vltava_web::console::gate;
 
 /// The port of the console, unless it is taken.
@@ -297,7 +298,7 @@ fn welcome(running: &vltava_node::Running, options: &Options, client: Option<&Pa
     let client = client.map(|file| file.display().to_string());
     let file = client
         .as_ref()
-        .map(|file| format!(" --command-config {}", for_shell(file)))
+        .map(|file| format!(" --command-config {}", quoted(file)))
         .unwrap_or_default();
     // The other terminal may have a profile, or be in the folder of another project.
     let at = format!(" -b {address}{file}");
@@ -374,7 +375,7 @@ fn called(path: &Path, mut folders: impl Iterator<Item = PathBuf>) -> String {
     let found = folders.find_map(|folder| Some(folder.join(name)).filter(is_program));
     let is_found = found.is_some_and(|file| file.canonicalize().is_ok_and(|file| file == path));
     let text = if is_found { name.to_string_lossy() } else { path.to_string_lossy() };
-    for_shell(&text)
+    quoted(&text)
 }
 
 #[cfg(test)]

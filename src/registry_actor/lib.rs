@@ -195,7 +195,7 @@ impl Registry {
             let path = target.split('?').next().unwrap_or_default();
             let event =
                 Kind::Setting.event(format!("changed the schema registry with {method} {path}"));
-            self.0.events.record(event.by(&call.caller.principal));
+            self.0.history.recorder.record(event.by(&call.caller.principal));
         }
         Ok(answer)
     }

@@ -63,7 +63,7 @@ def test_a_report_has_each_node_and_no_secret(tmp_path: Path) -> None:
     assert json.loads(files["links.json"])["east"]["sasl.mechanism"] == "PLAIN"
     assert "1 of 1 serve" in files["status.txt"] and 'topic="orders"' in files["node-1/metrics.txt"]
     assert "the metrics of node-11: it has no metrics.prometheus.listener" in files["missing.txt"]
-    assert ("events.json" in files) != ("the events" in files["missing.txt"])
+    assert "set retention.ms to 7000000" in files["events.json"] and "the events" not in files["missing.txt"]
 
 
 def test_a_cluster_that_is_down_gets_a_report_that_replaces_nothing(tmp_path: Path) -> None:

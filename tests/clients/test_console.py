@@ -433,7 +433,7 @@ def test_lag_names_missing_commits_and_deleted_records_and_is_plotted_at_once(tm
             browser.screenshot(path.replace("/", "-"))
         browser.open("")
         until("both plots have lines", lambda: len(browser.driver.find_elements(By.CSS_SELECTOR, ".line")) == 2, 8)
-        assert "1\ntopics\n3\npartitions" in browser.text()
+        assert "1\ntopic\n3\npartitions" in browser.text()
         browser.screenshot("overview")
         assert browser.complaints() == []
     finally:

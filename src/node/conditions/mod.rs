@@ -99,7 +99,7 @@ fn tell(parts: &NodeParts, Change { problem, lasted_ms }: &Change) {
     if let Some(topic) = topic {
         event = event.of_topic(topic);
     }
-    parts.context.events.record(event);
+    parts.context.history.recorder.record(event);
 }
 
 /// The series of conditions.

@@ -60,7 +60,7 @@ async fn run(parts: Arc<NodeParts>) {
             }
         };
         let text = format!("node {id} started Vltava {}{more}", env!("CARGO_PKG_VERSION"));
-        parts.context.events.record(kind.event(text).of_node(id));
+        parts.context.history.recorder.record(kind.event(text).of_node(id));
     }
     // A disk that hangs must not hold up the comparisons, nor a controller that hangs the file.
     let (ticks, ticked) = watch::channel(());
@@ -85,7 +85,11 @@ async fn save(parts: &NodeParts, file: &HistoryFile, mut ticked: watch::Receiver
 pub(crate) async fn close(parts: &NodeParts, failure: Option<&str>) {
     let id = parts.config.node_id();
     let why = failure.map(|why| format!(", because it could not go on: {why}")).unwrap_or_default();
-    parts.context.events.record(Kind::Node.event(format!("node {id} stopped{why}")).of_node(id));
+    parts
+        .context
+        .history
+        .recorder
+        .record(Kind::Node.event(format!("node {id} stopped{why}")).of_node(id));
     parts.context.history.collect(true);
     parts.context.history.refresh(LAST_WAIT).await;
     parts.history_stage.send_replace(Stage::Closing);

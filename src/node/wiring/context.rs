@@ -49,23 +49,20 @@ pub(crate) fn build(
     let tier = remote.map(|remote| remote.tier(cluster_id, &current, clock, &metrics));
     let partitions = Arc::new(PartitionTable::new(tier, Deletions::new(current.clone())));
     let share_coordinator = share::coordinator(&current, clock, &metrics);
-    let history = history(config, cluster_id, clock);
     Arc::new_cyclic(|context| {
-        let to_brokers = || connections::to_brokers(&current, &image, routes);
+        let peers = || connections::to_brokers(&current, &image, routes);
         let cluster = (config.node_id(), &image);
-        let share_persister = share::persister(cluster, &share_coordinator, context, to_brokers);
+        let share_persister = share::persister(cluster, &share_coordinator, context, peers);
         let (sources, keeper) = ((&current, &image), &share_persister);
-        let peers = to_brokers();
         let share_partitions =
-            share::partitions(context, &partitions, sources, keeper, (clock, &metrics), peers);
-        let comparer = Comparer::new(cluster.0, partitions.clone(), logs.clone(), to_brokers());
+            share::partitions(context, &partitions, sources, keeper, (clock, &metrics), peers());
         Context {
             node_id: config.node_id(),
             cluster_id: cluster_id.to_owned(),
             stage: Mutex::default(),
             clock: clock.clone(),
             shown: Arc::new(watch::Sender::new(-1)),
-            comparer: Some(comparer),
+            comparer: Some(Comparer::new(cluster.0, partitions.clone(), logs.clone(), peers())),
             partitions,
             logs: Some(logs.clone()),
             mover: Handle::default(),
@@ -77,9 +74,9 @@ pub(crate) fn build(
             readers: Arc::default(),
             share_sessions: Default::default(),
             controller: connections::clients_controller(config, &quorum, controller, clock, routes),
-            verifications: BrokerBatches::new(to_brokers()),
-            markers: BrokerBatches::new(to_brokers()),
-            brokers: to_brokers(),
+            verifications: BrokerBatches::new(peers()),
+            markers: BrokerBatches::new(peers()),
+            brokers: peers(),
             groups: Shards::default(),
             transactions: Shards::default(),
             share_partitions,
@@ -95,8 +92,7 @@ pub(crate) fn build(
             authorizer: Authorizer::of(config),
             policy,
             audit: Audit::of(config).map(Arc::new),
-            events: history.recorder.clone(),
-            history,
+            history: history(config, cluster_id, clock),
             quotas: quotas(config),
             healer: Arc::default(),
             leader_quota: Default::default(),

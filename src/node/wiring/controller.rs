@@ -49,7 +49,7 @@ pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
         proposer: Arc::new(parts.quorum.clone()),
         clock: parts.clock.clone(),
         seed: Arc::new(seed),
-        events: parts.context.events.clone(),
+        events: parts.context.history.recorder.clone(),
     };
     Controller::child(spec, &parts.features.controller.actor).named(name)
 }

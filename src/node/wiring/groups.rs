@@ -16,7 +16,7 @@ use vltava_runtime::supervision::Child;
 pub(crate) fn manager(parts: &Arc<NodeParts>, name: &str) -> Child {
     let settings = live_settings(&parts.current, GroupSettings::of);
     let (metrics, member_count) = (parts.context.metrics.groups.clone(), MemberCount::default());
-    let events = parts.context.events.clone();
+    let events = parts.context.history.recorder.clone();
     let place = (OFFSETS_TOPIC, &parts.context.groups);
     let note = notes::keeper(parts, OFFSETS_TOPIC);
     let keep: Keep = Arc::new(move |group, lost| note(group, Cause::Offsets(lost)));

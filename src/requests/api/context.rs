@@ -46,7 +46,6 @@ use vltava_observers::history::History;
 use vltava_observers::telemetry::Telemetry;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::events::Recorder;
 use vltava_protocol::principal::Principal;
 use vltava_protocol::types::{Millis, NodeId, Offset, TopicIdPartition};
 use vltava_protocol::wire::codec::{DecodeError, replace_invalid_utf8};
@@ -400,9 +399,7 @@ pub struct Context {
     pub policy: Option<Arc<Policy>>,
     /// The writer of the audit topic; none if there is no audit topic.
     pub audit: Option<Arc<Audit>>,
-    /// Takes this node's events for the cluster's history.
-    pub events: Recorder,
-    /// This node's copy of that history.
+    /// This node's copy of the cluster's history.
     pub history: Arc<History>,
     /// Quotas of clients.
     pub quotas: Arc<Quotas>,

@@ -23,7 +23,7 @@ const ANSWER_BYTES_MAX: usize = 4 << 20;
 impl Call {
     /// Records a change that the caller has made on this node.
     pub(super) fn record_change(&self, event: Event) {
-        self.context.events.record(event.by(self.session.principal()));
+        self.context.history.recorder.record(event.by(self.session.principal()));
     }
 }
 

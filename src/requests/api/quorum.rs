@@ -73,7 +73,9 @@ pub(super) async fn change_voters<R: Request>(
                     VoterChange::Update { voter, .. } => ("updated", voter.key.id),
                     VoterChange::Remove(key) => ("removed", key.id),
                 };
-                call.record_change(Kind::Cluster.event(format!("{verb} the voter {id}")).of_node(id));
+                call.record_change(
+                    Kind::Cluster.event(format!("{verb} the voter {id}")).of_node(id),
+                );
                 Ok(answer(0, None))
             }
         }

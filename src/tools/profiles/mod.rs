@@ -21,6 +21,7 @@ use crate::help::{Opt, Program};
 use crate::tool::{self, Properties, property};
 use crate::{complain, convention, guesses, secrets, user_file};
 use file::Profile;
+use vltava_client::why::quoted;
 use vltava_protocol::types::Address;
 
 /// The property with the addresses of the brokers.
@@ -200,21 +201,13 @@ pub(crate) fn may_name_cluster(program: &Program, line: &impl Line, word: &str) 
 }
 
 fn naming(line: &impl Line) -> String {
-    let option = |name| Some(format!(" --{name} {}", for_shell(line.get(name)?.last()?)));
+    let option = |name| Some(format!(" --{name} {}", quoted(line.get(name)?.last()?)));
     ["profile", "bootstrap-server", "command-config"].into_iter().filter_map(option).collect()
 }
 
 /// The options that lead a printed command to the cluster of this one, each after a space.
 pub(crate) fn as_named() -> &'static str {
     NAMED.get().map_or("", String::as_str)
-}
-
-/// A word of a printed command, in quotes if a shell needs them.
-pub fn for_shell(word: &str) -> String {
-    match word.chars().all(|it| it.is_ascii_alphanumeric() || "/._-+:,".contains(it)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
 }
 
 /// Whether the line has the address `option`, or one that takes its place.

@@ -66,7 +66,9 @@ async fn alter(call: &Call, dir: &AlterReplicaLogDir, topic: &str, partition: i3
         Ok(Ok(())) => {
             let id = call.context.node_id;
             let text = format!("asked broker {id} to keep its replica in {}", dir.path);
-            call.record_change(Kind::Reassignment.event(text).of_partition(topic, partition).of_node(id));
+            call.record_change(
+                Kind::Reassignment.event(text).of_partition(topic, partition).of_node(id),
+            );
             ErrorCode::None
         }
         // Tools take REPLICA_NOT_AVAILABLE to mean that the replica is about to be created, and would wait for it.

@@ -49,7 +49,9 @@ pub(crate) async fn handle(
         for topic in &response.responses {
             for partition in topic.partitions.iter().filter(|it| it.error_code == 0) {
                 let event = Kind::Data.event("reset the offsets").of_group(&request.group_id);
-                call.record_change(event.of_partition(&topic.topic_name, partition.partition_index));
+                call.record_change(
+                    event.of_partition(&topic.topic_name, partition.partition_index),
+                );
             }
         }
         response.responses.splice(..0, denied);
