@@ -226,10 +226,12 @@ impl Event {
             None => !new.is_empty() || self.topics.len() + other.topics.len() <= TOPICS_MAX,
         };
         let has_names = |it: &Self| !it.topics.is_empty() || !it.members.is_empty();
-        if !(self.is_like(other) && has_names(self) && has_names(other))
-            || !other.topics.iter().all(fits)
-            || other.members.iter().any(|one| self.members.contains(one))
-        {
+        let adds = self.is_like(other)
+            && has_names(self)
+            && has_names(other)
+            && other.topics.iter().all(fits)
+            && other.members.iter().all(|one| !self.members.contains(one));
+        if !adds {
             return false;
         }
         for (topic, partitions) in &other.topics {

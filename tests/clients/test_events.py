@@ -2,7 +2,9 @@
 
 import json
 import shutil
+from collections.abc import Iterator
 from contextlib import ExitStack, closing
+from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer
@@ -14,20 +16,20 @@ from support.nodes import Nodes, one_controller
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory):
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AccessNode]:
     settings = {"audit.log.topic": "audit", "audit.log.events": "changes", "delegation.token.secret.key": "planted-0"}
     with AccessNode(tmp_path_factory.mktemp("site"), **settings) as node:
         yield node
 
 
-def user(site, name):
+def user(site: AccessNode, name: str) -> Operator:
     file = site.directory / f"{name}.properties"
     login = {"sasl.mechanism": "PLAIN", "sasl.jaas.config": f'{PLAIN} username="{name}" password="{name}";'}
     write_properties(file, {"security.protocol": "SASL_PLAINTEXT"} | login)
     return Operator(f"127.0.0.1:{site.port}", "--command-config", str(file))
 
 
-def test_a_change_has_its_user_and_both_values_in_the_history_the_log_and_the_audit_topic(site):
+def test_a_change_has_its_user_and_both_values_in_the_history_the_log_and_the_audit_topic(site: AccessNode) -> None:
     admin = user(site, "admin")
     admin.run("topics --create --topic orders --config retention.ms=7000000")
     admin.run("configs --alter --topic orders --add-config retention.ms=9000000")
@@ -50,7 +52,7 @@ def test_a_change_has_its_user_and_both_values_in_the_history_the_log_and_the_au
     assert b'"old":"7000000"' in stored_records(audit) and b'"event":"auth' not in stored_records(audit)
 
 
-def test_a_user_learns_only_the_names_and_the_settings_that_it_may_describe(site):
+def test_a_user_learns_only_the_names_and_the_settings_that_it_may_describe(site: AccessNode) -> None:
     admin, alice, bob = (user(site, name) for name in ("admin", "alice", "bob"))
     for topic in ("hers", "hidden"):
         admin.run(f"topics --create --topic {topic} --config segment.ms=7654321")
@@ -66,7 +68,7 @@ def test_a_user_learns_only_the_names_and_the_settings_that_it_may_describe(site
     assert admin.matching("added the ACL .*User:carol Read on Topic hidden")
 
 
-def test_no_secret_gets_into_an_event_a_log_or_the_audit_topic(site):
+def test_no_secret_gets_into_an_event_a_log_or_the_audit_topic(site: AccessNode) -> None:
     admin = user(site, "admin")
     for number in (1, 2):
         admin.run(f"configs --alter --user dave --add-config SCRAM-SHA-256=[password=planted-{number}]")
@@ -83,7 +85,7 @@ def test_no_secret_gets_into_an_event_a_log_or_the_audit_topic(site):
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
-def test_a_group_tells_its_members_and_who_has_moved_its_offsets(site, protocol):
+def test_a_group_tells_its_members_and_who_has_moved_its_offsets(site: AccessNode, protocol: str) -> None:
     admin = user(site, "admin")
     admin.run(f"topics --create --topic {protocol}")
     admin.run(f"console-producer --topic {protocol}", "a\nb\n")
@@ -101,7 +103,7 @@ def test_a_group_tells_its_members_and_who_has_moved_its_offsets(site, protocol)
     assert admin.matching(f"^{protocol}-0: User:admin deleted the records from offset 0 to 1")
 
 
-def test_the_loss_of_a_broker_is_one_event_and_outlives_disks_and_the_quorum(tmp_path):
+def test_the_loss_of_a_broker_is_one_event_and_outlives_disks_and_the_quorum(tmp_path: Path) -> None:
     nodes = Nodes(tmp_path, one_controller(2), {})
     first, second = nodes.brokers
     one, other = Operator(first.address), Operator(second.address)

@@ -106,7 +106,9 @@ fn cause_of(request: &ControllerRequest, context: &RequestContext) -> Cause {
         ControllerRequest::AlterPartition(_) => return Cause::Proposed,
         ControllerRequest::BrokerRegistration(it) => (it.broker_id, "was started again"),
         ControllerRequest::BrokerHeartbeat(it) if it.want_shut_down => (it.broker_id, "stopped"),
-        ControllerRequest::BrokerHeartbeat(it) => (it.broker_id, "reported the end of its log"),
+        ControllerRequest::BrokerHeartbeat(_) => {
+            return Cause::Other("it had the best copy, and none was known to be complete".into());
+        }
         ControllerRequest::AssignReplicasToDirs(it) => {
             let is_lost = it.directories.iter().any(|dir| dir.id == DIRECTORY_LOST);
             (

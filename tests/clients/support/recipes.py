@@ -163,9 +163,8 @@ class Site:
         return self
 
     def recovered(self) -> Self:
-        until(
-            "all nodes have the new metadata", lambda: all('"deletions.paused"' in self.log(one) for one in self.nodes)
-        )
+        paused = re.compile(r"have taken effect settings=.*deletions\.paused")
+        until("all nodes have the new metadata", lambda: all(paused.search(self.log(one)) for one in self.nodes))
         return self.ready()
 
     def says(self, words: str, *nodes: int) -> None:

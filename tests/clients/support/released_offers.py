@@ -88,11 +88,14 @@ def tables(page: str) -> Iterator[tuple[str, dict[str, str]]]:
 
 
 def settings() -> Offers:
-    """The program's own table of keys. A key may gain an effect, or become changeable."""
+    """The program's own table of keys. A key may gain an effect or a further choice, or become changeable."""
     offers: Offers = {}
     for heading, row in tables(output("config", "docs")):
         kind = {"Topics": "topic", "Groups": "group", "Client metrics": "client-metrics"}.get(heading, "node")
         facts = {f"{name}: {row[name]}" for name in ("type", "default", "valid values", "of the node") if row.get(name)}
+        choices = row.get("valid values", "").split(", ")
+        if " " not in "".join(choices):
+            facts |= {f"valid values: {', '.join(choices[:count])}" for count in range(2, len(choices))}
         effect = row.get("effect", "yes").split(":")[0]
         facts |= {"yes": {"accepted", "has an effect"}, "no": {"accepted"}, "refused": set()}[effect]
         changes = {"per-broker": {"changes per broker"}, "cluster-wide": {"changes per broker", "changes cluster-wide"}}
