@@ -59,6 +59,9 @@ pub struct Event {
     /// The setting or quota that has changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<Change>,
+    /// Whether its group is stored encrypted, so that no node may write its names to a disk.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_private: bool,
 }
 
 /// A changed value. Both values of a secret are [`HIDDEN`].
@@ -290,7 +293,7 @@ impl fmt::Display for Event {
     }
 }
 
-/// A reader's choice of events. An event must match all that is given; a gap matches every name.
+/// A reader's choice of events. An event must match all that is given, and a gap only `since`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Question {

@@ -121,12 +121,12 @@ fn causes_are_found_from_outside() {
     let slow = ["--num-records", "100000", "--record-size", "10", "--throughput", "20"];
     let mut producer = cluster.spawn("producer-perf-test", &[&id[..], &slow].concat());
     until("its transaction is open", || {
-        why(&cluster, &["lso", "t-0", "--seconds", "0"])
+        why(&cluster, &["lso", "t-0", "--seconds", "1"])
             .1
             .contains("cause: the transaction of 'pay' is open")
     });
     producer.kill().and_then(|()| producer.wait()).expect("gone");
-    let (_, said) = why(&cluster, &["lso", "t-0", "--seconds", "0"]);
+    let (_, said) = why(&cluster, &["lso", "t-0", "--seconds", "1"]);
     let end = said
         .lines()
         .find_map(|line| line.split_once("discard its records now: vltava "))
@@ -135,7 +135,7 @@ fn causes_are_found_from_outside() {
     let end: Vec<_> = end.split(' ').skip(3).collect();
     cluster.tool("transactions", &end, "");
     until("nothing holds the offset", || {
-        why(&cluster, &["lso", "t-0", "--seconds", "0"]).0 == Some(0)
+        why(&cluster, &["lso", "t-0", "--seconds", "1"]).0 == Some(0)
     });
 
     let leader = cluster.leaders("t")[0];

@@ -85,7 +85,10 @@ mod tests {
             of("num.network.threads"),
             "(int; at least 1; default: 3; can change while the cluster runs)"
         );
-        assert_eq!(of("audit.log.events"), "(string; of denied, all; default: denied)");
+        assert_eq!(
+            of("audit.log.events"),
+            "(string; of denied, all, changes, denied+changes, all+changes; default: denied)"
+        );
         assert_eq!(of("metrics.prometheus.listener"), "(string; as host:port; not set by default)");
     }
 }

@@ -9,7 +9,7 @@ use super::{Key, keys};
 /// Vltava's own keys of `server.properties`, sorted by name.
 pub static OWN: &[Key] = keys! {
     "audit.log.events": String = "denied",
-        OneOf(&["denied", "all", "changes", "denied,changes", "all,changes"]), Low, ReadOnly,
+        OneOf(&["denied", "all", "changes", "denied+changes", "all+changes"]), Low, ReadOnly,
         "What the audit log records: refused requests and logins, all of them, or the changes that users have made.";
     "audit.log.topic": String = "", Any, Medium, ReadOnly,
         "The topic of the audit log. It is created if it is missing. Empty: there is no such topic.";

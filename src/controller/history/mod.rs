@@ -1,6 +1,6 @@
 //! Describes a decision for the cluster's history, before its records are applied. Pure.
 //!
-//! This file finds the cause and the changes of nodes. `changes` has what users ask for, `settings` hides their secrets,
+//! This file finds the cause and the changes of nodes. `changes` has what users ask for, `settings` hides secrets,
 //! and `partitions` sums up leaders and in-sync replicas. The actor records the events once the records are committed.
 
 mod changes;
@@ -127,7 +127,10 @@ fn cause_of(request: &ControllerRequest, context: &RequestContext) -> Cause {
 
 fn cause_of_timer(records: &[VersionedRecord]) -> Cause {
     let recovering = LeaderRecoveryState::Recovering.code();
-    let is_unclean = |(record, _): &VersionedRecord| matches!(record, MetadataRecord::PartitionChange(it) if it.leader_recovery_state == recovering);
+    let is_unclean = |(record, _): &VersionedRecord| match record {
+        MetadataRecord::PartitionChange(it) => it.leader_recovery_state == recovering,
+        _ => false,
+    };
     Cause::Other(match records.iter().any(is_unclean) {
         true => "unclean.leader.election.enable is on".to_owned(),
         false => "the controller's periodic check found a better leader".to_owned(),

@@ -14,7 +14,7 @@ use vltava_log::files::{self, Durability};
 use vltava_log::log_dir::LogDir;
 use vltava_log::manager::LogManager;
 use vltava_observers::history::History;
-use vltava_protocol::events::Exchange;
+use vltava_protocol::events::{Event, Exchange, HIDDEN};
 use vltava_protocol::json::{decode, encode};
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::records::checksum;
@@ -128,7 +128,19 @@ impl HistoryFile {
 
 fn lines(texts: impl IntoIterator<Item = Arc<str>>) -> String {
     let line = |text: Arc<str>| format!("{:08x} {text}\n", checksum(text.as_bytes()));
-    texts.into_iter().map(line).collect()
+    texts.into_iter().map(|text| without_names(&text).unwrap_or(text)).map(line).collect()
+}
+
+/// A private event as it may be stored; none for any other text.
+fn without_names(json: &str) -> Option<Arc<str>> {
+    let mut event = decode::<Event>(json).ok().filter(|event| event.is_private)?;
+    event.group = HIDDEN.to_owned();
+    event.members.fill(HIDDEN.to_owned());
+    // A text has a client's own words only in quotes.
+    if let Some((ours, _)) = event.text.split_once('"') {
+        event.text = format!("{ours}{HIDDEN}");
+    }
+    Some(encode(&event).into())
 }
 
 fn whole(history: &History) -> String {

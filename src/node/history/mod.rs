@@ -4,6 +4,7 @@
 mod file;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -14,9 +15,12 @@ use crate::parts::NodeParts;
 use crate::wiring::child;
 use file::{Ending, HistoryFile};
 use vltava_client::{ClientError, Pool, events};
+use vltava_config::master_key;
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_observers::history::History;
 use vltava_protocol::events::{Exchange, Kind};
-use vltava_protocol::types::{NodeId, host_port};
+use vltava_protocol::types::{NodeId, OFFSETS_TOPIC, host_port};
 use vltava_runtime::supervision::{Child, Handle, Task};
 
 /// The interval between two looks for new events of this node.
@@ -106,6 +110,7 @@ async fn follow(parts: &NodeParts, ticks: &watch::Sender<()>) {
     let mut last = None;
     loop {
         audit(parts);
+        history.encrypts_groups.store(may_encrypt_groups(parts), Relaxed);
         history.collect(false);
         ticks.send_replace(());
         let count = *asked.borrow_and_update();
@@ -119,6 +124,15 @@ async fn follow(parts: &NodeParts, ticks: &watch::Sender<()>) {
         }
         let _ = timeout(TICK, asked.changed()).await;
     }
+}
+
+fn may_encrypt_groups(parts: &NodeParts) -> bool {
+    let config = parts.current.load();
+    let image = parts.image.load();
+    let key = image.configs.value(ResourceType::TOPIC, OFFSETS_TOPIC, ENCRYPTION_KEY);
+    let has_key = master_key(key.unwrap_or(config.log_encryption_key()).trim()).is_some();
+    !config.encryption_keys_location().is_empty()
+        && (has_key || image.topics.id(OFFSETS_TOPIC).is_none())
 }
 
 /// Every broker gets all changes, so only the first one that serves writes them to the audit log.

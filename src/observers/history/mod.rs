@@ -18,6 +18,7 @@ mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -58,6 +59,8 @@ struct State {
 pub struct History {
     /// Takes the node's own events.
     pub recorder: Recorder,
+    /// Whether this node stores groups encrypted.
+    pub encrypts_groups: AtomicBool,
     /// Counts the calls of [`History::refresh`].
     pub asked: watch::Sender<u64>,
     /// The last of them that the node has tried to serve, and whether the active controller has answered.
@@ -76,6 +79,7 @@ impl History {
             State { store: Store::new(bytes_max), unsaved: Some(Vec::new()), ..State::default() };
         Self {
             recorder: Recorder::new(clock.clone()),
+            encrypts_groups: AtomicBool::new(true),
             asked: watch::Sender::default(),
             refreshed: watch::Sender::default(),
             node,
@@ -88,7 +92,10 @@ impl History {
 
     /// Logs and stores the recorded events that are complete, or all of them.
     pub fn collect(&self, all: bool) {
-        for event in self.recorder.take(all) {
+        for mut event in self.recorder.take(all) {
+            event.is_private = !event.group.is_empty()
+                && event.kind != Kind::Setting
+                && self.encrypts_groups.load(Relaxed);
             // Its owner logs a condition, as a warning if it is one.
             if event.kind != Kind::Condition {
                 tracing::info!("{event}");

@@ -3,7 +3,7 @@
 //! | an event of | needs |
 //! |---|---|
 //! | topics or a group | `Describe` on each, and for a setting `DescribeConfigs` too. Other topics are left out |
-//! | anything else | the same on the cluster. With that, nodes and leaders show even without the names of their topics |
+//! | anything else | the same on the cluster. With that, nodes and leaders show even without their topics' names |
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::context::Call;
 use super::permissions::{self as rows, Permission};
 use vltava_protocol::calendar::iso;
-use vltava_protocol::events::{Answer, Class, Event, Kind, Question};
+use vltava_protocol::events::{Answer, Class, Event, HIDDEN, Kind, Question};
 use vltava_protocol::json::decode;
 use vltava_security::vocabulary::CLUSTER_NAME;
 
@@ -60,11 +60,16 @@ pub(super) async fn answer(call: &Call, question: &Question) -> Answer {
     ]
     .map(|rows| Rights { call, rows, known: Default::default() });
     let stored = history.since(question.since).into_iter();
-    let wanted = stored.filter_map(|json| {
-        let event = decode(&*json).ok().filter(|event| is_wanted(event, question))?;
-        Some(((event.time, event.run, event.number), json))
-    });
-    let mut wanted = Vec::from_iter(wanted);
+    let mut lacks_groups = false;
+    let mut wanted = Vec::from_iter(stored.filter_map(|json| {
+        let event: Event = decode(&*json).ok()?;
+        lacks_groups |= event.is_private && event.group == HIDDEN;
+        is_wanted(&event, question).then_some(((event.time, event.run, event.number), json))
+    }));
+    if lacks_groups {
+        let text = "Groups are encrypted, so their events from before a restart have no names.";
+        answer.gaps.push(text.to_owned());
+    }
     wanted.sort_unstable();
     let mut bytes = 0;
     for ((time, ..), json) in wanted.into_iter().rev() {

@@ -3,75 +3,81 @@
 use super::shared::{CLIENT_FILE_C, CONNECTION, CONTROLLER, OWN_CONNECTION, SERVER};
 use crate::help::{Program, Section, opt};
 
-const NODES: Section = ("Connection", &[
-    SERVER.one_of("address"),
-    CONTROLLER.written("--bootstrap-controller -C HOST:PORT").one_of("address"),
-    CLIENT_FILE_C,
-    opt("--config FILE", "The older name of --command-config."),
+const NODES: Section = (
+    "Connection",
+    &[
+        SERVER.one_of("address"),
+        CONTROLLER.written("--bootstrap-controller -C HOST:PORT").one_of("address"),
+        CLIENT_FILE_C,
+        opt("--config FILE", "The older name of --command-config."),
+    ],
+);
+
+pub(crate) const CLUSTER: Program = Program::new(
+    "vltava cluster",
+    "Shows the id and the nodes of a cluster, and unregisters nodes that are gone.",
+)
+.examples(&[
+    (
+        "All brokers, also those that are down",
+        "vltava cluster list-endpoints -b localhost:9092 --include-fenced-brokers",
+    ),
+    ("Forget broker 4", "vltava cluster unregister -b localhost:9092 --id 4"),
+])
+.commands(&[ID, UNREGISTER, UNREGISTER_CONTROLLER, ENDPOINTS, APIS])
+.forms(&[CLUSTER_STATUS])
+.notes("'vltava cluster status' shows whether the cluster is healthy.");
+
+const ID: Program =
+    Program::new("cluster-id", "Prints the id with which the cluster was formatted.")
+        .examples(&[("Ask a broker", "vltava cluster cluster-id -b localhost:9092")])
+        .options(&[NODES]);
+
+const UNREGISTER: Program =
+    Program::new("unregister", "Removes a broker that will not come back from the metadata.")
+        .examples(&[("Forget broker 4", "vltava cluster unregister -b localhost:9092 --id 4")])
+        .options(&[
+            NODES,
+            (
+                "Node",
+                &[opt(
+                    "--id -i ID",
+                    "The broker's node.id. Move its replicas away first: see 'vltava help drain'.",
+                )
+                .required()],
+            ),
+        ]);
+
+const UNREGISTER_CONTROLLER: Program =
+    Program::new("unregister-controller", "Removes a former controller from the metadata.")
+        .examples(&[(
+            "Forget controller 4",
+            "vltava cluster unregister-controller -b localhost:9092 --id 4",
+        )])
+        .options(&[NODES, ("Node", &[opt("--id -i ID", "The controller's node.id.").required()])]);
+
+const ENDPOINTS: Program = Program::new(
+    "list-endpoints",
+    "Prints address and rack of each broker, or of each controller.",
+)
+.examples(&[("The controllers", "vltava cluster list-endpoints -C localhost:9093")])
+.options(&[
+    NODES,
+    (
+        "Nodes",
+        &[opt(
+            "--include-fenced-brokers",
+            "Also brokers that are registered and do not serve. Not with --bootstrap-controller.",
+        )],
+    ),
 ]);
 
-pub(crate) const CLUSTER: Program = Program::new("vltava cluster",
-    "Shows the id and the nodes of a cluster, and unregisters nodes that are gone.")
-    .examples(&[
-        ("All brokers, also those that are down",
-            "vltava cluster list-endpoints -b localhost:9092 --include-fenced-brokers"),
-        ("Forget broker 4", "vltava cluster unregister -b localhost:9092 --id 4"),
-    ])
-    .commands(&[ID, UNREGISTER, UNREGISTER_CONTROLLER, ENDPOINTS, APIS])
-    .forms(&[CLUSTER_STATUS])
-    .notes("'vltava cluster status' shows whether the cluster is healthy.");
-
-const ID: Program = Program::new("cluster-id", "Prints the id with which the cluster was formatted.")
-    .examples(&[
-        ("Ask a broker", "vltava cluster cluster-id -b localhost:9092"),
-    ])
-    .options(&[
-        NODES,
-    ]);
-
-const UNREGISTER: Program = Program::new("unregister", "Removes a broker that will not come back from the metadata.")
-    .examples(&[
-        ("Forget broker 4", "vltava cluster unregister -b localhost:9092 --id 4"),
-    ])
-    .options(&[
-        NODES,
-        ("Node", &[
-            opt("--id -i ID",
-                "The broker's node.id. Move its replicas away first: see 'vltava help drain'.").required(),
-        ]),
-    ]);
-
-const UNREGISTER_CONTROLLER: Program = Program::new("unregister-controller",
-    "Removes a former controller from the metadata.")
-    .examples(&[
-        ("Forget controller 4", "vltava cluster unregister-controller -b localhost:9092 --id 4"),
-    ])
-    .options(&[
-        NODES,
-        ("Node", &[opt("--id -i ID", "The controller's node.id.").required()]),
-    ]);
-
-const ENDPOINTS: Program = Program::new("list-endpoints",
-    "Prints address and rack of each broker, or of each controller.")
-    .examples(&[
-        ("The controllers", "vltava cluster list-endpoints -C localhost:9093"),
-    ])
-    .options(&[
-        NODES,
-        ("Nodes", &[
-            opt("--include-fenced-brokers",
-                "Also brokers that are registered and do not serve. Not with --bootstrap-controller."),
-        ]),
-    ]);
-
-const APIS: Program = Program::new("api-versions",
-    "Prints the requests and versions that each broker, or each controller, understands.")
-    .examples(&[
-        ("Those of the brokers", "vltava cluster api-versions -b localhost:9092"),
-    ])
-    .options(&[
-        NODES,
-    ]);
+const APIS: Program = Program::new(
+    "api-versions",
+    "Prints the requests and versions that each broker, or each controller, understands.",
+)
+.examples(&[("Those of the brokers", "vltava cluster api-versions -b localhost:9092")])
+.options(&[NODES]);
 
 pub(crate) const CLUSTER_STATUS: Program = Program::new("vltava cluster status", "Shows whether a cluster is healthy.")
     .examples(&[
@@ -122,7 +128,7 @@ pub(crate) const WHY: Program = Program::new("vltava why",
             3 no broker answers.");
 
 pub(crate) const EVENTS: Program = Program::new("vltava events",
-    "Tells what has happened in the cluster: who has changed what, and what the cluster has decided and why.")
+    "Tells what has happened: who has changed what, and what the cluster has decided and why.")
     .examples(&[
         ("What happened last night", "vltava events -b localhost:9092 --since 12h"),
         ("Who has changed a topic", "vltava events -b localhost:9092 --topic orders --since 4w"),
@@ -196,22 +202,33 @@ pub(crate) const BROKER_API_VERSIONS: Program = Program::new("vltava broker-api-
         CONNECTION,
     ]);
 
-pub(crate) const LOG_DIRS: Program = Program::new("vltava log-dirs",
-    "Prints the directory and the size of each replica, as JSON.")
-    .joptsimple()
-    .examples(&[
-        ("Everything on broker 1", "vltava log-dirs --bootstrap-server localhost:9092 --describe --broker-list 1"),
-        ("The disk space of a topic",
-            "vltava log-dirs --bootstrap-server localhost:9092 --describe --topic-list orders"),
-    ])
-    .options(&[
-        CONNECTION,
-        ("Report", &[
-            opt("--describe", "Print the report.").required(),
-            opt("--broker-list IDS", "Only these brokers, such as 1,2. (default: all)"),
-            opt("--topic-list NAMES", "Only these topics, separated by commas. (default: all)"),
-        ]),
-    ]);
+pub(crate) const LOG_DIRS: Program =
+    Program::new("vltava log-dirs", "Prints the directory and the size of each replica, as JSON.")
+        .joptsimple()
+        .examples(&[
+            (
+                "Everything on broker 1",
+                "vltava log-dirs --bootstrap-server localhost:9092 --describe --broker-list 1",
+            ),
+            (
+                "The disk space of a topic",
+                "vltava log-dirs --bootstrap-server localhost:9092 --describe --topic-list orders",
+            ),
+        ])
+        .options(&[
+            CONNECTION,
+            (
+                "Report",
+                &[
+                    opt("--describe", "Print the report.").required(),
+                    opt("--broker-list IDS", "Only these brokers, such as 1,2. (default: all)"),
+                    opt(
+                        "--topic-list NAMES",
+                        "Only these topics, separated by commas. (default: all)",
+                    ),
+                ],
+            ),
+        ]);
 
 pub(crate) const CLIENT_METRICS: Program = Program::new("vltava client-metrics",
     "Chooses the metrics that clients push to the brokers.")
@@ -240,37 +257,59 @@ pub(crate) const CLIENT_METRICS: Program = Program::new("vltava client-metrics",
         ]),
     ]);
 
-pub(crate) const PROFILES: Program = Program::new("vltava profiles",
-    "Creates, lists, tests and chooses profiles: files with the address of a cluster and a login.")
-    .examples(&[
-        ("A cluster with TLS and a password",
-            "vltava profiles create prod kafka1:9094 --ca ca.pem --user ann --password-file -"),
-        ("Check that it works", "vltava profiles test prod"),
-        ("See all", "vltava profiles list"),
-    ])
-    .commands(&[
-        Program::new("create", "Writes ~/.config/vltava/profiles/NAME.properties, which only you can read.")
-            .examples(&[("A cluster without logins", "vltava profiles create test kafka1:9092")])
-            .arguments("NAME HOST:PORT", &[
-                ("NAME", "The name of the profile."),
-                ("HOST:PORT", "Some brokers, separated by commas."),
-            ])
-            .options(&[("Connection", &[
-                opt("--tls", "Use TLS, and trust the certificate authorities of the system."),
-                opt("--ca FILE", "Use TLS, and trust the certificate authority in this PEM file."),
-                opt("--user NAME", "Log in as this user."),
-                opt("--password-file FILE", "The file with the user's password, or - for standard input."),
-                opt("--mechanism NAME", "SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN. (default: SCRAM-SHA-512)"),
-                opt("--registry URL", "The schema registry, with the same login and certificates."),
-                opt("--set K=V", "Any other property of Kafka's clients. May be repeated."),
-            ])]),
-        Program::new("list", "Prints each profile with its brokers.")
-            .examples(&[("See all", "vltava profiles list")]),
-        Program::new("use", "Chooses the profile of the commands that name no cluster, in all your terminals.")
-            .examples(&[("Work with the profile test", "vltava profiles use test")])
-            .arguments("[NAME]", &[("NAME", "The name of the profile.")])
-            .options(&[("Choice", &[opt("--none", "Use no profile any more.")])]),
-        Program::new("test", "Connects to each broker of a profile, and to its registry.")
-            .examples(&[("Check the profile prod", "vltava profiles test prod")])
-            .arguments("NAME", &[("NAME", "The name of the profile.")]),
-    ]);
+pub(crate) const PROFILES: Program = Program::new(
+    "vltava profiles",
+    "Creates, lists, tests and chooses profiles: files with the address of a cluster and a login.",
+)
+.examples(&[
+    (
+        "A cluster with TLS and a password",
+        "vltava profiles create prod kafka1:9094 --ca ca.pem --user ann --password-file -",
+    ),
+    ("Check that it works", "vltava profiles test prod"),
+    ("See all", "vltava profiles list"),
+])
+.commands(&[
+    Program::new(
+        "create",
+        "Writes ~/.config/vltava/profiles/NAME.properties, which only you can read.",
+    )
+    .examples(&[("A cluster without logins", "vltava profiles create test kafka1:9092")])
+    .arguments(
+        "NAME HOST:PORT",
+        &[
+            ("NAME", "The name of the profile."),
+            ("HOST:PORT", "Some brokers, separated by commas."),
+        ],
+    )
+    .options(&[(
+        "Connection",
+        &[
+            opt("--tls", "Use TLS, and trust the certificate authorities of the system."),
+            opt("--ca FILE", "Use TLS, and trust the certificate authority in this PEM file."),
+            opt("--user NAME", "Log in as this user."),
+            opt(
+                "--password-file FILE",
+                "The file with the user's password, or - for standard input.",
+            ),
+            opt(
+                "--mechanism NAME",
+                "SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN. (default: SCRAM-SHA-512)",
+            ),
+            opt("--registry URL", "The schema registry, with the same login and certificates."),
+            opt("--set K=V", "Any other property of Kafka's clients. May be repeated."),
+        ],
+    )]),
+    Program::new("list", "Prints each profile with its brokers.")
+        .examples(&[("See all", "vltava profiles list")]),
+    Program::new(
+        "use",
+        "Chooses the profile of the commands that name no cluster, in all your terminals.",
+    )
+    .examples(&[("Work with the profile test", "vltava profiles use test")])
+    .arguments("[NAME]", &[("NAME", "The name of the profile.")])
+    .options(&[("Choice", &[opt("--none", "Use no profile any more.")])]),
+    Program::new("test", "Connects to each broker of a profile, and to its registry.")
+        .examples(&[("Check the profile prod", "vltava profiles test prod")])
+        .arguments("NAME", &[("NAME", "The name of the profile.")]),
+]);

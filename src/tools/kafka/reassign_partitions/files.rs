@@ -169,7 +169,7 @@ mod tests {
         );
         assert_eq!(
             says(r#"{"topic":"t","partition":0,"replicas":[1,2],"log_dirs":["any"]}"#),
-            "The replicas [1, 2] and the log_dirs [any] of t-0 differ in number"
+            r#""partitions": entry 1: The replicas [1, 2] and the log_dirs [any] of t-0 differ in number"#
         );
         assert!(parse("").expect_err("empty").message.ends_with("shouldn't be empty"));
         let topics = topics(r#"{"topics":[{"topic":"a"},{"topic":"a"}]}"#);
