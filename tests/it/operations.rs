@@ -120,23 +120,18 @@ fn causes_are_found_from_outside() {
     let id = ["--topic", "t", "--transactional-id", "pay", "--transaction-duration-ms", "600000"];
     let slow = ["--num-records", "100000", "--record-size", "10", "--throughput", "20"];
     let mut producer = cluster.spawn("producer-perf-test", &[&id[..], &slow].concat());
+    let lso = || why(&cluster, &["lso", "t-0", "--seconds", "1"]);
     until("its transaction is open", || {
-        why(&cluster, &["lso", "t-0", "--seconds", "1"])
-            .1
-            .contains("cause: the transaction of 'pay' is open")
+        lso().1.contains("cause: the transaction of 'pay' is open")
     });
     producer.kill().and_then(|()| producer.wait()).expect("gone");
-    let (_, said) = why(&cluster, &["lso", "t-0", "--seconds", "1"]);
-    let end = said
-        .lines()
-        .find_map(|line| line.split_once("discard its records now: vltava "))
-        .expect("a command")
-        .1;
+    let offer = "discard its records now: vltava ";
+    until("its producer counts as gone", || lso().1.contains(offer));
+    let (_, said) = lso();
+    let end = said.lines().find_map(|line| line.split_once(offer)).expect("a command").1;
     let end: Vec<_> = end.split(' ').skip(3).collect();
     cluster.tool("transactions", &end, "");
-    until("nothing holds the offset", || {
-        why(&cluster, &["lso", "t-0", "--seconds", "1"]).0 == Some(0)
-    });
+    until("nothing holds the offset", || lso().0 == Some(0));
 
     let leader = cluster.leaders("t")[0];
     cluster.kill(leader);
