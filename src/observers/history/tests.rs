@@ -12,7 +12,11 @@ fn tell(history: &History, events: impl IntoIterator<Item = Event>) {
 }
 
 fn texts(history: &History) -> Vec<String> {
-    history.since(0).iter().map(|json| decode::<Event>(&**json).expect("an event").to_string()).collect()
+    history
+        .since(0)
+        .iter()
+        .map(|json| decode::<Event>(&**json).expect("an event").to_string())
+        .collect()
 }
 
 fn numbered(count: usize) -> impl Iterator<Item = Event> {
@@ -61,7 +65,10 @@ fn restless_groups_displace_no_change_and_leave_named_gaps() {
     let history = history(1, 1, 30_000);
     tell(&history, [Kind::Topic.event("deleted the topic").of_topic("t").by(&"User:a")]);
     assert!(history.gaps(0, []).is_empty());
-    tell(&history, (0..2_005).map(|id| Kind::Rebalance.event("é".repeat(900)).of_group(&id.to_string())));
+    tell(
+        &history,
+        (0..2_005).map(|id| Kind::Rebalance.event("é".repeat(900)).of_group(&id.to_string())),
+    );
     let all = texts(&history);
     assert_eq!(all[0], "topic t: User:a deleted the topic");
     assert!(all.concat().len() < 10_000 && all.concat().contains("the history lacks 5 events"));
@@ -71,10 +78,16 @@ fn restless_groups_displace_no_change_and_leave_named_gaps() {
 #[test]
 fn many_partitions_are_one_event_but_each_deleted_topic_keeps_its_name() {
     let history = history(1, 1, 1 << 20);
-    tell(&history, (0..10_000).map(|id| Kind::InSync.event("so").of_partition(&format!("t{id:04}"), 0)));
+    tell(
+        &history,
+        (0..10_000).map(|id| Kind::InSync.event("so").of_partition(&format!("t{id:04}"), 0)),
+    );
     assert_eq!(texts(&history), ["t0000-0, t0001-0, t0002-0 and 9997 more partitions: so"]);
     tell(&history, (0..250).map(|id| Kind::Topic.event("deleted").of_topic(&format!("gone{id}"))));
-    assert_eq!((texts(&history).len(), history.since(0).concat().matches("gone").count()), (4, 250));
+    assert_eq!(
+        (texts(&history).len(), history.since(0).concat().matches("gone").count()),
+        (4, 250)
+    );
 }
 
 #[test]
