@@ -456,7 +456,7 @@ def test_a_single_replica_is_repaired_from_its_copies_and_needs_no_checkpoints(n
 def test_nothing_is_lost_or_doubled_while_the_store_fails(nodes: Cluster, store: StoreServer) -> None:
     away = float(os.environ.get("STORE_AWAY_SECONDS", "2"))
     set_fetch_wait(nodes, 500)
-    topic = nodes.create([1, 2], [2, 3], settings=AT_ONCE | {"segment.ms": 200, "min.insync.replicas": 2})
+    topic = nodes.create([1, 2], [2, 3], settings=AT_ONCE | {"segment.ms": 3000, "min.insync.replicas": 2})
     acknowledged: list[list[bytes]] = [[], []]
     got: list[list[bytes]] = [[], []]
     errors, is_over = list[Any](), threading.Event()
@@ -524,8 +524,8 @@ def test_nothing_is_lost_or_doubled_while_the_store_fails(nodes: Cluster, store:
         pairs = enumerate(zip_longest(got[partition], written))
         differences = [(at, read, sent) for at, (read, sent) in pairs if read != sent]
         assert not differences, f"partition {partition} (index, read, acknowledged): {differences[:10]}"
-        # A busy machine has made a segment of nearly each record, and copies a few of them in a second.
-        for end in range(0, len(written), 20):
-            until("the copies go on", partial(has_left, partition, end))
+        # Each segment has a wait of its own: the first one may include the longest backoff after the failures.
+        while (start := topic.at(partition).offset(EARLIEST_LOCAL)) < len(written):
+            until(f"the copies go on at {start} of {len(written)}", partial(has_left, partition, start), 120)
         topic.at(partition).until_offset(EARLIEST_LOCAL, len(written))
         assert topic.at(partition).read() == written
