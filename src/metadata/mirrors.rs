@@ -101,6 +101,12 @@ pub fn is_mirrored(image: &Image, topic: &str) -> bool {
     state.is_some_and(|text| Phase::of(text) != Some(Phase::Stopped))
 }
 
+/// The name of a topic that is mirrored, if there is one.
+pub(crate) fn any_mirrored(image: &Image) -> Option<&str> {
+    let ids = under(image, format!("{MIRROR}topic:")).filter_map(|(id, _)| id.parse().ok());
+    ids.filter_map(|id| Some(&*image.topics.by_id(id)?.name)).find(|name| is_mirrored(image, name))
+}
+
 /// The end offsets of the mirrored records in a topic's partitions; none unless its mirror is stopped.
 pub fn mirrored_ends(image: &Image, topic: &str) -> Option<BTreeMap<PartitionId, Offset>> {
     let topic = image.topics.by_name(topic)?;

@@ -300,10 +300,7 @@ impl Ability {
             Usage::Group(needs) => {
                 Some(format!("group '{}'", first(ResourceType::GROUP, needs)?.escape_debug()))
             }
-            Usage::Mirror => {
-                let mut names = image.topics.iter().map(|topic| &topic.name);
-                Some(format!("topic '{}'", names.find(|name| mirrors::is_mirrored(image, name))?))
-            }
+            Usage::Mirror => Some(format!("topic '{}'", mirrors::any_mirrored(image)?)),
             Usage::GroupDenial if config.authorizer_groups_enable() => {
                 let denial = image.acls.by_id().values().find(|acl| acl.is_group_denial())?;
                 Some(format!("the ACLs of {}", denial.principal.escape_debug()))
