@@ -81,9 +81,21 @@ pub fn offer(data: &Path, properties: &str, status: Option<&str>) -> Option<()> 
     let mut file =
         OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path).ok()?;
     file.try_lock().ok()?;
-    file.write_all((text + properties).as_bytes()).ok()?;
+    text += properties;
+    file.write_all(text.as_bytes()).ok()?;
     // Tools see the file only when it is whole and locked.
     std::fs::rename(&path, path.with_extension("properties")).ok()?;
+    std::mem::forget(file);
+    offer_to_earlier_tools(&entries.with_extension("properties"), &text);
+    Some(())
+}
+
+/// Tools of 0.3.0 read one file, which belongs to the cluster that has started first.
+fn offer_to_earlier_tools(path: &Path, text: &str) -> Option<()> {
+    let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(path).ok()?;
+    file.try_lock().ok()?;
+    file.set_len(0).ok()?;
+    file.write_all(text.as_bytes()).ok()?;
     std::mem::forget(file);
     Some(())
 }
@@ -93,9 +105,9 @@ fn all() -> Vec<Dev> {
     let Some(entries) = entries().filter(|_| !cfg!(test)) else { return Vec::new() };
     let files = std::fs::read_dir(&entries).into_iter().flatten().flatten().map(|it| it.path());
     let files = files.filter(|path| path.extension().is_some_and(|it| it == "properties"));
-    // Vltava 0.3.0 has one file, beside the folder.
-    let files = files.chain([entries.with_extension("properties")]);
-    let mut all = Vec::from_iter(files.filter_map(Dev::read));
+    // A cluster of 0.3.0 has only the file beside the folder.
+    let earlier = Dev::read(entries.with_extension("properties")).filter(|it| it.folder.is_none());
+    let mut all = Vec::from_iter(files.filter_map(Dev::read).chain(earlier));
     all.sort_by_key(Dev::name);
     all
 }
