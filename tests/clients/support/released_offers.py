@@ -132,7 +132,7 @@ def fields_in(value: Any, depth: int) -> set[str]:
         return {field for item in value for field in fields_in(item, depth)}
     if not isinstance(value, dict) or not depth:
         return set()
-    return {f".{name}{inner}" for name, item in value.items() for inner in fields_in(item, depth - 1) or {""}}
+    return {f".{name}{inner}" for name, item in value.items() for inner in fields_in(item, depth - 1) | {""}}
 
 
 def paths(node: DataNode) -> Offers:
