@@ -16,7 +16,10 @@ use vltava_security::vocabulary::in_words;
 pub(super) fn of(image: &Image, records: &[VersionedRecord]) -> Vec<Event> {
     let mut new_partitions = BTreeMap::<TopicId, Vec<&PartitionRecord>>::new();
     for (record, _) in records {
-        if let MetadataRecord::Partition(partition) = record {
+        // A mirror raises the leader epoch of a known partition with the same kind of record.
+        if let MetadataRecord::Partition(partition) = record
+            && image.topics.partition_by_id(partition.topic_id, partition.partition_id).is_none()
+        {
             new_partitions.entry(partition.topic_id).or_default().push(partition);
         }
     }
