@@ -223,6 +223,8 @@ impl Cluster {
             let mut seen = HashSet::new();
             addresses.retain(|address| seen.insert(address.clone()));
             match self.connect_first(addresses).await {
+                // After a single attempt the caller reports the error, and may try again for days.
+                Err(error) if !is_final(&error) && self.deadline.is_zero() => {}
                 Err(error) if !is_final(&error) => tracing::warn!(%error, "no node answers"),
                 outcome => return outcome,
             }
@@ -545,7 +547,7 @@ impl Cluster {
                 Node { id: answer.node_id, host: answer.host, port: answer.port }
             }
         };
-        self.nodes.entry(node.id).or_insert_with(|| node.clone());
+        self.nodes.insert(node.id, node.clone());
         Ok(node)
     }
 
