@@ -79,13 +79,15 @@ pub(super) const CONTAINER: Program = Program::new("vltava container",
     ])
     .notes("New log directories are formatted first.");
 
-pub(super) const CONFIG: Program = Program::new("vltava config",
-    "Checks the configuration of a node before its start, and explains all settings.")
-    .examples(&[
-        ("Before a start", "vltava config check config/server.properties"),
-        ("Read about the settings", "vltava config docs"),
-    ])
-    .commands(&[CONFIG_CHECK, CONFIG_DOCS]);
+pub(super) const CONFIG: Program = Program::new(
+    "vltava config",
+    "Checks the configuration of a node before its start, and explains all settings.",
+)
+.examples(&[
+    ("Before a start", "vltava config check config/server.properties"),
+    ("Read about the settings", "vltava config docs"),
+])
+.commands(&[CONFIG_CHECK, CONFIG_DOCS]);
 
 const CONFIG_CHECK: Program = Program::new("check",
     "Says what will keep a node from working on this machine, and what to do about it.")
@@ -105,10 +107,9 @@ const CONFIG_CHECK: Program = Program::new("check",
             nothing. Run it as the user of the node.\n\
             Exit codes: 0 no errors, though there may be warnings, 1 errors, 2 the command line is not understood.");
 
-const CONFIG_DOCS: Program = Program::new("docs", "Prints the reference of all settings, in Markdown.")
-    .examples(&[
-        ("Read about the settings", "vltava config docs"),
-    ]);
+const CONFIG_DOCS: Program =
+    Program::new("docs", "Prints the reference of all settings, in Markdown.")
+        .examples(&[("Read about the settings", "vltava config docs")]);
 
 pub(super) const STATUS: Program = Program::new("vltava status",
     "Says whether a node is healthy, and ends with 1 if it is not.")
@@ -157,24 +158,29 @@ pub(super) const BUG_REPORT: Program = Program::new("vltava bug-report",
             Exit codes: 0 the archive is written, though parts may be missing, 1 it cannot be written, 2 the command \
             line is invalid.");
 
-const NODE_FILE: Opt = opt("--config -c FILE", "The node's server.properties, which names its directories.").required();
+const NODE_FILE: Opt =
+    opt("--config -c FILE", "The node's server.properties, which names its directories.")
+        .required();
 
-pub(super) const STORAGE: Program = Program::new("vltava storage", "Prepares and inspects the directories of a node.")
-    .examples(&[
-        ("Make the id of a new cluster", "vltava storage random-uuid"),
-        ("Prepare its first controller",
-            "vltava storage format -c config/server.properties -t q1Sh-9_ISia_zwGINzRvyQ --standalone"),
-    ])
-    .commands(&[INFO, FORMAT, RECOVER, MAPPING, DEPENDENCIES, RANDOM_UUID]);
+pub(super) const STORAGE: Program = Program::new(
+    "vltava storage",
+    "Prepares and inspects the directories of a node.",
+)
+.examples(&[
+    ("Make the id of a new cluster", "vltava storage random-uuid"),
+    (
+        "Prepare its first controller",
+        "vltava storage format -c config/server.properties -t q1Sh-9_ISia_zwGINzRvyQ --standalone",
+    ),
+])
+.commands(&[INFO, FORMAT, RECOVER, MAPPING, DEPENDENCIES, RANDOM_UUID]);
 
-const INFO: Program = Program::new("info",
-    "Prints the ids in a node's directories, and fails if they are missing or disagree.")
-    .examples(&[
-        ("Before a start", "vltava storage info -c config/server.properties"),
-    ])
-    .options(&[
-        ("Node", &[NODE_FILE]),
-    ]);
+const INFO: Program = Program::new(
+    "info",
+    "Prints the ids in a node's directories, and fails if they are missing or disagree.",
+)
+.examples(&[("Before a start", "vltava storage info -c config/server.properties")])
+.options(&[("Node", &[NODE_FILE])]);
 
 const FORMAT: Program = Program::new("format",
     "Writes the ids of cluster and node into new directories, as a first start needs.")
@@ -238,26 +244,26 @@ const RECOVER: Program = Program::new("recover", "Brings a cluster back from a c
     .notes("docs/recovery.md has a recipe for each kind of loss.");
 
 const MAPPING: Program = Program::new("version-mapping", "Prints the feature levels of a release.")
-    .examples(&[
-        ("The levels of 4.1", "vltava storage version-mapping -r 4.1"),
-    ])
-    .options(&[
-        ("Release", &[opt("--release-version -r RELEASE", "Such as 4.1 or 4.1-IV1. (default: the newest)")]),
-    ]);
+    .examples(&[("The levels of 4.1", "vltava storage version-mapping -r 4.1")])
+    .options(&[(
+        "Release",
+        &[opt("--release-version -r RELEASE", "Such as 4.1 or 4.1-IV1. (default: the newest)")],
+    )]);
 
-const DEPENDENCIES: Program = Program::new("feature-dependencies",
-    "Prints the other levels that a feature level needs.")
-    .examples(&[
-        ("For eligible leader replicas", "vltava storage feature-dependencies -f eligible.leader.replicas.version=1"),
-    ])
-    .options(&[
-        ("Feature", &[opt("--feature -f NAME=LEVEL", "The level in question. May be repeated.").required()]),
-    ]);
+const DEPENDENCIES: Program =
+    Program::new("feature-dependencies", "Prints the other levels that a feature level needs.")
+        .examples(&[(
+            "For eligible leader replicas",
+            "vltava storage feature-dependencies -f eligible.leader.replicas.version=1",
+        )])
+        .options(&[(
+            "Feature",
+            &[opt("--feature -f NAME=LEVEL", "The level in question. May be repeated.").required()],
+        )]);
 
-const RANDOM_UUID: Program = Program::new("random-uuid", "Prints a new id for a cluster or a directory.")
-    .examples(&[
-        ("Once for each cluster", "vltava storage random-uuid"),
-    ]);
+const RANDOM_UUID: Program =
+    Program::new("random-uuid", "Prints a new id for a cluster or a directory.")
+        .examples(&[("Once for each cluster", "vltava storage random-uuid")]);
 
 pub(super) const SIM: Program = Program::new("vltava sim",
     "Simulates whole clusters with faults in memory, and looks for what goes wrong.")
@@ -280,6 +286,7 @@ pub(super) const SIM: Program = Program::new("vltava sim",
                 "Only the disasters: all nodes lose power, an election is forced, a clock is wrong, first batches \
                  are refused, controllers are erased or old, logs become strays."),
             opt("--mirrors", "Simulate two clusters that mirror a topic, stop the mirror and take the way back."),
+            opt("--switches", "Simulate planned switches between two clusters, with two operators."),
             opt("--plant NAME",
                 "Plant a mistake, in a debug build or one with the feature faults. The name all tries each mistake \
                  with up to --seeds seeds (default: 1000), prints the first that finds it, and exits with 1 if none \
@@ -291,18 +298,22 @@ pub(super) const SIM: Program = Program::new("vltava sim",
             is wrong, and exits with 1 if there is anything. It also prints how often things have happened in the \
             runs without findings.");
 
-pub(super) const COMPLETIONS: Program = Program::new("vltava completions",
-    "Prints a script by which a shell completes commands, options, profiles, topics and groups.")
-    .examples(&[
-        ("For ~/.local/share/bash-completion/completions/vltava", "vltava completions bash"),
-        ("For ~/.config/fish/completions/vltava.fish", "vltava completions fish"),
-    ])
-    .arguments("bash|zsh|fish", &[]);
+pub(super) const COMPLETIONS: Program = Program::new(
+    "vltava completions",
+    "Prints a script by which a shell completes commands, options, profiles, topics and groups.",
+)
+.examples(&[
+    ("For ~/.local/share/bash-completion/completions/vltava", "vltava completions bash"),
+    ("For ~/.config/fish/completions/vltava.fish", "vltava completions fish"),
+])
+.arguments("bash|zsh|fish", &[]);
 
-pub(super) const MAN: Program = Program::new("vltava man",
-    "Writes the manual pages: vltava.1, one for each command, and vltava.properties.5.")
-    .examples(&[
-        ("Then 'man -l pages/vltava-topics.1' shows one", "vltava man pages"),
-        ("Into the current directory", "vltava man ."),
-    ])
-    .arguments("DIR", &[]);
+pub(super) const MAN: Program = Program::new(
+    "vltava man",
+    "Writes the manual pages: vltava.1, one for each command, and vltava.properties.5.",
+)
+.examples(&[
+    ("Then 'man -l pages/vltava-topics.1' shows one", "vltava man pages"),
+    ("Into the current directory", "vltava man ."),
+])
+.arguments("DIR", &[]);

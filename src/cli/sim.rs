@@ -9,8 +9,8 @@ use super::help::SIM;
 use super::{complain, say};
 use vltava_runtime::faults::PLANTED;
 use vltava_simulator::{
-    Counts, Finding, Plan, find_planted, run as simulate, run_disaster, run_mirrors, run_tables,
-    run_undo,
+    Counts, Finding, Plan, find_planted, run as simulate, run_disaster, run_mirrors, run_switches,
+    run_tables, run_undo,
 };
 
 /// The number of seeds that `--plant all` tries for each deliberately injected bug.
@@ -24,6 +24,7 @@ struct Options {
     jobs: usize,
     is_loud: bool,
     has_mirrors: bool,
+    has_switches: bool,
     only_disasters: bool,
     has_undo: bool,
     has_tables: bool,
@@ -41,6 +42,7 @@ impl Options {
         match (self.has_mirrors, self.only_disasters) {
             (true, _) => &[(run_mirrors, " --mirrors")],
             (_, true) => &[DISASTER],
+            _ if self.has_switches => &[(run_switches, " --switches")],
             _ if self.has_tables => &[(run_tables, " --tables")],
             _ if self.has_undo => &[(run_undo, " --undo"), DISASTER],
             _ => &[(simulate, ""), DISASTER],
@@ -170,6 +172,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             "--steps" => options.steps = size(number()?),
             "--jobs" => options.jobs = size(number()?).clamp(1, 1_024),
             "--verbose" | "-v" => options.is_loud = true,
+            "--switches" => options.has_switches = true,
             "--mirrors" => options.has_mirrors = true,
             "--tables" => options.has_tables = true,
             "--undo" => options.has_undo = true,
@@ -186,9 +189,17 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             other => return Err(format!("there is no option {other}")),
         }
     }
-    let kinds = [options.has_mirrors, options.only_disasters, options.has_undo, options.has_tables];
+    let kinds = [
+        options.has_mirrors,
+        options.has_switches,
+        options.only_disasters,
+        options.has_undo,
+        options.has_tables,
+    ];
     if kinds.into_iter().filter(|is_chosen| *is_chosen).count() > 1 {
-        return Err("--tables, --undo, --mirrors and --disasters exclude each other".to_owned());
+        return Err(
+            "--tables, --undo, --mirrors, --switches and --disasters exclude each other".to_owned()
+        );
     }
     options.count = count.unwrap_or(if options.plants_all { SEEDS_FOR_EACH } else { 1 });
     Ok(options)

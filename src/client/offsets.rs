@@ -251,7 +251,8 @@ pub async fn commit_with_metadata(
         .await
 }
 
-pub(crate) async fn commit_once(
+/// One attempt to commit, with tagged fields.
+pub async fn commit_once(
     cluster: &mut Cluster,
     group: &str,
     committer: &Committer,

@@ -35,6 +35,8 @@ pub struct Rates {
     pub wrote: Option<Millis>,
     /// When it has last got records of the topic.
     pub read: Option<Millis>,
+    /// When it was last sent on to another cluster.
+    pub sent_on: Option<Millis>,
 }
 
 impl Rates {
@@ -47,6 +49,7 @@ impl Rates {
         self.bytes_out += rate(|it| it.bytes_out);
         self.thread_percent += rate(|it| it.busy_ns) / 1e7;
         self.throttled_ms += rate(|it| it.throttled_ms);
+        self.sent_on = self.sent_on.max(now.sent_on);
         (self.wrote, self.read) = (self.wrote.max(now.wrote), self.read.max(now.read));
     }
 }
@@ -74,6 +77,7 @@ impl Usage {
             row["threadPercent"] = json!((rates.thread_percent * 100.0).round() / 100.0);
             row["throttledMsPerSecond"] = json!(rates.throttled_ms.round());
             (row["lastWrite"], row["lastRead"]) = (json!(rates.wrote), json!(rates.read));
+            row["lastSentOn"] = json!(rates.sent_on);
             row
         };
         let clients = Vec::from_iter(self.clients.iter().map(client));
@@ -109,7 +113,9 @@ pub async fn watch(
         }
         usage.since = usage.since.max(report.since);
     }
-    clients.retain(|_, it| question.topic.is_some() || it.connections > 0 || it.requests > 0.0);
+    clients.retain(|_, it| {
+        question.topic.is_some() || it.connections > 0 || it.requests > 0.0 || it.sent_on.is_some()
+    });
     usage.clients.extend(clients);
     usage
         .clients

@@ -51,6 +51,7 @@ pub(super) fn with_copies(
                 .chain(
                     mirrors::keys_of_topic(image, topic.topic_id).into_iter().map(|it| (it, None)),
                 )
+                .chain(retirement(image, topic.topic_id))
                 .collect(),
             MetadataRecord::Config(config) => changes_by(image, &created, config, deletes_by_name),
             _ => Vec::new(),
@@ -59,6 +60,12 @@ pub(super) fn with_copies(
         all.extend(records_of(image, changes));
     }
     all
+}
+
+/// Notes the id of a deleted topic that its source has too, so that a new mirror gets another one.
+fn retirement(image: &Image, id: TopicId) -> Option<Change> {
+    let is_shared = mirrors::mirror_of(image, id)?.source_topic == id;
+    is_shared.then(|| (mirrors::retired_key(id), Some(true.to_string())))
 }
 
 fn changes_by(

@@ -90,7 +90,7 @@ impl Machine {
                 last.push(refused(&topic.name, &ApiError::new(ErrorCode::InvalidRequest, text)));
                 continue;
             }
-            match self.create_topic(topic, permits, stamp, &mut shown) {
+            match self.create_topic((topic, None), permits, stamp, &mut shown) {
                 Ok((result, new)) => {
                     topics.push(result);
                     records.extend(new);
@@ -117,9 +117,24 @@ impl Machine {
         request.topics.iter().map(count).fold(0, usize::saturating_add)
     }
 
-    fn create_topic(
+    /// Creates one topic, with `id` or else a random one.
+    pub(crate) fn create_with_id(
         &mut self,
         topic: &CreatableTopic,
+        id: Option<TopicId>,
+        permits: Permits<'_>,
+    ) -> Result<(TopicId, Vec<VersionedRecord>), ApiError> {
+        if usize::try_from(topic.num_partitions).is_ok_and(|it| it > PARTITIONS_PER_REQUEST_MAX) {
+            return Err(too_many_partitions());
+        }
+        let created =
+            self.create_topic((topic, id), permits, None, &mut DefaultConfigsCache::default());
+        created.map(|(result, records)| (result.topic_id, records))
+    }
+
+    fn create_topic(
+        &mut self,
+        (topic, id): (&CreatableTopic, Option<TopicId>),
         permits: Permits<'_>,
         stamp: Option<&Stamp>,
         shown: &mut DefaultConfigsCache,
@@ -129,6 +144,7 @@ impl Machine {
         if !is_restored {
             self.check_name(&topic.name)?;
         }
+        crate::switches::check_new_topic(self.image(), &topic.name)?;
         let mut overrides = overrides(topic)?;
         crate::tables::check_new(self.image(), &self.config, &topic.name, &overrides)?;
         let source = match stamp {
@@ -155,7 +171,7 @@ impl Machine {
             None => topic_rules::check_new_topic(&self.config, new)?,
         }
         permits.charge(partitions.len())?;
-        let topic_id = self.new_topic_id();
+        let topic_id = id.unwrap_or_else(|| self.new_topic_id());
         let configs = shown.of(&overrides, || self.effective_topic_configs(&overrides));
         let result = created(topic, topic_id, configs, &partitions);
         let topic_record = TopicRecord { name: topic.name.clone(), topic_id, ..Default::default() };

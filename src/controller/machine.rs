@@ -204,7 +204,10 @@ impl Machine {
     }
 
     /// The first records of an active controller; `bootstrap` if the log is empty.
-    pub(crate) fn activation_records(&self, bootstrap: &[VersionedRecord]) -> Vec<VersionedRecord> {
+    pub(crate) fn activation_records(
+        &mut self,
+        bootstrap: &[VersionedRecord],
+    ) -> Vec<VersionedRecord> {
         let committed = self.transaction.as_ref().unwrap_or(self.image());
         let first = activation::records(
             committed,
@@ -212,7 +215,12 @@ impl Machine {
             &self.settings.config,
             self.transaction.is_some(),
         );
-        [first, copies::catch_up(committed)].concat()
+        let mut records = [first, copies::catch_up(committed)].concat();
+        // An earlier release may have made the link.
+        if vltava_metadata::mirrors::is_linked(committed) {
+            records.extend(self.own_producer_ids());
+        }
+        records
     }
 
     /// Decides on one request.

@@ -1,4 +1,4 @@
-//! Decides about cluster mirrors: their links, the phases of their topics, and the reports of brokers. Pure.
+//! Decides about cluster mirrors: the phases of their topics and the reports of brokers. Pure.
 //!
 //! ```text
 //!  start ─▶ mirroring ◀─▶ paused          stop: ─▶ draining ─▶ sealing ─▶ stopped ─▶ start
@@ -13,27 +13,25 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use crate::configs;
 use crate::machine::Machine;
-use crate::mirror_settings::check_effect;
+use crate::mirror_links::{decide_link, note_copies};
 use crate::requests::{Decision, code_and_message};
-use crate::{configs, names};
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::features::ELR_VERSION;
-use vltava_metadata::topics::TopicImage;
+use vltava_metadata::topics::{PartitionRegistration, TopicImage};
 use vltava_metadata::unreadable::is_unreadable;
-use vltava_metadata::{Image, mirrors, own_settings, records};
+use vltava_metadata::{Image, mirrors, own_settings, records, support, switches};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::TABLE_RESOURCE;
-use vltava_protocol::extensions::mirror_resource::{LINK, REPORT, TOPIC};
+use vltava_protocol::extensions::mirror_resource::{LINK, REPORT, SWITCH, TOPIC};
 use vltava_protocol::extensions::setting;
-use vltava_protocol::mirrors::link::Link;
-use vltava_protocol::mirrors::state::{Mirror, Phase, Stored};
+use vltava_protocol::mirrors::state::{Handover, Mirror, Phase, Stored};
+use vltava_protocol::mirrors::switch::FENCE;
 use vltava_protocol::mirrors::{ACTION, SEND_ALONE, TOPICS_MAX, TRUNCATE, entry_of, is_of_mirrors};
 use vltava_protocol::types::{LeaderEpoch, PartitionId, TopicId};
 use vltava_protocol::wire::messages::create_partitions::CreatePartitionsTopic;
-use vltava_protocol::wire::messages::create_topics::{
-    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-};
+use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 use vltava_protocol::wire::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterConfigsResourceResponse, AlterableConfig,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
@@ -42,13 +40,12 @@ use vltava_protocol::wire::stored::metadata::MetadataRecord;
 use vltava_quotas::Permits;
 use vltava_raft::events::VersionedRecord;
 
-type Decided = Result<Vec<VersionedRecord>, ApiError>;
+pub(super) type Decided = Result<Vec<VersionedRecord>, ApiError>;
 
 /// The most reports in one request.
 const REPORTS_MAX: usize = 1_000;
 /// Once a request has produced this many records, it changes no further topic.
 const RECORDS_MAX: usize = 10_000;
-const LINKS_MAX: usize = 100;
 /// The longest source cluster id, so that a topic's mirror state fits into one setting.
 const CLUSTER_ID_BYTES_MAX: usize = 1_000;
 /// The highest leader epoch that a mirror may set. Leaves room for later elections.
@@ -56,15 +53,15 @@ const EPOCH_MAX: LeaderEpoch = LeaderEpoch::MAX / 2;
 /// The settings that no mirrored topic may switch on: they keep part of the log outside its replicas.
 const EXCLUDED: [&str; 2] = ["remote.storage.enable", "diskless.enable"];
 
-fn invalid(text: impl Into<String>) -> ApiError {
+pub(super) fn invalid(text: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, text)
 }
 
-fn refused(text: String) -> ApiError {
+pub(super) fn refused(text: String) -> ApiError {
     ApiError::new(ErrorCode::PolicyViolation, text)
 }
 
-fn no_link(name: &str) -> ApiError {
+pub(super) fn no_link(name: &str) -> ApiError {
     ApiError::new(ErrorCode::ResourceNotFound, format!("There is no cluster mirror '{name}'."))
 }
 
@@ -72,20 +69,23 @@ fn just_changed(topic: &str) -> ApiError {
     invalid(format!("Topic '{topic}' has just changed. Try again."))
 }
 
-fn number<T: FromStr>(resource: &AlterConfigsResource, name: &str) -> Result<T, ApiError> {
+pub(super) fn number<T: FromStr>(
+    resource: &AlterConfigsResource,
+    name: &str,
+) -> Result<T, ApiError> {
     let value = entry_of(resource, name).and_then(|value| value.parse().ok());
     value.ok_or_else(|| invalid(format!("The request lacks a valid '{name}'.")))
 }
 
-fn set(name: String, value: Option<String>) -> VersionedRecord {
+pub(super) fn set(name: String, value: Option<String>) -> VersionedRecord {
     (MetadataRecord::Config(own_settings::record(name, value)), 0)
 }
 
-fn set_mirror(id: TopicId, mirror: &Mirror) -> VersionedRecord {
+pub(super) fn set_mirror(id: TopicId, mirror: &Mirror) -> VersionedRecord {
     set(mirrors::topic_key(id), Some(mirror.encode()))
 }
 
-fn set_stored(id: TopicId, partition: PartitionId, stored: &Stored) -> VersionedRecord {
+pub(super) fn set_stored(id: TopicId, partition: PartitionId, stored: &Stored) -> VersionedRecord {
     let text = Some(stored.encode()).filter(|text| !text.is_empty());
     set(mirrors::partition_key(id, partition), text)
 }
@@ -143,56 +143,11 @@ pub(super) fn check_settings(image: &Image, records: Vec<VersionedRecord>) -> De
 pub(super) fn check_growth(image: &Image, topic: &str) -> Result<(), ApiError> {
     match mirrors::is_mirrored(image, topic) {
         true => Err(refused(format!("Topic '{topic}' is mirrored: add partitions at its source."))),
+        false if switches::is_fenced(image, topic) => {
+            Err(refused(format!("Topic '{topic}' is fenced.")))
+        }
         false => Ok(()),
     }
-}
-
-fn decide_link(image: &Image, resource: &AlterConfigsResource, action: &str) -> Decided {
-    let name = resource.resource_name.as_str();
-    names::validate(name)
-        .map_err(|_| invalid("The name must follow the rules for topic names."))?;
-    let before = mirrors::link(image, name);
-    let mut after = match action {
-        "create" => Link { name: name.to_owned(), ..Link::default() },
-        "alter" | "delete" => before.clone().ok_or_else(|| no_link(name))?,
-        _ => {
-            return Err(invalid(
-                "Unknown action: a cluster mirror can only be created, altered or deleted.",
-            ));
-        }
-    };
-    for config in resource.configs.iter().filter(|config| config.name != ACTION) {
-        match &config.value {
-            Some(value) => after.settings.insert(config.name.clone(), value.clone()),
-            None => after.settings.remove(&config.name),
-        };
-    }
-    if action == "delete" {
-        let is_live = |mirror: &Mirror| mirror.link == name && mirror.phase != Phase::Stopped;
-        if let Some((topic, _)) = mirrors::mirrors(image).find(|(_, mirror)| is_live(mirror)) {
-            let topic = &topic.name;
-            return Err(refused(format!("'{name}' still mirrors topic '{topic}': stop it first.")));
-        }
-        after.settings.clear();
-    } else {
-        let given: Vec<_> = resource.configs.iter().map(|config| config.name.as_str()).collect();
-        let change = || before.as_ref().map_or(Ok(()), |before| after.check_change(before, &given));
-        let checked = after.check().and_then(|()| check_effect(&after, before.as_ref()));
-        let checked = checked.and_then(|()| change());
-        checked.map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;
-    }
-    if action == "create" && before.as_ref().is_some_and(|before| *before != after) {
-        let text = format!("The cluster mirror '{name}' exists already.");
-        return Err(ApiError::new(ErrorCode::DuplicateResource, text));
-    }
-    if before.is_none() && mirrors::links(image).len() >= LINKS_MAX {
-        return Err(refused(format!("A cluster has at most {LINKS_MAX} cluster mirrors.")));
-    }
-    let before = before.unwrap_or_default().settings;
-    let keys: BTreeSet<&String> = before.keys().chain(after.settings.keys()).collect();
-    let changed = keys.into_iter().filter(|key| before.get(*key) != after.settings.get(*key));
-    let record = |key: &String| set(mirrors::link_key(name, key), after.settings.get(key).cloned());
-    Ok(changed.map(record).collect())
 }
 
 /// Pauses, resumes, stops or recovers a topic.
@@ -203,14 +158,22 @@ fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) ->
     let before = mirrors::mirror_of(image, topic.id);
     let before = before.ok_or_else(|| invalid(format!("Topic '{name}' is not mirrored.")))?;
     let (mut after, mut records) = (before.clone(), Vec::new());
+    let switch = switches::arriving(image, &before.link);
     match (action, before.phase) {
+        ("pause" | "stop", Mirroring) if switch.is_some() => {
+            return Err(refused("A switch is under way: finish it, or take it back.".to_owned()));
+        }
         ("pause", Mirroring | Paused) => after.phase = Paused,
         ("resume", Mirroring | Paused | Draining) => {
             after.phase = Mirroring;
             records = change_all(image, topic, |stored| Stored { stop: None, ..stored });
         }
         ("stop", Mirroring | Paused | Draining) => after.phase = Draining,
-        ("stop-now", Mirroring | Paused | Draining) => after.phase = Sealing,
+        ("stop-now", Mirroring | Paused | Draining) => {
+            after.phase = Sealing;
+            after.handover = is_on(entry_of(resource, FENCE)).then_some(Handover::FenceDue);
+            records.extend(switch.map(crate::switches::give_up));
+        }
         ("stop" | "stop-now", Sealing | Stopped) => {}
         ("recover", Mirroring | Paused | Draining) => {
             let truncate = is_on(entry_of(resource, TRUNCATE));
@@ -225,6 +188,26 @@ fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) ->
     }
     records.extend((after != before).then(|| set_mirror(topic.id, &after)));
     Ok(records)
+}
+
+/// The record that gives a partition its next leader epoch, or `epoch_min` if that is higher.
+pub(super) fn raise_epoch(
+    image: &Image,
+    (id, partition): (TopicId, PartitionId),
+    known: &PartitionRegistration,
+    epoch_min: LeaderEpoch,
+) -> Result<VersionedRecord, ApiError> {
+    if epoch_min > EPOCH_MAX {
+        return Err(invalid("The leader epoch is too high."));
+    }
+    // A PartitionChangeRecord can raise the epoch only by one. A PartitionRecord can set any epoch.
+    let mut raised = known.clone();
+    raised.leader_epoch = known.leader_epoch.saturating_add(1).max(epoch_min);
+    raised.partition_epoch = known.partition_epoch.wrapping_add(1);
+    let version = image.features.metadata_version();
+    let elr = image.features.level(ELR_VERSION) >= 1;
+    let record = records::partition_record(&raised, id, partition, version, elr);
+    Ok((MetadataRecord::Partition(record), version.partition_record_version()))
 }
 
 /// Stores the state that a partition's leader reports, and raises the leader epoch.
@@ -245,21 +228,11 @@ fn decide_partition(
         Some(stop) => phase == Phase::Sealing || (phase == Phase::Draining && !stop.is_sealed),
         None => phase != Phase::Stopped,
     };
-    let epoch_min: LeaderEpoch = number(resource, "epoch.min")?;
-    if !fits || epoch_min > EPOCH_MAX {
+    if !fits {
         return Err(invalid("The mirror report does not match the topic's current state."));
     }
-    // A PartitionChangeRecord can raise the epoch only by one. A PartitionRecord can set any epoch.
-    let mut raised = known.clone();
-    raised.leader_epoch = known.leader_epoch.saturating_add(1).max(epoch_min);
-    raised.partition_epoch = known.partition_epoch.wrapping_add(1);
-    let version = image.features.metadata_version();
-    let elr = image.features.level(ELR_VERSION) >= 1;
-    let record = records::partition_record(&raised, id, partition, version, elr);
-    let mut records = vec![
-        set_stored(id, partition, &stored),
-        (MetadataRecord::Partition(record), version.partition_record_version()),
-    ];
+    let raised = raise_epoch(image, (id, partition), known, number(resource, "epoch.min")?)?;
+    let mut records = vec![set_stored(id, partition, &stored), raised];
     // If the end offset has changed, the stop is not graceful. After an unclean election or a power failure, the leader
     // may lack records that the source has confirmed. If it has more, a producer is still writing to the source.
     let end = |stored: &Stored| stored.stop.as_ref().map(|stop| stop.at.offset);
@@ -303,7 +276,9 @@ impl Machine {
         for resource in all {
             let fits = all.len() == 1 || are_reports || are_topics && records.len() < RECORDS_MAX;
             // Two new topics whose names differ only in `.` and `_` would collide.
-            let decided = match fits && seen.insert(resource.resource_name.replace('.', "_")) {
+            let is_first = seen.insert(resource.resource_name.replace('.', "_"))
+                && entry_of(resource, "new.id").is_none_or(|id| seen.insert(format!("id {id}")));
+            let decided = match fits && is_first {
                 true => self.decide_mirror(resource, permits),
                 false => Err(invalid(SEND_ALONE)),
             };
@@ -327,7 +302,16 @@ impl Machine {
     fn decide_mirror(&mut self, resource: &AlterConfigsResource, permits: Permits<'_>) -> Decided {
         let action = entry_of(resource, ACTION).unwrap_or_default();
         match resource.resource_type {
-            LINK => decide_link(self.image(), resource, action),
+            LINK => {
+                let mut records = decide_link(self.image(), resource, action)?;
+                records.extend(self.own_producer_ids());
+                Ok(records)
+            }
+            REPORT if action == "copies" => note_copies(self.image(), resource),
+            SWITCH if action == "unfence" => Ok(self.stand_alone()),
+            SWITCH if action == "coordinators" => self.raise_coordinators(resource),
+            SWITCH => self.decide_switch(resource),
+            TOPIC if matches!(action, "fence" | "open") => self.decide_writes(resource, action),
             TOPIC if action == "start" => self.start_mirror(resource, permits),
             TOPIC => decide_phase(self.image(), resource, action),
             REPORT => self.decide_report(resource, action, permits),
@@ -341,7 +325,8 @@ impl Machine {
         let plan = entry_of(resource, "plan").and_then(Mirror::decode);
         let plan = plan.ok_or_else(|| invalid("Only a broker can start a mirror."))?;
         let may_cut = is_on(entry_of(resource, TRUNCATE));
-        let mirror = Mirror { phase: Phase::Mirroring, may_cut, is_in_order: false, ..plan };
+        let mirror =
+            Mirror { phase: Phase::Mirroring, may_cut, is_in_order: false, handover: None, ..plan };
         mirrors::link(self.image(), &mirror.link).ok_or_else(|| no_link(&mirror.link))?;
         if mirror.source_cluster.len() > CLUSTER_ID_BYTES_MAX {
             return Err(invalid("The source's cluster id is too long."));
@@ -390,14 +375,25 @@ impl Machine {
         if let Some(key) = EXCLUDED.into_iter().find(is_set) {
             return Err(excluded(name, key));
         }
+        self.planned_start(resource, &topic, &mirror)
+    }
+
+    /// The records that make a mirror of an existing topic.
+    fn planned_start(
+        &self,
+        resource: &AlterConfigsResource,
+        topic: &TopicImage,
+        mirror: &Mirror,
+    ) -> Decided {
         let mut planned = resource.configs.iter().filter(|config| config.name == "partition");
         let mut records = self.planned_settings(resource)?;
-        records.push(set_mirror(topic.id, &mirror));
+        records.push(set_mirror(topic.id, mirror));
+        records.extend(crate::switches::follow(self.image(), topic.id, resource)?);
         for (partition, _) in topic.partitions.iter() {
             let text = planned.next().and_then(|config| config.value.as_deref());
             let stored = Stored::decode(text.unwrap_or_default()).planned();
             if stored.keep.is_none() {
-                return Err(just_changed(name));
+                return Err(just_changed(&topic.name));
             }
             records.push(set_stored(topic.id, partition, &stored));
             let cut = stored.keep.map(|keep| keep.offset.to_string());
@@ -450,13 +446,17 @@ impl Machine {
             configs: configs.collect(),
             ..Default::default()
         };
-        let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-        let Decision { mut records, reply, .. } = self.create_topics(&request, permits, None);
-        let created = reply.topics.into_iter().next().ok_or(ErrorCode::UnknownServerError)?;
-        match ErrorCode::from_code(created.error_code).unwrap_or(ErrorCode::UnknownServerError) {
-            ErrorCode::None => records.push(set_mirror(created.topic_id, mirror)),
-            code => return Err(ApiError { code, message: created.error_message }),
-        }
+        // Some clients end when a topic changes its id. But a broker that was away may have an old log with that id.
+        let image = self.image();
+        let id = number::<TopicId>(resource, "new.id").ok().filter(|id| {
+            ![TopicId::ZERO, TopicId::ONE].contains(id)
+                && image.topics.by_id(*id).is_none()
+                && !image.removals.has(*id)
+                && !image.configs.copies().contains_key(&mirrors::retired_key(*id))
+                && support::SWITCH.node_without(image, &self.config).is_none()
+        });
+        let (id, mut records) = self.create_with_id(&topic, id, permits)?;
+        records.push(set_mirror(id, mirror));
         Ok(records)
     }
 
@@ -514,7 +514,16 @@ impl Machine {
                 Ok(vec![set_mirror(topic.id, &sealing)])
             }
             ("finish", Phase::Sealing, Some(stops)) if stops.iter().all(|stop| stop.is_sealed) => {
-                Ok(vec![set_mirror(topic.id, &Mirror { phase: Phase::Stopped, ..mirror })])
+                let mut records =
+                    Vec::from_iter(crate::switches::keep_clients(image, &mirror.link));
+                records.push(set_mirror(topic.id, &Mirror { phase: Phase::Stopped, ..mirror }));
+                Ok(records)
+            }
+            ("fenced" | "unfenced", Phase::Stopped, _)
+                if mirror.handover == Some(Handover::FenceDue)
+                    && number::<i64>(resource, "generation")? == mirror.generation =>
+            {
+                Ok(vec![set_mirror(topic.id, &Mirror { handover: Handover::of(action), ..mirror })])
             }
             _ => Err(invalid("The mirror report does not match the topic's current state.")),
         }

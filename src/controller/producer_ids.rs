@@ -5,16 +5,37 @@
 
 use crate::machine::Machine;
 use crate::requests::Decision;
+use vltava_metadata::mirrors::LINKED_PRODUCER_IDS;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::allocate_producer_ids::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse,
 };
 use vltava_protocol::wire::stored::metadata::{MetadataRecord, ProducerIdsRecord};
+use vltava_raft::events::VersionedRecord;
 
 /// The number of ids in a block.
 const BLOCK_SIZE: i32 = 1_000;
+/// Linked clusters begin at a multiple of the first number, as recoveries do. They stay below the second one, up to
+/// which JSON has exact numbers.
+const LINKED: (i64, i64) = (1_000_000_000, 1 << 53);
 
 impl Machine {
+    /// The record that gives a linked cluster a range of its own; none if it has one.
+    pub(crate) fn own_producer_ids(&mut self) -> Option<VersionedRecord> {
+        (self.image().next_producer_id < LINKED_PRODUCER_IDS).then(|| {
+            let (first, end) = (LINKED_PRODUCER_IDS / LINKED.0 + 1, LINKED.1 / LINKED.0);
+            let next_producer_id =
+                (first + self.random.below((end - first) as usize) as i64) * LINKED.0;
+            let record = ProducerIdsRecord {
+                broker_id: -1,
+                broker_epoch: -1,
+                next_producer_id,
+                ..Default::default()
+            };
+            (MetadataRecord::ProducerIds(record), 0)
+        })
+    }
+
     /// Allocates the next block to the broker that asks.
     pub(crate) fn allocate_producer_ids(
         &self,

@@ -23,7 +23,7 @@ use crate::commit_messages::{CommitRequest, CommitResponse, SentOffset};
 use crate::kind::GroupKind;
 use crate::machine::{Group, GroupMachine};
 use crate::modern::offsets::{Committer, check_commit, check_fetch};
-use crate::offsets::Committed;
+use crate::offsets::{Committed, origin_in};
 use crate::records;
 use crate::request::GroupReply;
 use crate::step::Step;
@@ -65,6 +65,7 @@ impl GroupMachine {
                 self.check_modern_commit(group, by, request)
             }
             None if generation < 0 => Ok(()),
+            None if self.expects_strangers() => Err(ErrorCode::UnknownMemberId),
             // Clients since KIP-848 understand GROUP_ID_NOT_FOUND. Earlier ones rejoin after ILLEGAL_GENERATION.
             None if version >= 9 => Err(ErrorCode::GroupIdNotFound),
             None => Err(ErrorCode::IllegalGeneration),
@@ -116,8 +117,10 @@ impl GroupMachine {
             Some(group) => match group.modern() {
                 None => Ok(true),
                 Some(group) => match check_fetch(group, member_id, request.member_epoch) {
-                    // Undo has made the members join again, and Java's consumer would end with this error.
-                    Err(ErrorCode::UnknownMemberId) if self.names_replaced_topic(request) => {
+                    // Undo or a switch makes the members join again, and Java's consumer would end with this error.
+                    Err(ErrorCode::UnknownMemberId)
+                        if self.names_replaced_topic(request) || self.expects_strangers() =>
+                    {
                         Ok(true)
                     }
                     checked => checked.map(|()| true),
@@ -144,6 +147,7 @@ impl GroupMachine {
                 return response;
             }
         };
+        let unwanted = origin_in(&request.unknown_tags);
         let answer = |topic: &str, topic_id: TopicId, partition: i32| {
             // A consumer in a transactional pipeline retries until the transaction has ended (KIP-447).
             if require_stable && self.offsets.is_unstable(&request.group_id, topic, partition) {
@@ -152,6 +156,7 @@ impl GroupMachine {
             let is_mixed_up = faults::is_planted("group-offset-of-other-partition");
             let stored = if is_mixed_up { 0 } else { partition };
             let found = offsets.and_then(|topics| topics.get(topic)?.get(&stored));
+            let found = found.filter(|known| unwanted.is_none() || known.origin != unwanted);
             let deleted = self.deleted_topics.get(topic);
             let found = found.filter(|known| !deleted.is_some_and(|it| it.takes(known.topic_id)));
             partition_response(
@@ -266,6 +271,7 @@ pub(super) fn write_offsets<R: CommitRequest>(
         let committed = Committed {
             expire_timestamp,
             topic_id: sent.topic_id,
+            origin: sent.origin,
             ..Committed::now(sent.offset, sent.leader_epoch, sent.metadata, step.now)
         };
         *code = write_offset(group_id, sent, &committed, step).code();

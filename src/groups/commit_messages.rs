@@ -2,6 +2,7 @@
 //! piece of code serve both.
 
 use std::collections::HashMap;
+use std::num::NonZeroU32;
 
 use vltava_metadata::topics::TopicImage;
 use vltava_protocol::error::ErrorCode;
@@ -25,6 +26,7 @@ pub struct SentOffset<'a> {
     pub(super) offset: Offset,
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) metadata: Option<&'a str>,
+    pub(super) origin: Option<NonZeroU32>,
 }
 
 /// A request that commits offsets.
@@ -74,7 +76,8 @@ macro_rules! commit_messages {
             }
 
             fn offsets(&self) -> impl Iterator<Item = SentOffset<'_>> {
-                self.topics.iter().flat_map(|topic| {
+                let origin = crate::offsets::origin_in(&self.unknown_tags);
+                self.topics.iter().flat_map(move |topic| {
                     topic.partitions.iter().map(move |partition| SentOffset {
                         topic: &topic.name,
                         topic_id: topic.topic_id,
@@ -82,6 +85,7 @@ macro_rules! commit_messages {
                         offset: partition.committed_offset,
                         leader_epoch: partition.committed_leader_epoch,
                         metadata: partition.committed_metadata.as_deref(),
+                        origin,
                     })
                 })
             }

@@ -52,6 +52,7 @@
 //! * `commit.rs` checks, commits and fetches offsets, `describe.rs` lists and deletes groups, and `expiry.rs` expires
 //!   them.
 //! * `losses.rs` reports destroyed offsets.
+//! * `switching.rs` has the members that move between clusters.
 
 pub(crate) mod classic;
 mod commit;
@@ -79,6 +80,7 @@ pub mod settings;
 pub mod share;
 mod step;
 pub mod streams;
+mod switching;
 mod sync;
 #[cfg(test)]
 mod tests;

@@ -25,8 +25,8 @@ use crate::share::protocol::ShareGroup;
 use crate::step::Step;
 use crate::streams::protocol::StreamsGroup;
 use vltava_coordinator::{Decision, Machine, SettingsNow, StoredRecord, Ticket};
-use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
+use vltava_metadata::{Image, switches};
 use vltava_metrics::GroupMetrics;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::events::Recorder;
@@ -431,6 +431,7 @@ impl Machine for GroupMachine {
         self.find_deleted_topics(since);
         self.expire_deleted_topics(&mut step);
         self.topics_restored(since, &mut step);
+        self.dismiss_moved_members(&mut step);
         step.out
     }
 
@@ -439,6 +440,9 @@ impl Machine for GroupMachine {
             self.settings_now.as_ref().map_or_else(|| self.settings.clone(), |now| now());
         let mut step = self.step(now);
         let before = std::mem::replace(&mut self.image, image.clone());
+        if switches::moved(&before).is_none() {
+            self.dismiss_moved_members(&mut step);
+        }
         let racks_are_same = image.cluster.brokers.ptr_eq(&before.cluster.brokers);
         if image.topics.has_layout_of(&before.topics) && racks_are_same {
             // A new image arrives every half second, and most have no changes for groups.

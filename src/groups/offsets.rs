@@ -9,9 +9,12 @@
 //! `pending` and `open` always have the same entries. A tombstone of an offset removes it from both, as in Kafka.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use vltava_protocol::extensions::tag;
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset, PartitionId, TopicId};
+use vltava_protocol::wire::codec::UnknownTags;
 
 pub(crate) type ProducerId = i64;
 
@@ -31,6 +34,13 @@ pub(crate) struct Committed {
     pub(crate) expire_timestamp: Option<Millis>,
     /// The topic's id; zero if it is not known.
     pub(crate) topic_id: TopicId,
+    /// From where a link has copied the offset.
+    pub(crate) origin: Option<NonZeroU32>,
+}
+
+/// The origin of copied offsets that these tagged fields name.
+pub(super) fn origin_in(tags: &UnknownTags) -> Option<NonZeroU32> {
+    NonZeroU32::new(u32::from_be_bytes(*tags.get(tag::ORIGIN)?.first_chunk()?))
 }
 
 impl Committed {
@@ -49,6 +59,7 @@ impl Committed {
             commit_timestamp: now,
             expire_timestamp: None,
             topic_id: TopicId::ZERO,
+            origin: None,
         }
     }
 }

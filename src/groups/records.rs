@@ -22,6 +22,7 @@ use crate::kind::GroupKind;
 use crate::member::Member;
 use crate::offsets::Committed;
 use vltava_coordinator::StoredRecord;
+use vltava_protocol::extensions::tag;
 use vltava_protocol::types::{Offset, PartitionId};
 use vltava_protocol::wire::codec::{DecodeError, Reader, Writer};
 use vltava_protocol::wire::message::Message;
@@ -92,6 +93,7 @@ impl OffsetValue {
             commit_timestamp: value.commit_timestamp,
             expire_timestamp: (value.expire_timestamp != -1).then_some(value.expire_timestamp),
             topic_id: value.topic_id,
+            origin: crate::offsets::origin_in(&value.unknown_tags),
         }
     }
 }
@@ -251,7 +253,7 @@ pub(super) fn offset(
     committed: &Committed,
 ) -> StoredRecord {
     let version = if committed.expire_timestamp.is_some() { 1 } else { 4 };
-    let value = OffsetCommitValue {
+    let mut value = OffsetCommitValue {
         offset: committed.offset,
         leader_epoch: committed.leader_epoch,
         metadata: committed.metadata.as_ref().into(),
@@ -260,6 +262,9 @@ pub(super) fn offset(
         topic_id: committed.topic_id,
         ..OffsetCommitValue::default()
     };
+    if let Some(origin) = committed.origin.filter(|_| version >= 4) {
+        value.unknown_tags.push(tag::ORIGIN, &origin.get().to_be_bytes());
+    }
     let mut writer = Writer::new();
     writer.i16(version);
     value.encode(&mut writer, version).expect("metadata too long to be written is refused");

@@ -66,6 +66,7 @@ impl GroupMachine {
                 };
                 self.check_modern_commit(group, by, request).map_err(stale)
             }
+            None if generation >= 0 && self.expects_strangers() => Err(ErrorCode::UnknownMemberId),
             None if generation >= 0 => Err(for_version(ErrorCode::GroupIdNotFound)),
             None => Ok(()),
         }

@@ -53,6 +53,7 @@ pub mod records;
 pub mod snapshot;
 pub mod store;
 pub mod support;
+pub mod switches;
 pub mod tables;
 pub mod topics;
 pub mod undo;

@@ -6,6 +6,8 @@
 //! vltava.mirror:topic:<topic id>
 //! vltava.mirror:partition:<topic id>:<number>
 //! vltava.mirror:partition:<topic id>:<number>:cut
+//! vltava.mirror:copy:<link>:<part of the sync>:<fingerprint>   where an ACL, a quota or a schema comes from
+//! vltava.mirror:retired:<topic id>                            a deleted topic had the id of its source
 //! ```
 
 use std::collections::BTreeMap;
@@ -15,8 +17,26 @@ use crate::image::Image;
 use crate::topics::TopicImage;
 use vltava_protocol::extensions::setting::MIRROR;
 use vltava_protocol::mirrors::link::Link;
-use vltava_protocol::mirrors::state::{Mirror, Phase, Stored};
+use vltava_protocol::mirrors::state::{Handover, Mirror, Phase, Stored};
 use vltava_protocol::types::{Offset, PartitionId, TopicId};
+
+/// The producer ids of a linked cluster begin at a random number above this one, so that no two clusters share any.
+pub const LINKED_PRODUCER_IDS: i64 = 1 << 48;
+
+/// Whether the cluster has a link, or anything that a link has left.
+pub fn is_linked(image: &Image) -> bool {
+    under(image, MIRROR.to_owned()).next().is_some()
+}
+
+/// The beginning of the keys that tell where the copies of a link come from.
+pub fn copies_key(link: &str) -> String {
+    format!("{MIRROR}copy:{link}:")
+}
+
+/// The metadata key that keeps a topic id from being used again.
+pub fn retired_key(id: TopicId) -> String {
+    format!("{MIRROR}retired:{id}")
+}
 
 /// The metadata key of a link's setting.
 pub fn link_key(link: &str, key: &str) -> String {
@@ -45,7 +65,7 @@ pub fn cut(image: &Image, id: TopicId, partition: PartitionId) -> Option<Offset>
 }
 
 /// The mirror metadata entries whose keys begin with `start`, with that prefix removed.
-fn under(image: &Image, start: String) -> impl Iterator<Item = (&str, &str)> {
+pub fn under(image: &Image, start: String) -> impl Iterator<Item = (&str, &str)> {
     let later = image.configs.copies().range(start.clone()..);
     later.map_while(move |(name, value)| Some((name.strip_prefix(start.as_str())?, value.as_str())))
 }
@@ -54,7 +74,7 @@ fn under(image: &Image, start: String) -> impl Iterator<Item = (&str, &str)> {
 pub fn keys_of_topic(image: &Image, id: TopicId) -> Vec<String> {
     let start = format!("{MIRROR}partition:{id}:");
     let partitions = under(image, start.clone()).map(|(number, _)| format!("{start}{number}"));
-    partitions.chain([topic_key(id)]).collect()
+    partitions.chain([topic_key(id), crate::switches::fence_key(id)]).collect()
 }
 
 /// Whether `name` is that of a link's setting, or of an entry of a topic that exists. A controller of Kafka deletes a
@@ -63,7 +83,7 @@ pub fn is_in_use(image: &Image, name: &str) -> bool {
     let Some(rest) = name.strip_prefix(MIRROR) else { return false };
     let mut parts = rest.split(':');
     match (parts.next(), parts.next().and_then(|id| id.parse().ok())) {
-        (Some("topic" | "partition"), Some(id)) => image.topics.by_id(id).is_some(),
+        (Some("topic" | "partition" | "fence"), Some(id)) => image.topics.by_id(id).is_some(),
         _ => true,
     }
 }
@@ -99,6 +119,12 @@ pub fn is_mirrored(image: &Image, topic: &str) -> bool {
     // A state that cannot be read must not open the topic for writes.
     let state = id.and_then(|id| copies.get(&topic_key(id)));
     state.is_some_and(|text| Phase::of(text) != Some(Phase::Stopped))
+}
+
+/// Whether a planned switch has brought a topic here, with its producers.
+pub fn is_switched(image: &Image, topic: &str) -> bool {
+    let mirror = image.topics.id(topic).and_then(|id| mirror_of(image, id));
+    mirror.is_some_and(|mirror| mirror.handover == Some(Handover::Switched))
 }
 
 /// The name of a topic that is mirrored, if there is one.

@@ -8,7 +8,7 @@ use crate::cluster::{SupportedFeatures, VersionRange};
 use crate::configs::{ConfigMap, ResourceType};
 use crate::image::Image;
 use crate::own_settings::{self, ENCRYPTION_KEY};
-use crate::{features, masks, mirrors, tables};
+use crate::{features, masks, mirrors, switches, tables};
 use vltava_config::{Config, DISKLESS_ENABLE, is_true, master_key};
 use vltava_protocol::extensions::feature;
 use vltava_protocol::types::NodeId;
@@ -44,6 +44,8 @@ pub enum Usage {
     Group(fn(&ConfigMap) -> bool),
     /// A topic is mirrored.
     Mirror,
+    /// A switch is under way, a topic is fenced, or the clients are sent on.
+    Switch,
     /// An ACL denies something to a group or a role.
     GroupDenial,
     /// It is used wherever the nodes have it.
@@ -88,6 +90,17 @@ const MIRRORS: Ability = Ability {
     rule: Rule::RefusesNodes,
     harm: "has no cluster mirrors: it would copy nothing, and accept writes",
     remedy: "stop the mirror of each topic",
+};
+
+/// Switches between clusters, and fences.
+pub const SWITCH: Ability = Ability {
+    name: "switch",
+    feature: feature::SWITCH,
+    lacked_by: "Apache Kafka, or Vltava up to 0.3.0",
+    usage: Usage::Switch,
+    rule: Rule::RefusesNodes,
+    harm: "would accept writes to a fenced topic, and send no client on",
+    remedy: "finish the switch and switch back, or see `vltava cluster-mirrors --unfence`",
 };
 
 const VALIDATION: Ability = Ability {
@@ -203,9 +216,10 @@ pub const COMPARISON: Ability = Ability {
 };
 
 /// All abilities.
-pub const ALL: [&Ability; 12] = [
+pub const ALL: [&Ability; 13] = [
     &ENCRYPTION,
     &MIRRORS,
+    &SWITCH,
     &VALIDATION,
     &DISKLESS,
     &MASKS,
@@ -225,6 +239,7 @@ pub fn registered(config: &Config) -> impl Iterator<Item = (&'static str, Versio
         (feature::RECOVERY, true),
         (feature::UNDO, true),
         (feature::STREAM, true),
+        (feature::SWITCH, true),
         (feature::COMPARISON, true),
         (feature::GROUPS, config.authorizer_groups_enable()),
         (feature::MASKS, config.has_authorizer()),
@@ -301,6 +316,14 @@ impl Ability {
                 Some(format!("group '{}'", first(ResourceType::GROUP, needs)?.escape_debug()))
             }
             Usage::Mirror => Some(format!("topic '{}'", mirrors::any_mirrored(image)?)),
+            Usage::Switch => match switches::fences(image).next() {
+                Some((topic, _)) => Some(format!("topic '{}'", topic.name)),
+                None => {
+                    let switch =
+                        switches::moved(image).or_else(|| Some(switches::under_way(image)?.1))?;
+                    Some(format!("the switch of the cluster mirror '{}'", switch.link))
+                }
+            },
             Usage::GroupDenial if config.authorizer_groups_enable() => {
                 let denial = image.acls.by_id().values().find(|acl| acl.is_group_denial())?;
                 Some(format!("the ACLs of {}", denial.principal.escape_debug()))

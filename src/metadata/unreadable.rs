@@ -5,6 +5,7 @@ use crate::image::Image;
 use vltava_protocol::extensions::setting::{MIRROR, TABLE, UNDO};
 use vltava_protocol::json::{decode, decode_all};
 use vltava_protocol::mirrors::state::Mirror;
+use vltava_protocol::mirrors::switch::Switch;
 use vltava_protocol::tables::Entry;
 use vltava_protocol::types::Millis;
 use vltava_protocol::undo::{Act, Dated};
@@ -17,6 +18,7 @@ pub fn is_unreadable(image: &Image, key: &str) -> bool {
     key.starts_with(UNDO) && decode::<Act>(text).is_err()
         || key.starts_with(TABLE) && decode_all::<Entry>(text).is_err()
         || is_mirror && Mirror::decode(text).is_none()
+        || key.starts_with(&crate::switches::switch_key("")) && decode_all::<Switch>(text).is_err()
 }
 
 /// The unreadable entries whose keys begin with `prefix`, and whose texts contain `word`.

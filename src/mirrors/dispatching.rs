@@ -183,6 +183,7 @@ async fn dispatch(context: Arc<Context>, link: &Link, settings: vltava_client::S
     let mut view = View { source, metadata, failure: None, topics, asked_at: now, due_at: now };
     let shared = Arc::new(Shared {
         context: context.clone(),
+        link: link.name.clone(),
         settings,
         doubt: Notify::new(),
         quota: ReplicationQuota::default(),

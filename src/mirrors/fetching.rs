@@ -19,12 +19,15 @@ use crate::copying::append;
 use crate::leading::{self, Halt, Led};
 use crate::masked;
 use crate::starts::{Policies, Start};
+use crate::stopping;
 use crate::tombstones::Guard;
 use vltava_client::{ClientError, Connection};
 use vltava_log::Log;
+use vltava_metadata::switches;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::mirrors::state::{Phase, Stored};
+use vltava_protocol::mirrors::state::Phase;
+use vltava_protocol::mirrors::switch::Stage;
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicId, TopicIdPartition};
 use vltava_protocol::wire::messages::fetch::{
     FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, PartitionData,
@@ -59,6 +62,8 @@ const APPENDS_MAX: usize = 64;
 /// The state that all fetchers of a link share.
 pub(super) struct Shared {
     pub(super) context: Arc<Context>,
+    /// The name of the link.
+    pub(super) link: String,
     pub(super) settings: vltava_client::Settings,
     /// Signals that the source's leaders may have changed.
     pub(super) doubt: Notify,
@@ -445,6 +450,11 @@ impl Fetcher {
     /// the idle ones as ready to stop.
     async fn note_contact(&mut self, connection: &Connection, asked_at: Millis) {
         let (now, mut halts) = (self.shared.context.clock.now(), Vec::new());
+        let switch =
+            switches::all(&self.shared.context.image()).map(|(_, switch)| switch).find(|it| {
+                it.link == self.shared.link
+                    && matches!(it.stage, Stage::Awaiting | Stage::Opening | Stage::Serving)
+            });
         for (id, slot) in &mut self.slots {
             let (Some(end), Some(source_end)) = (slot.end, slot.source_end) else { continue };
             let led = &slot.job.led;
@@ -459,45 +469,24 @@ impl Fetcher {
             if slot.guard.note(led, source_end, asked_at) {
                 halts.push((*id, led.raise(0)));
             } else if is_draining && end == source_end && slot.records_at.elapsed() >= QUIET {
-                match offer_stop(&self.shared.context, connection, slot).await {
+                match stopping::offer(&self.shared.context, connection, (&slot.job, &slot.start))
+                    .await
+                {
                     Ok(text) => slot.job.led.progress.lock().problem = Some(text.to_owned()),
                     Err(halt) => halts.push((*id, halt)),
                 }
+            } else if let Some(switch) = &switch {
+                let checked = stopping::check_for_switch(
+                    &self.shared.context,
+                    connection,
+                    (&slot.job, &slot.start),
+                    switch,
+                );
+                halts.extend(checked.await.err().map(|halt| (*id, halt)));
             }
         }
         halts.into_iter().for_each(|(id, halt)| self.halt(id, halt));
     }
-}
-
-/// Reports that a caught-up partition can stop, or returns the reason why it must wait. Its log was compared with the
-/// source's when the stop began, since a change of the mirror's phase resets the fetch state.
-async fn offer_stop(
-    context: &Context,
-    connection: &Connection,
-    slot: &Slot,
-) -> Result<&'static str, Halt> {
-    if masked::needs_consent(context, &slot.job.led) {
-        return Ok(masked::NEEDS_CONSENT);
-    }
-    let expired = slot.start.verify(context, connection, &slot.job).await?;
-    let offering = slot.job.led.with_log(move |led, log| match (obstacle(log), led.stop(log)) {
-        (Some(text), _) => Ok(text),
-        (None, Halt::Report(stored, epoch)) => {
-            Err(Halt::Report(Box::new(Stored { expired, ..*stored }), epoch))
-        }
-        (None, halt) => Err(halt),
-    });
-    offering.await
-}
-
-/// The reason why a log that has all records of the source cannot stop gracefully yet.
-fn obstacle(log: &Log) -> Option<&'static str> {
-    if log.producers().oldest_transaction().is_some() {
-        return Some("Waiting for an open transaction at the source to end.");
-    }
-    // The next leader may lack uncommitted records, and fetches nothing after the stop.
-    let is_committed = log.view().high_watermark() >= log.log_end_offset();
-    (!is_committed).then_some("Waiting until enough replicas have the last records.")
 }
 
 /// Builds a Fetch request. `ids` and `former_ids` are the source's topic ids of the fetched and forgotten partitions.
@@ -540,30 +529,5 @@ fn fetch_request(
         topics,
         forgotten_topics_data: outline.forgotten.into_iter().map(forgotten).collect(),
         ..Default::default()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::path::Path;
-
-    use super::*;
-    use vltava_log::OpenOptions;
-    use vltava_log::files::memory::MemoryFiles;
-    use vltava_log::settings::LogSettings;
-    use vltava_protocol::types::TopicPartition;
-    use vltava_protocol::wire::records::BatchBuilder;
-
-    #[test]
-    fn a_graceful_stop_waits_until_the_records_are_committed() {
-        let (files, name) = (Arc::new(MemoryFiles::new()), TopicPartition::new("t", 0));
-        let (settings, options) = (Arc::new(LogSettings::default()), OpenOptions::default());
-        let mut log = Log::open(files, Path::new("/t-0"), name, settings, &options).unwrap();
-        let mut batch = BatchBuilder::new().base_offset(0).partition_leader_epoch(4);
-        batch.append(0, None, Some(b"a"));
-        log.append_as_follower(&batch.build(), 4, 0).unwrap();
-        assert!(obstacle(&log).is_some());
-        log.set_high_watermark(1);
-        assert_eq!(obstacle(&log), None);
     }
 }

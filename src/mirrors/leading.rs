@@ -204,6 +204,7 @@ impl Led {
 
     /// Records a halt: notes a problem in the partition's progress, or adds a controller report to `reports`.
     pub(super) fn note(&self, halt: Halt, reports: &mut Vec<AlterConfigsResource>) {
+        self.progress.lock().checked_for = None;
         match halt {
             Halt::Problem(why) => {
                 let before = self.progress.lock().problem.replace(why.clone());

@@ -13,9 +13,10 @@
 //! 4. For a graceful stop, each partition reports its end when it has caught up, has no open transaction and has
 //!    checked its start. `link_coordinator`, on one broker, has the source confirm all ends. A failover needs no
 //!    source. That broker also runs `link_sync`, for offsets, settings, ACLs, quotas and schemas.
-//! 5. `settling` stores the offset of the stop, aborts open transactions, and resets the source's producers by markers
+//! 5. `settling` stores the offset of the stop, aborts open transactions, and resets their producers by markers
 //!    of epoch 0. When these are committed in all partitions, the topic accepts writes. On the way back, `source` asks
 //!    for that offset, and `settling` truncates there with `cutting`. `machine` has these decisions.
+//! 6. A planned switch takes the place of steps 4 and 5, and keeps the producers: see `switching`.
 //!
 //! # Invariants
 //!
@@ -48,6 +49,8 @@ mod source;
 mod stale_epochs;
 mod starting;
 mod starts;
+mod stopping;
+mod switching;
 mod tombstones;
 mod topic_settings;
 
@@ -57,6 +60,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use vltava_client::Connection;
 use vltava_metadata::topics::TopicImage;
 use vltava_metadata::{Image, mirrors};
 use vltava_network::transport::Transport;
@@ -90,6 +94,8 @@ struct Progress {
     /// See [`Status::cut`] and [`Status::missed`].
     cut: i64,
     missed: i64,
+    /// The switch for which the log has passed the checks of a stop, and the leader epoch of that.
+    checked_for: Option<(i64, LeaderEpoch)>,
     caught_up: tombstones::CaughtUp,
     /// The monotonic times of the first and the last answer from a leader with an epoch below that of the records.
     older_leader: Option<std::ops::Range<Millis>>,
@@ -100,12 +106,15 @@ pub struct Mirrors {
     transport: Transport,
     progress: Mutex<BTreeMap<TopicIdPartition, Arc<Mutex<Progress>>>>,
     copied: Mutex<link_sync::Outcomes>,
+    wishes: Mutex<link_sync::wishes::Queues>,
+    successor: tokio::sync::Mutex<switching::peers::Successor>,
 }
 
 impl Mirrors {
     /// Creates the mirror state of a broker that reaches other clusters over `transport`.
     pub fn new(transport: Transport) -> Self {
-        Self { transport, progress: Mutex::default(), copied: Mutex::default() }
+        let (progress, copied, wishes, successor) = Default::default();
+        Self { transport, progress, copied, wishes, successor }
     }
 
     /// The mirrors of the broker that `context` belongs to.
@@ -136,6 +145,14 @@ impl MirrorService for Mirrors {
         request: IncrementalAlterConfigsRequest,
     ) -> Answering<'a, IncrementalAlterConfigsResponse> {
         Box::pin(requests::alter(call, request))
+    }
+
+    fn connect<'a>(
+        &'a self,
+        context: &'a Context,
+        link: &'a str,
+    ) -> Answering<'a, Option<Arc<Connection>>> {
+        Box::pin(switching::peers::connect(context, link))
     }
 }
 

@@ -13,6 +13,7 @@ use crate::dispatching::refresh_interval;
 use crate::leading;
 use crate::link_sync::{LinkSync, Mirrored};
 use crate::source::{self, Missing};
+use crate::switching::failover::fence_source;
 use vltava_client::offsets::{self, LATEST};
 use vltava_client::{ClientError, Cluster};
 use vltava_metadata::topics::TopicImage;
@@ -67,9 +68,14 @@ impl Topic {
     }
 }
 
+/// Whether this broker is the link coordinator.
+pub(super) fn is_here(context: &Context, image: &Image) -> bool {
+    image.cluster.alive_brokers().next().is_some_and(|first| first.id == context.node_id)
+}
+
 /// The topics of `link`; none if another broker is the link coordinator.
 fn topics(context: &Context, image: &Image, link: &Link) -> Vec<Topic> {
-    if image.cluster.alive_brokers().next().is_none_or(|first| first.id != context.node_id) {
+    if !is_here(context, image) {
         return Vec::new();
     }
     let mut topics = Vec::new();
@@ -92,7 +98,10 @@ pub(super) async fn run(context: Arc<Context>, link: Link) {
     tokio::join!(
         finish_stops(&context, &link, &link_sync),
         follow_source(&context, &link, &link_sync),
-        async { tokio::join!(link_sync.run(), link_sync.serve_readers()) }
+        fence_source(&context, &link, &link_sync),
+        async {
+            tokio::join!(link_sync.run(), link_sync.serve_readers(), link_sync.serve_switches())
+        }
     );
 }
 

@@ -40,9 +40,10 @@ pub(super) fn shared(stored: &Stored) -> Point {
     Point { offset: stop.at.offset.min(keep.offset), epoch: stop.at.epoch.min(keep.epoch) }
 }
 
-/// The producer epochs of the abort markers that make a log forget a producer of the source.
+/// The producer epochs of the abort markers that make a log forget a transactional producer of the source. The
+/// leader forgets the others without markers, which would end those that follow a failover.
 ///
-/// A producer of this cluster may get the same id. A marker sets the producer epoch, even to a lower one, and a new
+/// One from before the link may have the same id. A marker sets the producer epoch, even to a lower one, and a new
 /// epoch clears the deduplication state. So after a marker of epoch 0 without a coordinator epoch, no batch is a
 /// duplicate and no producer is fenced. Replicas, recovery and Kafka brokers all reach that state.
 pub(super) fn forgetting(entry: &ProducerEntry) -> Vec<i16> {
@@ -53,12 +54,14 @@ pub(super) fn forgetting(entry: &ProducerEntry) -> Vec<i16> {
     {
         return Vec::new();
     }
-    if entry.txn_first_offset.is_some() || (entry.epoch == 0 && !entry.batches().is_empty()) {
+    if entry.txn_first_offset.is_none() && entry.coordinator_epoch == NONE {
+        // With an epoch but no batch, only the first of its two markers is written.
+        Vec::from_iter((entry.epoch > 0 && entry.batches().is_empty()).then_some(0))
+    } else if entry.txn_first_offset.is_some() || (entry.epoch == 0 && !entry.batches().is_empty())
+    {
         vec![entry.epoch.saturating_add(1).max(1), 0]
-    } else if entry.epoch != 0 || entry.coordinator_epoch != NONE {
-        vec![0]
     } else {
-        Vec::new()
+        vec![0]
     }
 }
 
@@ -118,6 +121,10 @@ mod tests {
         for (epoch, is_transactional) in [(0, false), (9, false), (0, true), (i16::MAX, true)] {
             let mut producers = Producers::default();
             replay(&mut producers, &batch(epoch, is_transactional));
+            if !is_transactional {
+                assert!(forgetting(producers.get(7).unwrap()).is_empty(), "a marker would end it");
+                replay(&mut producers, &vltava_log::producers::abort_marker(7, epoch, 3, 0));
+            }
             for epoch in forgetting(producers.get(7).unwrap()) {
                 replay(&mut producers, &abort_marker(7, epoch, 0));
             }

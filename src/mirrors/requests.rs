@@ -5,23 +5,28 @@
 //! | list, describe | DescribeConfigs on the cluster |
 //! | every change, and the preview of a start | AlterConfigs on the cluster |
 //! | a change of a topic | AlterConfigs on it too; Create to start it; Delete to truncate it |
+//! | the fence of a topic | only AlterConfigs on it |
+//! | a switch | Alter on the cluster too |
 //! | a broker's report; a start on a controller's listener, which brings its own plan | ClusterAction |
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{link_sync, previewing, source, starting};
+use crate::{link_sync, previewing, source, starting, switching};
 use vltava_client::identity;
 use vltava_metadata::{Image, mirrors};
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::extensions::mirror_resource::{LINK, PREVIEW, REPORT, TOPIC};
+use vltava_protocol::extensions::mirror_resource::{LINK, PREVIEW, REPORT, SWITCH, TOPIC};
+use vltava_protocol::extensions::tag;
+use vltava_protocol::json::{decode, encode};
 use vltava_protocol::mirrors::link::{OWNER, is_secret};
 use vltava_protocol::mirrors::state::Stored;
 use vltava_protocol::mirrors::{
-    ACTION, ASK_ALONE, SEND_ALONE, TOPICS_MAX, TRUNCATE, entry_of, resource_with,
+    ACTION, ASK_ALONE, SEND_ALONE, TOPICS_MAX, TRUNCATE, entry_of, resource_with, switch,
 };
 use vltava_protocol::types::host_port;
 use vltava_protocol::wire::api_key::ListenerKind;
+use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult,
@@ -110,7 +115,14 @@ async fn try_alter(
 }
 
 async fn authorize(call: &Call, resource: &AlterConfigsResource) -> Result<(), ErrorCode> {
-    call.check_cluster(&permissions::INCREMENT_CONFIGS).await?;
+    let action = entry_of(resource, ACTION).filter(|_| resource.resource_type == TOPIC);
+    if resource.resource_type == SWITCH || action == Some("open") {
+        return switching::authorize(call).await;
+    }
+    // Whoever may change a topic's settings can keep its producers out anyway.
+    if action != Some("fence") {
+        call.check_cluster(&permissions::INCREMENT_CONFIGS).await?;
+    }
     let name = resource.resource_name.as_str();
     if resource.resource_type != TOPIC {
         return Ok(());
@@ -164,8 +176,18 @@ fn planned(
         ("replication.factor", given("replication.factor", &factor)),
         (TRUNCATE, given(TRUNCATE, "false")),
     ];
-    let kept = |keep: Stored| ("partition", keep.encode());
+    let switch = entry_of(resource, switch::SWITCH);
+    // A switch removes no old records: the topic's own retention has kept them so far.
+    let kept = |keep: Stored| {
+        (
+            "partition",
+            Stored { keep_from: keep.keep_from.filter(|_| switch.is_none()), ..keep }.encode(),
+        )
+    };
     let facts = facts.into_iter().chain(plan.keep.into_iter().map(kept));
+    let facts = facts.chain(switch.map(|id| (switch::SWITCH, id.to_owned())));
+    let facts =
+        facts.chain(plan.keeps_id.then(|| ("new.id", plan.mirror.source_topic.to_string())));
     let settings = plan.settings.into_iter().map(|(key, value)| (format!("config.{key}"), value));
     let entries = facts.map(|(key, value)| (key.to_owned(), Some(value))).chain(settings);
     resource_with((TOPIC, name), "start", entries)
@@ -211,7 +233,18 @@ pub(super) async fn describe(
     let all = &request.resources;
     let are_previews =
         all.len() <= TOPICS_MAX && all.iter().all(|resource| resource.resource_type == PREVIEW);
+    let mut unknown_tags = UnknownTags::default();
     let found = match all.as_slice() {
+        [resource] if resource.resource_type == SWITCH => {
+            let answer =
+                match request.unknown_tags.get(tag::SWITCH).and_then(|json| decode(json).ok()) {
+                    Some(question) => Box::pin(switching::answer(call, question)).await,
+                    None => Err(invalid("This release does not know the question.")),
+                };
+            unknown_tags
+                .push(tag::SWITCH, answer.as_ref().map(encode).unwrap_or_default().as_bytes());
+            Ok(vec![answer.map(|_| Entries::new())])
+        }
         _ if are_previews => Box::pin(previews(call, all)).await,
         [resource] => Ok(vec![entries(call, resource).await]),
         _ => Err(invalid(ASK_ALONE)),
@@ -233,7 +266,7 @@ pub(super) async fn describe(
             ..Default::default()
         });
     }
-    DescribeConfigsResponse { results, ..Default::default() }
+    DescribeConfigsResponse { results, unknown_tags, ..Default::default() }
 }
 
 async fn previews(

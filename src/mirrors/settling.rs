@@ -15,7 +15,8 @@ use vltava_log::producers::Origin;
 use vltava_metadata::masks;
 use vltava_protocol::mirrors::link::REPLACE_MASKED;
 use vltava_protocol::mirrors::state::{Phase, Point, Stop, Stored};
-use vltava_protocol::types::Millis;
+use vltava_protocol::mirrors::switch::EPOCH_JUMP;
+use vltava_protocol::types::{LeaderEpoch, Millis};
 use vltava_requests::api::context::Context;
 use vltava_runtime::together::together;
 
@@ -113,8 +114,14 @@ async fn seal(context: &Context, led: &Led) -> Result<Halt, Halt> {
         Ok(())
     })
     .await?;
+    // Running clients may have seen later elections at the source than this mirror has.
+    let epoch_min = if led.mirror.is_in_order {
+        0
+    } else {
+        stop.own_epoch.saturating_add(EPOCH_JUMP).min(LeaderEpoch::MAX / 2)
+    };
     let stop = Some(Stop { is_sealed: true, ..stop });
-    Ok(Halt::Report(Box::new(Stored { stop, ..Stored::clone(&led.stored) }), 0))
+    Ok(Halt::Report(Box::new(Stored { stop, ..Stored::clone(&led.stored) }), epoch_min))
 }
 
 /// Writes the abort markers that end mirroring. Returns the stop position once all are written and committed.

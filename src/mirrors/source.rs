@@ -180,6 +180,8 @@ pub(super) struct Plan {
     pub(super) keep: Vec<Stored>,
     /// The settings that the topic gets at once.
     pub(super) settings: Changes,
+    /// Whether a new topic may have the id of its source.
+    pub(super) keeps_id: bool,
 }
 
 pub(super) fn unanswered(error: ClientError) -> ApiError {
@@ -259,7 +261,8 @@ impl Opened {
             ..Mirror::default()
         };
         let partitions = theirs.partitions.len();
-        let mut plan = Plan { mirror, partitions, keep: Vec::new(), settings: Vec::new() };
+        let mut plan =
+            Plan { mirror, partitions, keep: Vec::new(), settings: Vec::new(), keeps_id: false };
         if let Some(ours) = image.topics.by_name(name) {
             let theirs = self.mirrored().await.map_err(unanswered)?.get(name).cloned();
             relate(context, image, &mut self.source, (ours, theirs), &mut plan).await?;
@@ -278,7 +281,7 @@ async fn relate(
     plan: &mut Plan,
 ) -> Result<(), ApiError> {
     let name = &*ours.name;
-    if plan.mirror.source_topic == ours.id {
+    if plan.mirror.source_topic == ours.id && plan.mirror.source_cluster == context.cluster_id {
         return Err(refused(format!("Topic '{name}' cannot be mirrored from itself.")));
     }
     if ours.partitions.len() > plan.partitions {

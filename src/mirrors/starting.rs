@@ -56,6 +56,13 @@ pub(super) async fn plan_all(
             let key = theirs.get(ENCRYPTION_KEY).map_or(&key_of_all, |it| &it.value);
             check_encryption(name, key, config.log_encryption_key())?;
             plan.settings = rules.first(&theirs);
+            // The id may have been in use here if it has come from here, and it names objects in a bucket that both
+            // clusters may share.
+            plan.keeps_id = plan.mirror.source_cluster != context.cluster_id
+                && mirrored
+                    .get(name)
+                    .is_none_or(|it| it.mirror.source_cluster != context.cluster_id)
+                && remote_kind(|key| theirs.get(key).map(|it| it.value.as_str())).is_none();
             plan.mirror.generation =
                 mirrored.get(name).map_or(0, |it| it.mirror.generation.saturating_add(1));
             Ok(plan)

@@ -87,6 +87,11 @@ pub mod tag {
     /// In DescribeLogDirs: asks for the cluster's history, and returns it. In ApiVersions, between a node and the
     /// active controller: the events that the other lacks ([`crate::events`]).
     pub const EVENTS: u32 = 30_401;
+    /// In DescribeConfigs: a question of a switch or a link, and its answer ([`crate::mirrors::questions`]).
+    pub const SWITCH: u32 = 30_405;
+    /// In OffsetCommit, and in the stored offsets: four bytes that tell from where a link has copied them. In the
+    /// groups of OffsetFetch: the offsets with that origin are left out.
+    pub const ORIGIN: u32 = 30_407;
 }
 
 /// Supported features in the registrations of nodes. They are never finalized. A controller of Kafka stores them too,
@@ -108,6 +113,8 @@ pub mod feature {
     pub const MASKS: &str = "vltava.masks";
     /// The broker has `iceberg.location`, and writes tables.
     pub const TABLES: &str = "vltava.tables";
+    /// The node fences topics, and takes part in switches ([`crate::mirrors::switch`]).
+    pub const SWITCH: &str = "vltava.switch";
 }
 
 /// Headers of records.
@@ -133,6 +140,8 @@ pub mod mirror_resource {
     pub const REPORT: i8 = 102;
     /// A preview of the records that a start (`link:topic`) or a recovery (`:topic`) would remove.
     pub const PREVIEW: i8 = 103;
+    /// The switch with another cluster, by that cluster's id.
+    pub const SWITCH: i8 = 104;
 }
 
 /// The resource type of IncrementalAlterConfigs for the entry of a table ([`crate::tables`]). Kafka refuses it.

@@ -4,6 +4,7 @@
 //! in `tests/released`, and all later ones must read it.
 
 use crate::json::{Private, Unreadable, decode, encode, listed, seal, unseal};
+use crate::mirrors::{questions, switch};
 use crate::{comparison, events, problems, tables, undo, unread, usage};
 
 macro_rules! private {
@@ -32,6 +33,10 @@ private! {
     "events-exchange": events::Exchange,
     "events-question": events::Question,
     "problems": Vec<problems::Problem>,
+    "switch": switch::Switch,
+    "switch-answer": questions::Answer,
+    "switch-id": switch::SwitchId,
+    "switch-question": questions::Question,
     "table-entry": tables::Entry,
     "table-statuses": Vec<tables::Status>,
     "table-swap": [Option<tables::Entry>; 2],

@@ -46,6 +46,9 @@ pub struct Client {
     pub wrote: Option<Millis>,
     /// When it has last got records of the topic of the question.
     pub read: Option<Millis>,
+    /// When the broker has last sent it on to another cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sent_on: Option<Millis>,
 }
 
 /// A broker's answer.

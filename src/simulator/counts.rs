@@ -118,6 +118,9 @@ pub(super) enum Event {
     FailoverAfterLoss,
     Recovery,
     SetAside,
+    Switch,
+    SwitchTakenBack,
+    DisturbedSwitch,
 }
 
 const TEXTS: [(Event, &str); 82] = [
@@ -206,7 +209,7 @@ const TEXTS: [(Event, &str); 82] = [
 ];
 
 /// The events that runs with two clusters report, each with its label.
-const MIRROR_TEXTS: [(Event, &str); 28] = [
+const MIRROR_TEXTS: [(Event, &str); 31] = [
     (Event::PowerFailure, "power failures"),
     (Event::MirrorStart, "mirrors started"),
     (Event::Failback, "mirrors started for a failback"),
@@ -235,6 +238,9 @@ const MIRROR_TEXTS: [(Event, &str); 28] = [
     (Event::FailoverAfterLoss, "of them followed by a failover"),
     (Event::Recovery, "recoveries with truncation"),
     (Event::SetAside, "records found only where a mirror set them aside"),
+    (Event::Switch, "planned switches"),
+    (Event::SwitchTakenBack, "switches that were taken back"),
+    (Event::DisturbedSwitch, "faults, kills and second operators within a switch"),
 ];
 
 /// The counts of one run, or of many. Displayed with one line for each kind of event.

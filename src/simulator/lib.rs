@@ -48,7 +48,7 @@
 //! `founding_tests` starts nodes with empty disks, which must never begin two clusters.
 //!
 //! There are two more kinds of runs. [`run_disaster`] has faults beyond those that a cluster tolerates: see
-//! `disasters`. [`run_mirrors`] has two clusters: see `regions`.
+//! `disasters`. [`run_mirrors`] and [`run_switches`] have two clusters: see `regions`.
 //!
 //! # What is not simulated
 //!
@@ -98,4 +98,6 @@ mod repetition_tests;
 mod tests;
 
 pub use counts::Counts;
-pub use run::{Finding, Plan, find_planted, run, run_disaster, run_mirrors, run_tables, run_undo};
+pub use run::{
+    Finding, Plan, find_planted, run, run_disaster, run_mirrors, run_switches, run_tables, run_undo,
+};

@@ -89,7 +89,17 @@ pub fn run_disaster(plan: Plan) -> Result<Counts, Finding> {
 /// The violated invariants.
 pub fn run_mirrors(plan: Plan) -> Result<Counts, Finding> {
     watch(plan, async move |event_log: EventLog| {
-        Regions::new(plan.seed, plan.steps, event_log).live().await;
+        Regions::new(plan.seed, Some(plan.steps), event_log).live().await;
+    })
+}
+
+/// Like `run`, for two clusters with planned switches. It takes no random steps.
+///
+/// # Errors
+/// The violated invariants.
+pub fn run_switches(plan: Plan) -> Result<Counts, Finding> {
+    watch(plan, async move |event_log: EventLog| {
+        Box::pin(Regions::new(plan.seed, None, event_log).live_through_switches()).await;
     })
 }
 
@@ -98,6 +108,7 @@ pub fn run_mirrors(plan: Plan) -> Result<Counts, Finding> {
 pub fn find_planted(plan: Plan, mut seeds: impl Iterator<Item = u64>) -> Option<Finding> {
     let run = match plan.planted.and_then(|name| name.split('-').next()) {
         Some("mirror") => run_mirrors,
+        Some("switch") => run_switches,
         Some("disaster") => run_disaster,
         Some("table") => run_tables,
         _ => run,

@@ -76,6 +76,7 @@ impl TransactionMachine {
             // Check for an ending transaction before checking the producer: after epoch exhaustion it may already use
             // its next id, which becomes valid only when all markers are written.
             Some(known) if is_ending(known) => Err(ErrorCode::ConcurrentTransactions),
+            _ if self.holds_back(transactional_id) => Err(ErrorCode::ConcurrentTransactions),
             _ => self.open_to(transactional_id, client.producer),
         };
         let added = known.map(|known| {

@@ -58,7 +58,12 @@ impl TransactionMachine {
             return refused(ErrorCode::InvalidRequest);
         }
         let Some(known) = self.transactions.get(transactional_id) else {
-            return refused(ErrorCode::InvalidProducerIdMapping);
+            // A switch may just have taken the id to another cluster.
+            return refused(if self.is_held {
+                ErrorCode::NotCoordinator
+            } else {
+                ErrorCode::InvalidProducerIdMapping
+            });
         };
         let raises = end.client_version >= EPOCH_BUMP;
         let verdict = if raises { decide_raising(known, end) } else { decide_plain(known, end) };
@@ -68,18 +73,13 @@ impl TransactionMachine {
             Verdict::Refused(ErrorCode::InvalidTxnState) if aborts_attempt => {
                 return TransactionReply::End(Ok(nobody));
             }
-            Verdict::Refused(code) => {
-                if code == ErrorCode::InvalidTxnState {
-                    let status = known.status.name();
-                    warn!(
-                        transactional_id,
-                        status,
-                        committed = end.committed,
-                        "refusing EndTxn: the transaction's state does not allow it"
-                    );
-                }
-                return refused(code);
+            Verdict::Refused(ErrorCode::InvalidTxnState) => {
+                let (status, committed) = (known.status.name(), end.committed);
+                let text = "refusing EndTxn: the transaction's state does not allow it";
+                warn!(transactional_id, status, committed, "{text}");
+                return refused(ErrorCode::InvalidTxnState);
             }
+            Verdict::Refused(code) => return refused(code),
             Verdict::AlreadyDone if raises => {
                 return TransactionReply::End(Ok((known.producer_id, known.producer_epoch)));
             }
@@ -96,6 +96,9 @@ impl TransactionMachine {
             Verdict::Prepare(status) => {
                 self.attempted.remove(transactional_id);
                 (status, true)
+            }
+            Verdict::PrepareEmpty if self.is_held => {
+                return refused(ErrorCode::ConcurrentTransactions);
             }
             Verdict::PrepareEmpty => (Status::PrepareAbort, false),
         };

@@ -6,6 +6,7 @@
 //! the same, as a producer goes on  the same (KIP-360); a repeated request gets the same response
 //! Ongoing                          aborted first, and CONCURRENT_TRANSACTIONS: the client retries
 //! Prepare…                         CONCURRENT_TRANSACTIONS
+//! an id from before the first link a fresh producer id, epoch 0
 //! epochs exhausted                 a fresh producer id, epoch 0
 //! ```
 
@@ -17,6 +18,7 @@ use crate::records;
 use crate::request::{Producer, TransactionReply};
 use crate::state::{NO_PRODUCER_EPOCH, Partitions, Status, Transaction, is_epoch_exhausted};
 use vltava_coordinator::Decision;
+use vltava_metadata::mirrors::LINKED_PRODUCER_IDS;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::Millis;
 
@@ -50,6 +52,9 @@ impl TransactionMachine {
         if !records::is_writable(transactional_id) {
             return TransactionReply::Init(Err(ErrorCode::UnknownServerError));
         }
+        if self.holds_back(transactional_id) {
+            return TransactionReply::Init(Err(ErrorCode::ConcurrentTransactions));
+        }
         let known = match (self.transactions.get(transactional_id), fresh_id) {
             (Some(known), _) => known.clone(),
             (None, Some(fresh_id)) => Transaction::new(fresh_id, timeout_ms, now),
@@ -59,14 +64,17 @@ impl TransactionMachine {
         next.timeout_ms = timeout_ms;
         next.partitions = Partitions::new();
         next.started_ms = -1;
+        // The cluster at the other end of a link may have given out the same id.
+        let is_from_before_link = known.producer_id < LINKED_PRODUCER_IDS
+            && self.image.next_producer_id >= LINKED_PRODUCER_IDS;
         match next_producer(&known, expected) {
             Next::Refused(code) => return TransactionReply::Init(Err(code)),
             Next::Fence => return self.fence(transactional_id, fresh_id, now, out),
-            Next::Epoch { epoch, last } => {
+            Next::Epoch { epoch, last } if expected.is_some() || !is_from_before_link => {
                 next.producer_epoch = epoch;
                 next.last_producer_epoch = last;
             }
-            Next::Rotation => {
+            Next::Epoch { .. } | Next::Rotation => {
                 let Some(fresh_id) = fresh_id else { return TransactionReply::NeedsProducerId };
                 next.producer_id = fresh_id;
                 next.producer_epoch = 0;

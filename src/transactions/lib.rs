@@ -22,7 +22,7 @@
 //! 2. [`request`], then the pure [`machine`]: the requests, and the indexes that are kept in memory beside the ids.
 //! 3. `init`, `add`, `end`: a producer's lifecycle, one file each. `markers`: how ended transactions are completed.
 //! 4. [`marker_actor`]: the only part that communicates with others.
-//! 5. [`deleted_topics`]; [`list`]; `records`; [`settings`].
+//! 5. [`deleted_topics`]; `switching`; [`list`]; `records`; [`settings`].
 //!
 //! # The states of a transactional id
 //!
@@ -74,5 +74,6 @@ mod records;
 pub mod request;
 pub mod settings;
 pub mod state;
+mod switching;
 #[cfg(test)]
 mod tests;

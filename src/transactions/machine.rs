@@ -13,6 +13,7 @@ use crate::records::{self, Entry};
 use crate::request::{TransactionReply, TransactionRequest};
 use crate::settings::Settings;
 use crate::state::{Status, Transaction, may_change_to};
+use crate::switching;
 use vltava_coordinator::{Decision, Machine, SettingsNow, StoredRecord, Ticket};
 use vltava_metadata::{Image, features};
 use vltava_protocol::error::ErrorCode;
@@ -53,6 +54,8 @@ pub struct TransactionMachine {
     pub(super) incomplete: BTreeSet<Arc<str>>,
     /// The ids whose producers have a transaction that could not begin here, because its topic was deleted.
     pub(super) attempted: BTreeSet<String>,
+    /// Whether a switch keeps transactions from beginning.
+    pub(super) is_held: bool,
     pub(super) image: Arc<Image>,
     pub(super) keep: Option<Keep>,
 }
@@ -73,6 +76,7 @@ impl TransactionMachine {
             early: BTreeMap::new(),
             incomplete: BTreeSet::new(),
             attempted: BTreeSet::new(),
+            is_held: switching::is_held(image),
             image: Arc::new(image.clone()),
             keep: None,
         }
@@ -142,7 +146,10 @@ impl TransactionMachine {
     /// Removes ids that have been unused for long.
     fn expire(&mut self, now: Millis) -> Decision<Self> {
         let mut out = Decision::default();
-        let before = now - self.settings.id_expiration_ms;
+        let before = match switching::have_moved(&self.image) {
+            true => Millis::MAX,
+            false => now - self.settings.id_expiration_ms,
+        };
         let expired = self
             .transactions
             .iter()
@@ -238,6 +245,8 @@ impl TransactionMachine {
             }
             TransactionRequest::ProducerId(id) => self.abort_with_fresh_id(id, now, out),
             TransactionRequest::Attempted(id) => self.note_attempt(id),
+            TransactionRequest::Export(switch) => self.export(&switch),
+            TransactionRequest::Import(switch, all) => self.import(&switch, &all, now, out),
             TransactionRequest::Survey => TransactionReply::Survey(self.survey()),
         };
         out.replies.push((ticket, reply));
@@ -287,6 +296,7 @@ impl Machine for TransactionMachine {
             | TransactionRequest::MarkersWritten(_)
             | TransactionRequest::ProducerId(_) => true,
             TransactionRequest::AddPartitions { verify_only, .. } => !verify_only,
+            TransactionRequest::Import(_, all) => !all.is_empty(),
             _ => false,
         }
     }
@@ -332,19 +342,26 @@ impl Machine for TransactionMachine {
 
     fn loaded(&mut self, _since: &Image, now: Millis) -> Decision<Self> {
         self.topics_deleted_before();
+        let mut out =
+            if switching::have_moved(&self.image) { self.expire(now) } else { Decision::default() };
         let timers = vec![
             (Timer::TimeOuts, Some(now + self.settings.abort_interval_ms)),
             (Timer::Expiry, Some(now + self.settings.expiration_interval_ms)),
         ];
-        Decision { timers, ..Decision::default() }
+        out.timers.splice(..0, timers);
+        out
     }
 
-    fn image_changed(&mut self, image: &Arc<Image>, _now: Millis) -> Decision<Self> {
+    fn image_changed(&mut self, image: &Arc<Image>, now: Millis) -> Decision<Self> {
         self.level = image.features.level(features::TRANSACTION_VERSION);
         self.settings = self.settings_now.as_ref().map_or(self.settings, |now| now());
         let before = std::mem::replace(&mut self.image, image.clone());
         self.topics_changed(&before);
-        Decision::default()
+        self.is_held = switching::is_held(image);
+        match switching::have_moved(image) && !self.transactions.is_empty() {
+            true => self.expire(now),
+            false => Decision::default(),
+        }
     }
 
     fn refused(_request: &TransactionRequest, code: ErrorCode) -> TransactionReply {

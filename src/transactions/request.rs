@@ -6,6 +6,8 @@ use std::sync::Arc;
 use crate::list::Filters;
 use crate::state::Partitions;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::mirrors::questions;
+use vltava_protocol::mirrors::switch::SwitchId;
 use vltava_protocol::types::{NodeId, TopicPartition};
 use vltava_protocol::wire::messages::describe_transactions;
 use vltava_protocol::wire::messages::list_transactions::TransactionState;
@@ -85,6 +87,10 @@ pub enum TransactionRequest {
     ProducerId(i64),
     /// The producer with this transactional id has tried to add a topic that does not exist.
     Attempted(String),
+    /// Give all ids, for a switch that leaves this cluster.
+    Export(SwitchId),
+    /// Store the ids of another cluster. Without any, this only shows that the shard is loaded.
+    Import(SwitchId, Vec<questions::Producer>),
     /// Count the transactions in each state, for the metrics.
     Survey,
 }
@@ -145,13 +151,16 @@ pub enum TransactionReply {
         needs_producer_id: bool,
     },
     /// Answers [`TransactionRequest::MarkersWritten`], [`TransactionRequest::ProducerId`],
-    /// [`TransactionRequest::Expire`], and a [`TransactionRequest::AwaitMarkers`] that a later one replaces.
+    /// [`TransactionRequest::Expire`], [`TransactionRequest::Import`], and a
+    /// [`TransactionRequest::AwaitMarkers`] that a later one replaces.
     Done,
     /// Answers [`TransactionRequest::MarkersWritten`]: the final state of these transactions cannot be written. The
     /// others are complete.
     NotCompleted(Vec<Written>),
     /// Answers [`TransactionRequest::Survey`] with the number of transactions in each state, by state number.
     Survey([usize; 6]),
+    /// Answers [`TransactionRequest::Export`] with all ids, or with one whose transaction has not ended.
+    Exported(Result<Vec<questions::Producer>, String>),
     /// Answers any request that the shard cannot handle.
     Refused(ErrorCode),
 }

@@ -71,7 +71,7 @@ fn the_tools_check_fail_over_and_go_back() {
     // A graceful stop needs the source. A fail-over does not.
     east.kill(1);
     assert_eq!(run(&west, "cluster-mirrors", &["--stop", "--timeout", "1"]).0, 1);
-    let stopped = mirrors(&west, &["--stop", "--now"]);
+    let stopped = mirrors(&west, &["--stop", "--now", "--no-fence"]);
     assert_eq!(stopped["topics"][0]["partitions"][0]["stopped_at"], 2, "{stopped}");
     assert_eq!(stopped["is_loss_complete"], false);
     assert_eq!(mirrors(&west, &["--stop"])["is_loss_complete"], false);

@@ -155,7 +155,7 @@ fn a_topic_is_mirrored_fails_over_and_comes_back() {
     await_state(&west, "the stop waits", |it| {
         it.partitions[0].problem.as_ref().is_some_and(|why| why.contains("transaction"))
     });
-    change(&west, Action::StopNow);
+    change(&west, Action::Detach);
     let stopped = await_phase(&west, Phase::Stopped);
     let stop = stopped.partitions[0].stored.stop.clone().expect("a stop");
     assert!(!stopped.mirror.is_in_order);

@@ -138,7 +138,7 @@ interface MirrorPartition {
   partition: number; state: string; leader: number | null; problem: string | null;
   sourceEnd: Long | null; end: Long | null; lag: Long | null; lagMs: Long | null; stoppedAt: Long;
 }
-interface MirrorTopic { topic: string; phase: string; inOrder: boolean; partitions: MirrorPartition[] }
+interface MirrorTopic { topic: string; phase: string; writers: string; inOrder: boolean; partitions: MirrorPartition[] }
 type MirrorRow = MirrorPartition & Pick<MirrorTopic, "topic" | "inOrder">;
 interface SyncRound { part: string; at: Long; seen: number; copied: number; skipped: number; problem: string | null }
 /** With an `error` it has no parts. */
@@ -211,7 +211,7 @@ interface Answers {
   "transaction-end": unknown;
   "acts": { acts: Act[]; notes: string[]; windowMs: number };
   "act-undo": { plan: UndoPlan; done: boolean };
-  "mirrors": { mirrors: Mirror[] };
+  "mirrors": { mirrors: Mirror[]; notes: string[] };
   "mirror-change": unknown;
 }
 

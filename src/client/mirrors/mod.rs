@@ -1,6 +1,8 @@
 //! Controls the cluster mirrors (KIP-1279) of a cluster of Vltava, for the tools, the console and the brokers.
 
 pub mod many;
+pub mod questions;
+pub mod switch;
 
 use std::collections::BTreeMap;
 
@@ -12,6 +14,7 @@ use vltava_protocol::extensions::mirror_resource::{LINK, REPORT, TOPIC};
 use vltava_protocol::mirrors::link::Link;
 use vltava_protocol::mirrors::link_sync::{Outcome, Part, SyncStatus};
 use vltava_protocol::mirrors::state::{Described, Loss, Mirror, Status};
+use vltava_protocol::mirrors::switch::FENCE;
 use vltava_protocol::mirrors::{SOURCE_USER, TRUNCATE, resource_with};
 use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::messages::describe_configs::{
@@ -28,8 +31,10 @@ pub enum Action {
     Resume,
     /// Stops gracefully: once the source confirms that all records have arrived and no transaction is open.
     Stop,
-    /// Fails over: stops without contacting the source.
+    /// Fails over: stops without waiting for the source, which is fenced as soon as the link reaches it.
     StopNow,
+    /// Like `StopNow`, but the source goes on taking writes.
+    Detach,
     /// Tries failed partitions again.
     Recover,
     /// Retries failed partitions, and lets them remove records that the source does not have.
@@ -128,11 +133,12 @@ fn change_of(topic: &str, action: Action) -> AlterConfigsResource {
         Action::Pause => "pause",
         Action::Resume => "resume",
         Action::Stop => "stop",
-        Action::StopNow => "stop-now",
+        Action::StopNow | Action::Detach => "stop-now",
         Action::Recover | Action::RecoverAndTruncate => "recover",
     };
     let truncate = (action == Action::RecoverAndTruncate).to_string();
-    resource_with((TOPIC, topic), name, [(TRUNCATE, Some(truncate))])
+    let fence = (action == Action::StopNow).to_string();
+    resource_with((TOPIC, topic), name, [(TRUNCATE, Some(truncate)), (FENCE, Some(fence))])
 }
 
 fn question(resource_type: i8, name: &str) -> DescribeConfigsRequest {

@@ -10,6 +10,7 @@ use vltava_protocol::extensions::setting::{HEALER_JOURNAL, MIRROR, TABLE, UNDO};
 use vltava_protocol::json::decode;
 use vltava_protocol::mirrors::link;
 use vltava_protocol::mirrors::state::Phase;
+use vltava_protocol::mirrors::switch::Switch;
 use vltava_protocol::undo::{self, Act};
 use vltava_protocol::wire::stored::metadata::{ClientQuotaRecord, ConfigRecord};
 
@@ -56,6 +57,18 @@ fn of_own_entry(image: &Image, name: &str, values: [Option<String>; 2]) -> Optio
         ("link", rest) => {
             let (link, key) = rest.split_once(':')?;
             changed(key, &format!(" of the link {link}"), values, link::is_secret(key))
+        }
+        ("switch", peer) => {
+            let switch: Switch = decode(values[1].as_ref()?).ok()?;
+            Some(Kind::Cluster.event(format!(
+                "decided that this cluster {} the cluster {peer}",
+                switch.stage.words()
+            )))
+        }
+        ("fence", id) => {
+            let text =
+                if values[1].is_some() { "fenced the topic" } else { "ended the topic's fence" };
+            Some(Kind::Data.event(text).of_topic(image.topics.name(id.parse().ok()?)?))
         }
         ("topic", id) => {
             let phases = values.map(|state| Some(Phase::of(&state?)?.name().to_owned()));

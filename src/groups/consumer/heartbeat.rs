@@ -69,6 +69,7 @@ impl GroupMachine {
         heartbeat: &ConsumerHeartbeat,
         step: &mut Step,
     ) -> Result<ConsumerGroupHeartbeatResponse, ApiError> {
+        self.check_stranger(&heartbeat.request.group_id, heartbeat.request.member_epoch)?;
         let request = &heartbeat.request;
         // Checked first: an invalid expression must not create a group.
         if let Some(regex) = &request.subscribed_topic_regex

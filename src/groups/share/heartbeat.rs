@@ -85,6 +85,7 @@ impl GroupMachine {
         heartbeat: &ShareHeartbeat,
         step: &mut Step,
     ) -> Result<Answer, ApiError> {
+        self.check_stranger(&heartbeat.request.group_id, heartbeat.request.member_epoch)?;
         let request = &heartbeat.request;
         let group_id = request.group_id.as_str();
         let is_new = !self.groups.contains_key(group_id);

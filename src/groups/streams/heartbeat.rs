@@ -125,6 +125,7 @@ impl GroupMachine {
         inputs: Inputs<'_>,
         step: &mut Step,
     ) -> Result<StreamsAnswer, ApiError> {
+        self.check_stranger(&heartbeat.request.group_id, heartbeat.request.member_epoch)?;
         let group_id = heartbeat.request.group_id.as_str();
         let is_joining = heartbeat.request.member_epoch == 0;
         match self.groups.get_mut(group_id) {

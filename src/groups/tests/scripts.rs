@@ -355,6 +355,7 @@ impl Script {
         for topic in &request.topics {
             for asked in &topic.partitions {
                 let committed = crate::offsets::Committed {
+                    origin: None,
                     record_offset: -1,
                     offset: asked.committed_offset,
                     leader_epoch: -1,

@@ -33,6 +33,7 @@ use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset};
 use vltava_protocol::wire::records::{
     Batch, BatchBuilder, BatchHeader, ControlType, EndTxnMarker, NO_PRODUCER_EPOCH, NO_SEQUENCE,
+    TimestampType,
 };
 use vltava_runtime::faults;
 
@@ -183,6 +184,8 @@ pub struct Producers {
     latest: Option<Offset>,
     /// The leader epoch of the last [`Producers::forget_before`].
     forgotten_in: Option<LeaderEpoch>,
+    /// The producers that it has forgotten. They only serve to recognize retries.
+    forgotten: BTreeMap<i64, ProducerEntry>,
     /// The pending transaction verifications. They are not in the snapshots, and are repeated after a restart.
     verifications: Verifications,
 }
@@ -221,7 +224,7 @@ impl Producers {
         // While the topic was deleted, the producer may have gone on in a namesake, or begun anew.
         let was_away = entry.last_offset().is_some_and(|last| last < candidate.restored_end);
         if candidate.origin == Origin::Client
-            && let Some(duplicate) = entry.duplicate(header)
+            && let Some(duplicate) = self.duplicate(&entry, header)
             && (!was_away || duplicate.may_have_records_of(header))
         {
             return Ok(Staged::Duplicate(duplicate));
@@ -273,6 +276,18 @@ impl Producers {
         self.undo.push((id, before));
         self.staged.insert(id, entry);
         Ok(Staged::Fresh)
+    }
+
+    /// The earlier batch that `header` repeats. In a former mirror, two producers from before the link may have one id,
+    /// so the sequence numbers alone prove nothing.
+    fn duplicate(&self, entry: &ProducerEntry, header: &BatchHeader) -> Option<AppendedBatch> {
+        if self.forgotten_in.is_none() {
+            return entry.duplicate(header);
+        }
+        let has_moved = entry.epoch == NO_PRODUCER_EPOCH && header.base_sequence > 0;
+        let entry = self.forgotten.get(&header.producer_id).filter(|_| has_moved).unwrap_or(entry);
+        let is_stamped = header.timestamp_type() == TimestampType::LogAppendTime;
+        entry.duplicate(header).filter(|earlier| is_stamped || earlier.may_have_records_of(header))
     }
 
     /// Whether no batch can be missing before this one of an unknown producer.
@@ -456,16 +471,20 @@ impl Producers {
             }
             stays
         });
+        self.forgotten.retain(|_, entry| !is_expired(entry, now, expiration_ms));
         self.verifications.expire(now, expiration_ms);
     }
 
-    /// Forgets the batches before `offset`, once per leader epoch. They were mirrored from another cluster, whose
-    /// producer ids may collide with this cluster's. The markers written when the mirror stops miss producers that had
-    /// expired on that leader, and compaction removes them: a replica that rereads its log would mistake new records
-    /// for duplicates.
+    /// Forgets the batches before `offset`, once per leader epoch. They were mirrored from another cluster. Their
+    /// producers may have written more there, or may share an id with one that this cluster had before the link.
     pub(super) fn forget_before(&mut self, offset: Offset, leader_epoch: LeaderEpoch) {
         if self.forgotten_in.replace(leader_epoch) != Some(leader_epoch) {
-            self.entries.retain(|_, entry| entry.keep_from(offset));
+            self.entries.retain(|id, entry| {
+                let before = *entry;
+                let stays = entry.keep_from(offset);
+                self.forgotten.extend((!stays).then_some((*id, before)));
+                stays
+            });
             self.expired.clear();
         }
     }

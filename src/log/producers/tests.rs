@@ -328,8 +328,11 @@ fn local_batches_are_not_duplicates_of_mirrored_ones() {
     }
     producers.forget_before(3, 16);
     assert_eq!(stage(&mut producers, &header(1, 0, 0, 4, 1)), Ok(Staged::Fresh));
-    let again = stage(&mut producers, &header(2, 0, 0, 5, 1));
+    let again = stage(&mut producers, &header(2, 0, 0, 3, 1));
     assert!(matches!(again, Ok(Staged::Duplicate(known)) if known.last_offset == 3));
+    // With another timestamp, these are the records of another producer.
+    let other = stage(&mut producers, &header(2, 0, 0, 5, 1));
+    assert_eq!(other, Err(ErrorCode::OutOfOrderSequenceNumber));
     assert_eq!(stage(&mut producers, &header(2, 0, 1, 5, 1)), Ok(Staged::Fresh));
 }
 

@@ -1,15 +1,18 @@
-//! Copies ACLs and quotas. None is removed: an entry does not tell whether an operator has made it here.
+//! Copies ACLs and quotas. A copy is removed when its original is gone (`origins`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{BATCH, Ended, Round, at_source, in_this_cluster, machine};
 use vltava_client::admin::acls;
 use vltava_client::admin::quotas::{self, Quota};
 use vltava_client::admin::settings::{self, BROKER};
 use vltava_client::{ClientError, Cluster};
-use vltava_metadata::quotas::QuotaEntity;
+use vltava_metadata::quotas::{QuotaEntity, QuotaMap};
 use vltava_protocol::acl::Acl;
 use vltava_protocol::collect::CollectMap;
+use vltava_protocol::json::encode;
+use vltava_protocol::mirrors::link_sync::Part;
+use vltava_protocol::mirrors::questions::fingerprint;
 use vltava_protocol::principal::{ROLE, is_group_or_role};
 
 const DENY: i8 = 2;
@@ -26,16 +29,16 @@ async fn may_have_groups(source: &mut Cluster) -> Result<bool, ClientError> {
     Ok(enabled.trim().eq_ignore_ascii_case("true") || class.contains("confluent"))
 }
 
-/// The source's ACLs that this cluster lacks: those to copy, and the denials that will not hold here. The flag says
+/// The source's ACLs that the filter wants, and its denials that will not hold here. The flag says
 /// whether groups count in either cluster.
-async fn missing_acls(round: &mut Round<'_>) -> Result<(Vec<Acl>, Vec<Acl>, bool), ClientError> {
+async fn wanted_acls(round: &mut Round<'_>) -> Result<(Vec<Acl>, Vec<Acl>, bool), ClientError> {
     let theirs = acls::describe(&mut round.source, acls::any()).await?;
     let has_groups = round.context.config.load().authorizer_groups_enable();
     let names_groups = theirs.iter().any(|acl| is_group_or_role(&acl.principal));
     let groups_count =
         has_groups || names_groups && Box::pin(may_have_groups(&mut round.source)).await?;
     let (image, filter) = (round.context.image(), round.link.filter("acls"));
-    let (mut missing, mut left_out) = (Vec::new(), Vec::new());
+    let (mut wanted, mut left_out) = (Vec::new(), Vec::new());
     let lacking =
         theirs.iter().filter(|acl| acl.permission_type != DENY && !image.acls.contains(acl));
     let incomplete_roles: BTreeSet<String> =
@@ -48,22 +51,52 @@ async fn missing_acls(round: &mut Round<'_>) -> Result<(Vec<Acl>, Vec<Acl>, bool
         }
         if machine::is_acl_wanted(&acl, &filter) {
             round.outcome.seen += 1;
-            missing.extend((!image.acls.contains(&acl)).then_some(acl));
+            wanted.push(acl);
         } else if acl.permission_type == DENY && !image.acls.contains(&acl) {
             left_out.push(acl);
         }
     }
-    Ok((missing, left_out, groups_count))
+    Ok((wanted, left_out, groups_count))
+}
+
+/// The items to copy, and the copies to remove. `name` gives the parts that make an item.
+async fn differences<T>(
+    round: &mut Round<'_>,
+    part: Part,
+    both: [Vec<T>; 2],
+    name: fn(&T) -> String,
+) -> Result<[Vec<T>; 2], String> {
+    let [theirs, ours] = both
+        .map(|all| all.into_iter().map(|it| (fingerprint(name(&it).as_bytes()), it)).collect_map());
+    let names = |all: &BTreeMap<String, T>| all.keys().cloned().collect();
+    let [missing, gone] = round.trace(part, &names(&theirs), &names(&ours)).await?;
+    Ok([(theirs, missing), (ours, gone)]
+        .map(|(mut all, some)| some.iter().filter_map(|it| all.remove(it)).collect()))
 }
 
 pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
-    let (missing, left_out, groups_count) = missing_acls(round).await.map_err(at_source)?;
+    let (wanted, left_out, groups_count) = wanted_acls(round).await.map_err(at_source)?;
+    let (image, filter) = (round.context.image(), round.link.filter("acls"));
+    let ours = image.acls.by_id().values().filter(|acl| machine::is_acl_wanted(acl, &filter));
+    let name = |acl: &Acl| encode(&(acl.codes(), [&acl.resource_name, &acl.principal, &acl.host]));
+    let [missing, mut gone] =
+        differences(round, Part::Acls, [wanted, ours.map(|acl| Acl::clone(acl)).collect()], name)
+            .await?;
     let (denials, mut grants): (Vec<_>, Vec<_>) =
         missing.into_iter().partition(|acl| acl.permission_type == DENY);
     // Creates DENY ACLs first: an ALLOW without the DENY that narrows it would allow more than the source does.
     create_acls(round, &denials).await?;
     if round.outcome.problem.is_some() {
         return Ok(());
+    }
+    // For the same reason, grants are removed before denials.
+    gone.sort_by_key(|acl| acl.permission_type == DENY);
+    for some in gone.chunks(BATCH) {
+        let deleted =
+            acls::delete(&mut round.here, some.iter().cloned().map(acls::exactly).collect()).await;
+        let deleted: Vec<_> =
+            deleted.and_then(|all| all.into_iter().collect()).map_err(in_this_cluster)?;
+        round.outcome.copied += deleted.len() as u64;
     }
     if grants.len().saturating_mul(left_out.len()) > PAIRS_MAX {
         return Err("The ACL filter excludes too many of the source's DENY entries.".to_owned());
@@ -103,21 +136,22 @@ async fn create_acls(round: &mut Round<'_>, acls: &[Acl]) -> Ended {
 pub(super) async fn copy_quotas(round: &mut Round<'_>) -> Ended {
     let found =
         quotas::describe(&mut round.source, &Default::default()).await.map_err(at_source)?;
-    let (image, mut changes) = (round.context.image(), Vec::new());
-    for quota in found {
-        let entity: QuotaEntity = quota.entity.into_iter().collect_map();
-        // IP quotas are skipped: the addresses belong to the source's network.
-        if entity.contains_key("ip") {
-            continue;
-        }
-        round.outcome.seen += 1;
-        let ours = image.client_quotas.get(&entity).map(|ours| &**ours);
-        let values =
-            Vec::from_iter(machine::quota_changes(quota.values.into_iter().collect_map(), ours));
-        if !values.is_empty() {
-            changes.push(Quota { entity: entity.into_iter().collect(), values });
-        }
-    }
+    let theirs = found
+        .into_iter()
+        .map(|it| (it.entity.into_iter().collect_map(), it.values.into_iter().collect_map()));
+    let image = round.context.image();
+    let ours = image
+        .client_quotas
+        .iter()
+        .map(|(entity, values)| (QuotaEntity::clone(entity), QuotaMap::clone(values)));
+    let both = [machine::single_quotas(theirs), machine::single_quotas(ours)];
+    round.outcome.seen = BTreeSet::from_iter(both[0].iter().map(|it| &it.0)).len() as u64;
+    let [missing, gone] = differences(round, Part::Quotas, both, encode).await?;
+    let each = machine::quota_changes(missing, gone).into_iter();
+    let changes = Vec::from_iter(each.map(|(entity, values)| Quota {
+        entity: entity.into_iter().collect(),
+        values: Vec::from_iter(values),
+    }));
     for some in changes.chunks(BATCH) {
         let request = quotas::alter_request(some.to_vec());
         for one in round.here.ask(&request).await.map_err(in_this_cluster)?.entries {

@@ -8,13 +8,16 @@ use vltava_client::offsets::{self, Committed, Committer, Positions};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::tag;
 use vltava_protocol::mirrors::link::Filter;
 use vltava_protocol::types::{NONE, OFFSETS_TOPIC, TopicPartition, host_port};
+use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
 use vltava_protocol::wire::messages::list_groups::ListGroupsRequest;
 use vltava_protocol::wire::messages::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponseGroup,
 };
+use vltava_protocol::wire::records::checksum;
 use vltava_runtime::pause::Pause;
 
 const GROUPS_MAX: usize = 1_000_000;
@@ -44,6 +47,19 @@ pub(super) struct Wanted<'a> {
     pub(super) topics: &'a BTreeSet<String>,
     /// Whether the read fails while an open transaction may still change an offset.
     pub(super) is_stable: bool,
+    /// The [`origin`] of the offsets that are left out.
+    pub(super) except: Option<u32>,
+}
+
+/// The mark of offsets that are copied from `cluster`: with its records, or back to the cluster that has written those.
+pub(super) fn origin(cluster: &str, is_back: bool) -> u32 {
+    checksum(cluster.as_bytes()) << 2 | if is_back { 2 } else { 1 }
+}
+
+fn tags_of(origin: Option<u32>) -> UnknownTags {
+    let mut tags = UnknownTags::default();
+    origin.into_iter().for_each(|origin| tags.push(tag::ORIGIN, &origin.to_be_bytes()));
+    tags
 }
 
 /// Adds the groups that pass `filter`. After an error, `listed` has those of the brokers that have answered.
@@ -143,8 +159,12 @@ async fn read_many(
             found.insert(one.key, Err(ClientError::api(one.error_code, None)));
             continue;
         }
-        let group =
-            OffsetFetchRequestGroup { group_id: one.key, topics: None, ..Default::default() };
+        let group = OffsetFetchRequestGroup {
+            group_id: one.key,
+            topics: None,
+            unknown_tags: tags_of(wanted.except),
+            ..Default::default()
+        };
         by_address.entry(host_port(&one.host, one.port)).or_default().push(group);
     }
     for (address, groups) in by_address {
@@ -184,6 +204,7 @@ pub(super) async fn write(
     cluster: &mut Cluster,
     (kind, name): (Kind, &str),
     offsets: &Offsets,
+    origin: Option<u32>,
 ) -> Result<bool, ClientError> {
     let written = match kind {
         Kind::Share => {
@@ -199,7 +220,17 @@ pub(super) async fn write(
                 texts.insert(place.clone(), one.metadata.clone());
             }
             let committer = Committer::default();
-            offsets::commit_with_metadata(cluster, name, &committer, &positions, &texts).await
+            let commit = async |cluster: &mut Cluster| {
+                offsets::commit_once(
+                    cluster,
+                    name,
+                    &committer,
+                    (&positions, &texts),
+                    tags_of(origin),
+                )
+                .await
+            };
+            cluster.retry(commit).await
         }
     };
     let in_use = [ErrorCode::UnknownMemberId, ErrorCode::NonEmptyGroup, ErrorCode::GroupIdNotFound];

@@ -1,5 +1,7 @@
 //! Syncs the committed offsets of groups, up to the records that have been mirrored.
 //!
+//! Offsets also come back for this cluster's own topics that the source mirrors, since a group may read them there.
+//!
 //! A failback truncates a log and refills it with other records. Earlier committed offsets beyond the truncation point
 //! are then meaningless, so they are first rewound to it. The metadata keeps the truncation point until that is done.
 
@@ -12,12 +14,13 @@ use super::{BATCH, Ended, Mirrored, Round, RoundReason, at_source, in_this_clust
 use crate::leading;
 use vltava_client::{Cluster, offsets};
 use vltava_metadata::topics::TopicImage;
-use vltava_metadata::{Image, mirrors};
+use vltava_metadata::{Image, mirrors, switches};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::extensions::mirror_resource::REPORT;
 use vltava_protocol::mirrors::link::Link;
+use vltava_protocol::mirrors::questions::Question;
 use vltava_protocol::mirrors::resource_with;
-use vltava_protocol::mirrors::state::{Phase, Stored};
+use vltava_protocol::mirrors::state::{Mirror, Phase, Stored};
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_requests::api::context::Context;
 
@@ -94,7 +97,7 @@ pub(super) async fn rewind(
     let names: BTreeSet<_> = ceilings.keys().map(|place| place.topic.clone()).collect();
     let mut outcome = Ok(());
     for (kind, groups) in listed {
-        let wanted = Wanted { kind, topics: &names, is_stable: false };
+        let wanted = Wanted { kind, topics: &names, is_stable: false, except: None };
         for some in Vec::from_iter(groups).chunks(BATCH) {
             for (group, ours) in
                 coordinators::read(here, some, wanted).await.map_err(in_this_cluster)?
@@ -108,11 +111,14 @@ pub(super) async fn rewind(
                 }
                 keep_current(context, fence, &known, &mut changes).await?;
                 let done = match changes.is_empty() {
-                    true => ours.map(drop),
-                    false => coordinators::write(here, (kind, &group), &changes).await.map(drop),
+                    true => ours.map(|_| true),
+                    false => coordinators::write(here, (kind, &group), &changes, None).await,
                 };
-                outcome =
-                    outcome.and(done.map_err(|it| format!("'{group}': {}", in_this_cluster(it))));
+                outcome = outcome.and(match done {
+                    Ok(true) => Ok(()),
+                    Ok(false) => Err(format!("'{group}': It would skip records. It is moved back when it has no members here.")),
+                    Err(error) => Err(format!("'{group}': {}", in_this_cluster(error))),
+                });
             }
         }
     }
@@ -130,6 +136,7 @@ pub(super) async fn rewind(
 async fn arrived(
     round: &mut Round<'_>,
     topics: &[Mirrored],
+    is_back: bool,
 ) -> Result<BTreeMap<TopicPartition, Arrived>, String> {
     let (image, mut all) = (round.context.image(), BTreeMap::new());
     for some in topics.chunks(BATCH) {
@@ -157,7 +164,7 @@ async fn arrived(
                     continue;
                 }
             };
-            if let Some(stop) = &stored.stop {
+            if let Some(stop) = stored.stop.as_ref().filter(|_| !is_back) {
                 if round.occasion == RoundReason::GracefulStop && end < stop.at.offset {
                     round.fail(
                         &place.to_string(),
@@ -180,6 +187,21 @@ async fn arrived(
 struct Scope<'a> {
     topics: BTreeMap<&'a str, &'a Mirrored>,
     arrived: BTreeMap<TopicPartition, Arrived>,
+    /// Whether the topics are this cluster's own.
+    is_back: bool,
+    /// The mark of the copies.
+    origin: u32,
+}
+
+/// This cluster's own topics that the source mirrors, and the source's id.
+async fn own_topics(round: &mut Round<'_>) -> Result<(Vec<Mirrored>, String), String> {
+    let answer = round.ask_source(Question::Mirrored(round.context.cluster_id.clone())).await?;
+    let image = round.context.image();
+    let topics = answer.mirrored.into_iter().filter_map(|(name, id)| {
+        let topic = image.topics.by_name(&name).filter(|topic| Some(topic.id.to_string()) == id)?;
+        Some((topic.clone(), Mirror { generation: -1, ..Mirror::default() }))
+    });
+    Ok((topics.collect(), answer.side.id))
 }
 
 pub(super) async fn copy(round: &mut Round<'_>, all: &[Mirrored], written: &mut Written) -> Ended {
@@ -204,12 +226,20 @@ pub(super) async fn copy(round: &mut Round<'_>, all: &[Mirrored], written: &mut 
         let kind = coordinators::Kind::Consumer;
         listed.entry(kind).or_default().extend(known.remove(&kind).unwrap_or_default());
     }
-    let scope = Scope { topics: by_name(&topics), arrived: arrived(round, &topics).await? };
-    let names: BTreeSet<_> = topics.iter().map(|(topic, _)| topic.name.to_string()).collect();
-    for (kind, groups) in listed {
-        for some in Vec::from_iter(groups).chunks(BATCH) {
-            let wanted = Wanted { kind, topics: &names, is_stable };
-            copy_some(round, &scope, (some, wanted), written).await?;
+    let (own, source) = own_topics(round).await?;
+    for (topics, is_back) in
+        [(&topics, false), (&own, true)].into_iter().filter(|it| !it.0.is_empty())
+    {
+        let (arrived, origin) =
+            (arrived(round, topics, is_back).await?, coordinators::origin(&source, is_back));
+        let scope = Scope { topics: by_name(topics), arrived, is_back, origin };
+        let names: BTreeSet<_> = topics.iter().map(|(topic, _)| topic.name.to_string()).collect();
+        let except = Some(coordinators::origin(&round.context.cluster_id, !is_back));
+        for (kind, groups) in listed.clone() {
+            for some in Vec::from_iter(groups).chunks(BATCH) {
+                let wanted = Wanted { kind, topics: &names, is_stable, except };
+                copy_some(round, &scope, (some, wanted), written).await?;
+            }
         }
     }
     let is_settled = |one: &Mirrored| {
@@ -220,6 +250,34 @@ pub(super) async fn copy(round: &mut Round<'_>, all: &[Mirrored], written: &mut 
         return outcome.and(Err("A topic changed during the final sync round.".to_owned()));
     }
     outcome
+}
+
+/// The offsets that `group` should get here, by those that it has at the source and here.
+fn changes_of(
+    scope: &Scope<'_>,
+    group: &str,
+    (theirs, ours): (Offsets, &Offsets),
+    has_handed_over: bool,
+    written: &mut Written,
+) -> Offsets {
+    let mut changes = Offsets::new();
+    for (place, one) in theirs {
+        let Some(arrived) = scope.arrived.get(&place) else { continue };
+        let ours = ours.get(&place).map(|it| it.offset);
+        let generation = generation(&scope.topics, &place);
+        let last = written.get(group, &place, generation);
+        // An offset of an own topic comes back once. After that it may have been reset here on purpose.
+        if scope.is_back && last == Some(one.offset) {
+            continue;
+        }
+        let is_copy = last == ours && !scope.is_back || has_handed_over;
+        if let Some(next) = machine::offset_to_commit(&one, ours, is_copy, *arrived) {
+            changes.insert(place, next);
+        } else if ours == Some(one.offset) {
+            written.set(group, &place, generation, one.offset);
+        }
+    }
+    changes
 }
 
 async fn copy_some(
@@ -238,8 +296,11 @@ async fn copy_some(
         }
     }
     let names: Vec<String> = theirs.keys().cloned().collect();
-    let ours =
-        coordinators::read(&mut round.here, &names, wanted).await.map_err(in_this_cluster)?;
+    let ours = coordinators::read(&mut round.here, &names, Wanted { except: None, ..wanted })
+        .await
+        .map_err(in_this_cluster)?;
+    let has_handed_over = round.has_handed_over();
+    let switch = switches::arriving(&round.context.image(), &round.link.name).map(|it| it.1);
     for (group, ours) in ours {
         round.outcome.seen += 1;
         let ours = match ours {
@@ -249,28 +310,33 @@ async fn copy_some(
                 continue;
             }
         };
-        let mut changes = Offsets::new();
-        for (place, one) in theirs.remove(&group).unwrap_or_default() {
-            let Some(arrived) = scope.arrived.get(&place) else { continue };
-            let ours = ours.get(&place).map(|it| it.offset);
-            let generation = generation(&scope.topics, &place);
-            let is_copy = written.get(&group, &place, generation) == ours;
-            if let Some(next) = machine::offset_to_commit(&one, ours, is_copy, *arrived) {
-                changes.insert(place, next);
-            } else if ours == Some(one.offset) {
-                written.set(&group, &place, generation, one.offset);
-            }
+        let theirs = theirs.remove(&group).unwrap_or_default();
+        let mut changes = changes_of(scope, &group, (theirs, &ours), has_handed_over, written);
+        if !scope.is_back {
+            keep_current(round.context, &mut round.fence, &scope.topics, &mut changes).await?;
         }
-        keep_current(round.context, &mut round.fence, &scope.topics, &mut changes).await?;
         if changes.is_empty() {
             continue;
         }
-        match coordinators::write(&mut round.here, (wanted.kind, &group), &changes).await {
+        match coordinators::write(
+            &mut round.here,
+            (wanted.kind, &group),
+            &changes,
+            Some(scope.origin),
+        )
+        .await
+        {
             Ok(true) => {
                 for (place, one) in &changes {
                     written.set(&group, place, generation(&scope.topics, place), one.offset);
                 }
                 round.outcome.copied += 1;
+            }
+            Ok(false) if switch.as_ref().is_some_and(|it| it.terms.moves_clients) => {
+                round.fail(
+                    &group,
+                    "It has members in this cluster too, so it cannot get the source's offsets.",
+                );
             }
             Ok(false) => round.outcome.skipped += 1,
             Err(error) => round.fail(&group, in_this_cluster(error)),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use vltava_client::offsets::Committed;
-use vltava_metadata::quotas::QuotaMap;
+use vltava_metadata::quotas::{QuotaEntity, QuotaMap};
 use vltava_protocol::acl::Acl;
 use vltava_protocol::mirrors::link::Filter;
 use vltava_protocol::principal::is_group_or_role;
@@ -98,7 +98,7 @@ impl Written {
 }
 
 /// Whether an ACL of the source should be synced to this cluster. The members of roles and the rights to masked
-/// fields are not: no ACL is ever removed here, so they could never be revoked.
+/// fields are not: they decide who sees what in this cluster alone.
 pub(super) fn is_acl_wanted(acl: &Acl, filter: &Filter) -> bool {
     ACL_TYPES.contains(&acl.resource_type)
         && acl.bound_role().is_none()
@@ -124,11 +124,32 @@ pub(super) fn narrows(denial: &Acl, grant: &Acl, has_groups: bool) -> bool {
             || IMPLIED.contains(&denial.operation))
 }
 
-/// The quotas of one entity that must be set.
-pub(super) fn quota_changes(mut theirs: QuotaMap, ours: Option<&QuotaMap>) -> QuotaMap {
-    let known = |key: &String| ours.and_then(|ours| ours.get(key)).map(|value| value.to_bits());
-    theirs.retain(|key, value| known(key) != Some(value.to_bits()));
-    theirs
+/// One value of a quota: its entity, its name and its limit.
+pub(super) type SingleQuota = (QuotaEntity, String, f64);
+
+/// The values of all quotas but those of addresses, which belong to one cluster's network.
+pub(super) fn single_quotas(
+    all: impl Iterator<Item = (QuotaEntity, QuotaMap)>,
+) -> Vec<SingleQuota> {
+    let all = all.filter(|(entity, _)| !entity.contains_key("ip"));
+    all.flat_map(|(entity, values)| {
+        values.into_iter().map(move |(key, value)| (entity.clone(), key, value))
+    })
+    .collect()
+}
+
+/// The changes of each entity. A value that is `gone` is removed, unless a `missing` one replaces it.
+pub(super) fn quota_changes(
+    missing: Vec<SingleQuota>,
+    gone: Vec<SingleQuota>,
+) -> BTreeMap<QuotaEntity, BTreeMap<String, Option<f64>>> {
+    let mut changes = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for (all, is_set) in [(gone, false), (missing, true)] {
+        for (entity, key, value) in all {
+            changes.entry(entity).or_default().insert(key, is_set.then_some(value));
+        }
+    }
+    changes
 }
 
 #[cfg(test)]
@@ -190,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn acls_need_a_filter_and_quotas_are_only_set() {
+    fn acls_need_a_filter_and_a_new_quota_replaces_the_old_one() {
         let acl =
             |resource_type| Acl { resource_type, resource_name: "a".into(), ..Acl::default() };
         let all = link("mirror.acls.include", ".*").filter("acls");
@@ -198,11 +219,8 @@ mod tests {
         assert!(!is_acl_wanted(&acl(2), &Link::default().filter("acls")));
         let texts = ["/roles/a", "Group:g", "*"].map(str::to_owned);
         assert!(!is_acl_wanted(&Acl::new([2, 3, 3, 3], texts), &all));
-        let quotas = |all: &[(&str, f64)]| -> QuotaMap {
-            all.iter().map(|(key, value)| ((*key).to_owned(), *value)).collect()
-        };
-        let ours = quotas(&[("a", 1.0), ("b", 1.0), ("own", 1.0)]);
-        let changes = quota_changes(quotas(&[("a", 1.0), ("b", 2.0)]), Some(&ours));
-        assert_eq!(changes, quotas(&[("b", 2.0)]));
+        let quota = |key: &str, value| (QuotaEntity::new(), key.to_owned(), value);
+        let changes = quota_changes(vec![quota("b", 2.0)], vec![quota("a", 1.0), quota("b", 1.0)]);
+        assert_eq!(Vec::from_iter(changes[&QuotaEntity::new()].values()), [&None, &Some(2.0)]);
     }
 }

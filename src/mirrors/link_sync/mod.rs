@@ -2,7 +2,7 @@
 //!
 //! A sync round has independent parts: `groups` (offsets, using `coordinators`), `schemas`, `topics` and `access`.
 //! `machine` computes the differences between the clusters, and `owner` is the identity that writes them. `masks` runs
-//! on any broker whose readers wait for schemas.
+//! on any broker whose readers wait for schemas. `wishes` runs the rounds of a switch.
 //!
 //! # Invariants
 //!
@@ -11,7 +11,8 @@
 //! * No offset is written for a topic whose phase has changed since the round began. `fence` asks the controller.
 //! * A topic never gets settings with which it retains less than its source. While it is paused, has failed or fails
 //!   over, it gets none with which it retains less than before.
-//! * No ACL, quota or schema is deleted, and no schema is replaced.
+//! * Nothing returns to the cluster that it comes from (`origins`). Only copies are deleted, and no schema is.
+//! * A link whose topics have all taken the place of their source copies nothing more.
 
 mod access;
 mod coordinators;
@@ -20,9 +21,11 @@ mod groups;
 mod growth;
 mod machine;
 mod masks;
+pub(super) mod origins;
 pub(super) mod owner;
 pub(super) mod schemas;
 mod topics;
+pub(super) mod wishes;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -33,11 +36,11 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use self::fence::Fence;
-use crate::Mirrors;
 use crate::source::{self, Missing};
+use crate::{Mirrors, link_coordinator};
 use vltava_client::{ClientError, Cluster};
-use vltava_metadata::mirrors;
 use vltava_metadata::topics::TopicImage;
+use vltava_metadata::{Image, mirrors, switches};
 use vltava_protocol::mirrors::SOURCE_USER;
 use vltava_protocol::mirrors::link::{Link, QUOTAS, SCHEMAS, SYNC_MS};
 use vltava_protocol::mirrors::link_sync::{Outcome, Part};
@@ -72,6 +75,8 @@ enum RoundReason {
     Interval,
     /// The logs of existing topics have been compared with the source's, so all their settings can follow.
     Alignment,
+    /// A switch tries the sync, before it holds up any client.
+    Rehearsal,
     GracefulStop,
     FailOver,
 }
@@ -146,6 +151,7 @@ fn is_on(link: &Link, part: Part) -> bool {
         Part::Acls => !link.filter("acls").is_empty(),
         Part::Quotas => link.is_on(QUOTAS),
         Part::Topics => !link.filter("topics").is_empty(),
+        Part::Fence => false,
     }
 }
 
@@ -154,7 +160,7 @@ pub(super) fn entries(context: &Context, link: &Link) -> Vec<(String, Option<Str
     let mut entries = vec![("owner".to_owned(), Some(owner::of(link).principal.as_str().into()))];
     entries.extend(source::user(link).map(|user| (SOURCE_USER.to_owned(), Some(user))));
     let all = Mirrors::of(context).copied.lock();
-    for part in Part::ALL.into_iter().filter(|part| is_on(link, *part)) {
+    for part in Part::ALL.into_iter().filter(|part| *part == Part::Fence || is_on(link, *part)) {
         if let Some((outcome, _)) = all.get(&(link.name.clone(), part)).filter(|it| it.0.at != 0) {
             entries.push((part.name().to_owned(), Some(outcome.encode())));
         }
@@ -204,6 +210,27 @@ impl<'a> LinkSync<'a> {
         }
     }
 
+    /// Records an attempt to fence the source.
+    pub(super) fn note_fencing(&self, error: Option<&ClientError>) {
+        let problem = error.map(|error| format!("The source may still take writes: {error}"));
+        self.note(Part::Fence, Outcome { problem, ..Outcome::default() });
+    }
+
+    fn live_topics(&self, image: &Image) -> Vec<Mirrored> {
+        let live = mirrors::mirrors(image).filter(|(_, mirror)| {
+            mirror.link == self.link.name
+                && matches!(mirror.phase, Phase::Mirroring | Phase::Paused | Phase::Draining)
+        });
+        live.map(|(topic, mirror)| (topic.clone(), mirror)).collect()
+    }
+
+    /// Whether a switch asks for the rounds itself, or all topics have taken the place of their source.
+    fn is_at_rest(&self, image: &Image) -> bool {
+        let mut own = mirrors::mirrors(image).filter(|it| it.1.link == self.link.name).peekable();
+        switches::arriving(image, &self.link.name).is_some()
+            || own.peek().is_some() && own.all(|(_, mirror)| mirror.handover.is_some())
+    }
+
     /// Runs a sync round at each interval, for ever.
     pub(super) async fn run(&self) {
         let interval = Duration::from_millis(self.link.number(SYNC_MS).unsigned_abs());
@@ -211,15 +238,10 @@ impl<'a> LinkSync<'a> {
         loop {
             sleep(std::mem::replace(&mut pause, interval.min(TICK))).await;
             let image = self.context.image();
-            if image.cluster.alive_brokers().next().is_none_or(|it| it.id != self.context.node_id) {
+            if !link_coordinator::is_here(self.context, &image) || self.is_at_rest(&image) {
                 continue;
             }
-            let is_live = |mirror: &Mirror| {
-                mirror.link == self.link.name
-                    && matches!(mirror.phase, Phase::Mirroring | Phase::Paused | Phase::Draining)
-            };
-            let live = mirrors::mirrors(&image).filter(|(_, mirror)| is_live(mirror));
-            let topics: Vec<_> = live.map(|(topic, mirror)| (topic.clone(), mirror)).collect();
+            let topics = self.live_topics(&image);
             let is_due = last.is_none_or(|last| last.elapsed() >= interval);
             // Rewinds offsets soon after a failback's truncation, before consumers have made new progress here.
             let is_cut = |one: &&Mirrored| is_running(one) && groups::awaits_rewind(&image, &one.0);
@@ -388,6 +410,7 @@ impl<'a> LinkSync<'a> {
             Part::Acls => access::copy_acls(round).await,
             Part::Quotas => access::copy_quotas(round).await,
             Part::Topics => topics::start_new(round).await,
+            Part::Fence => Ok(()),
         }
     }
 

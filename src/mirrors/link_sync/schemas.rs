@@ -14,6 +14,8 @@ use vltava_client::partition::{Target, no_leader};
 use vltava_client::{ClientError, Cluster, fetch};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::link::{Link, SCHEMAS_TOPIC};
+use vltava_protocol::mirrors::link_sync::Part;
+use vltava_protocol::mirrors::questions::fingerprint;
 use vltava_protocol::types::{Offset, TopicId, TopicPartition};
 use vltava_registry::State;
 use vltava_registry_actor::Registry;
@@ -121,9 +123,20 @@ pub(super) async fn copy(round: &mut Round<'_>, reading: &mut Reading) -> Result
     let (registry, owner) = (Registry::of(round.context.clone()), owner::of(round.link));
     let ours = registry.state().await.ok_or(UNREADABLE)?;
     round.outcome.skipped = reading.unreadable;
-    for (subject, step) in reading.state.copies_for(&ours) {
+    let steps = Vec::from_iter(reading.state.copies_for(&ours));
+    let lacking = BTreeSet::from_iter(
+        steps.iter().filter_map(|(_, step)| Some(fingerprint(&step.as_ref().ok()?.as_ref()?.body))),
+    );
+    let [missing, _] = match lacking.is_empty() {
+        true => [lacking, BTreeSet::new()],
+        false => round.trace(Part::Schemas, &lacking, &BTreeSet::new()).await?,
+    };
+    for (subject, step) in steps {
         round.outcome.seen += 1;
         match step {
+            Ok(Some(request)) if !missing.contains(&fingerprint(&request.body)) => {
+                round.outcome.skipped += 1
+            }
             Ok(None) => {}
             Ok(Some(request)) => {
                 let answer = registry.call(&owner, request).await;

@@ -6,6 +6,7 @@ use crate::topic_settings::{self, Extent, Rules};
 use vltava_client::admin::settings::{TOPIC, alter_request, change};
 use vltava_client::mirrors::{Start, many};
 use vltava_metadata::{Image, mirrors};
+use vltava_protocol::mirrors::questions::Question;
 use vltava_protocol::mirrors::state::Phase;
 
 /// The most mirrors that one round starts, so that the sync of group offsets is not delayed for long.
@@ -18,7 +19,11 @@ pub(super) async fn start_new(round: &mut Round<'_>) -> Ended {
     let topics = round.source.metadata(None, false).await.map_err(at_source)?.topics;
     let names = topics.into_iter().filter(|it| it.error_code == 0).filter_map(|it| it.name);
     // Topics that begin with `_` hold the state of a cluster, or of its schema registry.
-    let names: Vec<_> = names.filter(|it| !it.starts_with('_') && filter.matches(it)).collect();
+    let mut names: Vec<_> = names.filter(|it| !it.starts_with('_') && filter.matches(it)).collect();
+    // A topic that was deleted here must not return from its mirror.
+    let own =
+        round.ask_source(Question::Mirrored(round.context.cluster_id.clone())).await?.mirrored;
+    names.retain(|name| !own.contains_key(name));
     for some in names.chunks(BATCH) {
         let (image, mut missing) = (round.context.image(), Vec::new());
         for name in some {

@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::types::Millis;
 
 /// A kind of metadata that a link syncs from its source. Each kind succeeds or fails independently.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Part {
     /// The offsets of groups.
     Groups,
@@ -20,16 +23,25 @@ pub enum Part {
     Quotas,
     /// New topics.
     Topics,
+    /// The fencing of the source after a failover. No round does it.
+    Fence,
 }
 
 impl Part {
     /// All kinds of metadata, in the order in which they are synced: the most urgent first.
-    pub const ALL: [Self; 6] =
-        [Self::Groups, Self::Schemas, Self::Settings, Self::Acls, Self::Quotas, Self::Topics];
+    pub const ALL: [Self; 7] = [
+        Self::Groups,
+        Self::Schemas,
+        Self::Settings,
+        Self::Acls,
+        Self::Quotas,
+        Self::Topics,
+        Self::Fence,
+    ];
 
     /// The name used in responses and metrics.
     pub const fn name(self) -> &'static str {
-        ["groups", "schemas", "settings", "acls", "quotas", "topics"][self as usize]
+        ["groups", "schemas", "settings", "acls", "quotas", "topics", "fence"][self as usize]
     }
 }
 

@@ -2,12 +2,15 @@
 //!
 //! The requests of KIP-1279 are not final, so these are IncrementalAlterConfigs and DescribeConfigs, with kinds of
 //! resources that Kafka does not have. [`link`] has the settings of a link, [`state`] those of topics and partitions.
+//! [`switch`] has the stages of a switch between two clusters, and [`questions`] what it asks their brokers.
 
 pub mod link;
 pub mod link_sync;
+pub mod questions;
 pub mod state;
+pub mod switch;
 
-use crate::extensions::mirror_resource::{LINK, PREVIEW};
+use crate::extensions::mirror_resource::{LINK, SWITCH};
 use crate::wire::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
 
 /// The config entry that names the action of a mirror request.
@@ -27,7 +30,7 @@ pub const ASK_ALONE: &str = "A request describes one resource of cluster mirrors
 
 /// Whether `kind` is one of the resource types of mirrors.
 pub const fn is_of_mirrors(kind: i8) -> bool {
-    matches!(kind, LINK..=PREVIEW)
+    matches!(kind, LINK..=SWITCH)
 }
 
 /// A resource with its action and further entries. An entry without a value is deleted.

@@ -67,6 +67,33 @@ impl Phase {
     }
 }
 
+/// How a stopped mirror has taken the place of its source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Handover {
+    /// By a planned switch. The source's producers go on here.
+    Switched,
+    /// By a failover, of which the source does not know yet.
+    FenceDue,
+    /// By a failover. The source's topic takes no writes any more.
+    Fenced,
+    /// By a failover from a source that has no fences, such as Apache Kafka.
+    Unfenced,
+}
+
+impl Handover {
+    /// The name in the encoded state.
+    pub const fn name(self) -> &'static str {
+        ["switched", "fence-due", "fenced", "unfenced"][self as usize]
+    }
+
+    /// The value with this name.
+    pub fn of(name: &str) -> Option<Self> {
+        [Self::Switched, Self::FenceDue, Self::Fenced, Self::Unfenced]
+            .into_iter()
+            .find(|it| it.name() == name)
+    }
+}
+
 /// A topic that is mirrored, or was.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mirror {
@@ -84,9 +111,23 @@ pub struct Mirror {
     pub may_cut: bool,
     /// Whether the stop is graceful: the source has confirmed that all records have arrived.
     pub is_in_order: bool,
+    /// None after a stop that leaves the source alone.
+    pub handover: Option<Handover>,
 }
 
 impl Mirror {
+    /// The clusters in which the topic takes writes, in words.
+    pub const fn writers(&self) -> &'static str {
+        match (self.phase, self.handover) {
+            (Phase::Stopped, Some(Handover::Switched | Handover::Fenced)) => "this cluster",
+            (Phase::Stopped, Some(Handover::FenceDue)) => {
+                "this cluster, and the source until the link has fenced it"
+            }
+            (Phase::Stopped, _) => "this cluster, and perhaps the source",
+            _ => "the source",
+        }
+    }
+
     /// Encodes the topic's mirror state as `name=value` lines.
     pub fn encode(&self) -> String {
         let mut text = String::new();
@@ -97,6 +138,7 @@ impl Mirror {
         put(&mut text, "generation", Some(self.generation));
         put(&mut text, "may.cut", Some(self.may_cut));
         put(&mut text, "in.order", Some(self.is_in_order));
+        put(&mut text, "handover", self.handover.map(Handover::name));
         text
     }
 
@@ -110,6 +152,7 @@ impl Mirror {
             generation: field(text, "generation")?,
             may_cut: field(text, "may.cut")?,
             is_in_order: field(text, "in.order")?,
+            handover: field::<String>(text, "handover").as_deref().and_then(Handover::of),
         })
     }
 }

@@ -9,7 +9,7 @@ use super::settings::ReplicaSettings;
 use vltava_config::Config;
 use vltava_log::settings::LogSettings;
 use vltava_metadata::configs::ResourceType;
-use vltava_metadata::{Image, healer_journal, mirrors, own_settings};
+use vltava_metadata::{Image, healer_journal, mirrors, own_settings, switches};
 use vltava_protocol::extensions::setting::{TABLE, UNDO};
 use vltava_runtime::task;
 
@@ -32,6 +32,8 @@ impl PartitionManager {
         let mirrored_ends = mirrors::mirrored_ends(image, topic).map(Arc::new);
         ReplicaSettings {
             is_mirrored: mirrors::is_mirrored(image, topic),
+            is_fenced: switches::is_fenced(image, topic),
+            is_switched: mirrored_ends.is_some() && mirrors::is_switched(image, topic),
             mirrored_ends,
             log,
             ..settings
@@ -89,7 +91,8 @@ impl PartitionManager {
         for replica in replicas.into_iter().filter(stays) {
             let topic = &replica.name.topic;
             let same_mirror = same_mirrors
-                || replica.settings().is_mirrored == mirrors::is_mirrored(image, topic);
+                || replica.settings().is_mirrored == mirrors::is_mirrored(image, topic)
+                    && replica.settings().is_fenced == switches::is_fenced(image, topic);
             let is_same = same(topic) && same_former_key(topic) && same_mirror;
             if broker_changed || limited.contains(topic.as_str()) || !is_same {
                 let settings =

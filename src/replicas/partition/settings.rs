@@ -26,6 +26,10 @@ pub struct ReplicaSettings {
     pub replication: Limits,
     /// Whether the topic is mirrored from another cluster, so that it rejects all other writes.
     pub is_mirrored: bool,
+    /// Whether producers are refused, because another cluster takes the topic's writes or is about to.
+    pub is_fenced: bool,
+    /// Whether a planned switch has brought the topic here, so that the producers of its mirrored records go on.
+    pub is_switched: bool,
     /// After the stop of a mirror: the offsets at which the partitions' own records begin.
     pub mirrored_ends: Option<Arc<BTreeMap<PartitionId, Offset>>>,
 }
@@ -38,7 +42,15 @@ impl ReplicaSettings {
             isr_min: usize::try_from(config.min_insync_replicas).unwrap_or(1),
             lag_max_ms: broker.replica_lag_time_max_ms(),
         };
-        Self { config, log, replication, is_mirrored: false, mirrored_ends: None }
+        Self {
+            config,
+            log,
+            replication,
+            is_mirrored: false,
+            is_fenced: false,
+            is_switched: false,
+            mirrored_ends: None,
+        }
     }
 
     /// These settings with the master key that the topic had, if its setting is missing now; or without encryption, if

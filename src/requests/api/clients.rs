@@ -3,7 +3,7 @@
 //! Clients choose their own names, so the table is bounded. Those without a connection make room first. What is left of
 //! them, and of those that find no room, is in one shared entry.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -49,6 +49,9 @@ pub struct Usage {
     busy_ns: AtomicU64,
     throttled_ms: AtomicU64,
     topics: Mutex<HashMap<TopicId, LastUses>>,
+    /// The listeners and the SASL mechanisms that it has used.
+    ways: Mutex<BTreeSet<(Arc<str>, &'static str)>>,
+    sent_on: Mutex<Option<Millis>>,
     /// The bytes of its responses to long requests that are not sent yet.
     pub(crate) unsent: AtomicUsize,
     /// Its time on the threads for long requests, by which it gets its turn.
@@ -73,6 +76,10 @@ impl Usage {
         self.throttled_ms.fetch_add(time_ms, Relaxed);
     }
 
+    pub(super) fn sent_on(&self, now: Millis) {
+        *self.sent_on.lock() = Some(now);
+    }
+
     fn read(&self, identity: Identity, [wrote, read]: LastUses) -> Client {
         Client {
             identity,
@@ -84,6 +91,7 @@ impl Usage {
             throttled_ms: self.throttled_ms.load(Relaxed),
             wrote,
             read,
+            sent_on: *self.sent_on.lock(),
         }
     }
 }
@@ -134,8 +142,33 @@ impl Clients {
     pub(super) fn meet(&self, session: &Session, api: ApiKey) {
         let is_logged_in = || session.authentication.frame_bytes_max().is_none();
         if session.usage.get().is_none() && api != ApiKey::ApiVersions && is_logged_in() {
-            session.usage.get_or_init(|| self.connect(session));
+            let usage = session.usage.get_or_init(|| self.connect(session));
+            if !session
+                .software
+                .get()
+                .is_some_and(|(name, _)| vltava_client::identity::is_own(name))
+            {
+                let mechanism = match session.principal().is_by_token() {
+                    true => "a delegation token",
+                    false => session.authentication.mechanism().map_or("", |it| it.name()),
+                };
+                usage.ways.lock().insert((session.listener.clone(), mechanism));
+            }
         }
+    }
+
+    /// The user, the listener and the SASL mechanism of each connected client that is not Vltava.
+    pub fn logins(&self) -> BTreeSet<(String, Arc<str>, &'static str)> {
+        let mut all = BTreeSet::new();
+        for (identity, usage) in &self.table.lock().by_identity {
+            if usage.connections.load(Relaxed) > 0 {
+                let ways = usage.ways.lock().clone().into_iter();
+                all.extend(
+                    ways.map(|(listener, mechanism)| (identity.user.clone(), listener, mechanism)),
+                );
+            }
+        }
+        all
     }
 
     fn connect(&self, session: &Session) -> Connected {

@@ -32,6 +32,7 @@ use super::throttle::Meter;
 use super::verification::PartitionOfTransaction;
 use vltava_broker::healer_reports::HealerReports;
 use vltava_broker::in_sync_actor::InSync;
+use vltava_client::Connection;
 use vltava_client::membership::Stage;
 use vltava_config::Config;
 use vltava_controller::client::ControllerClient;
@@ -319,6 +320,13 @@ pub trait MirrorService: Any + Send + Sync {
         call: &'a Call,
         request: IncrementalAlterConfigsRequest,
     ) -> Answering<'a, IncrementalAlterConfigsResponse>;
+
+    /// A connection to the source of a link, for the clients that are sent on.
+    fn connect<'a>(
+        &'a self,
+        context: &'a Context,
+        link: &'a str,
+    ) -> Answering<'a, Option<Arc<Connection>>>;
 }
 
 /// The node's shared state and services, as request handlers access them.

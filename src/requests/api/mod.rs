@@ -57,6 +57,7 @@
 //! * `producer_ids.rs` hands out producer ids.
 //! * `injected/`: the faults of `dev --test`.
 //! * `masks/` masks fields for readers without the right.
+//! * `moved.rs` sends clients on after a switch.
 //! * `auto_create.rs` creates topics on demand.
 //! * `clients.rs` counts what each client costs.
 
@@ -88,6 +89,7 @@ mod latest_offsets;
 pub mod long;
 pub(crate) mod lost_topics;
 pub mod masks;
+mod moved;
 pub mod node_topics;
 mod only_vltava;
 mod outdated;
@@ -266,11 +268,10 @@ pub fn dispatch(
         meter: meter.clone(),
         is_undecided: is_undecided.clone(),
     };
-    let software = session.software.get().map(|(name, _)| name.as_str());
-    let away = (row.key == ApiKey::Metadata).then(|| outdated::send_away(&call, software));
     context.clients.meet(session, row.key);
+    let away = send_away(&call, &reader)?;
     let work = long::work(row.key, version, &reader).filter(|_| context.long.is_on());
-    let answer = match (away.flatten(), session.usage.get().zip(work)) {
+    let answer = match (away, session.usage.get().zip(work)) {
         (Some(answer), _) => answer,
         (None, Some((client, work))) => {
             // The other thread measures its own time.
@@ -290,6 +291,15 @@ pub fn dispatch(
     #[cfg(feature = "otel")]
     let measured = measured.traced(asked);
     Ok(measured)
+}
+
+/// The answer for a client that should ask another cluster, or another broker.
+fn send_away(call: &Call, reader: &Reader) -> Result<Option<answer::Pending>, Refusal> {
+    let software = call.session.software.get().map(|(name, _)| name.as_str());
+    Ok(match moved::send_on(call, software.unwrap_or_default(), reader)? {
+        None if call.api == ApiKey::Metadata => outdated::send_away(call, software),
+        answer => answer,
+    })
 }
 
 /// Encodes a response as a frame, with its length in front.

@@ -9,7 +9,7 @@ use super::permissions;
 use vltava_groups::request::GroupRequest;
 use vltava_log::kept::Kind;
 use vltava_log::log_dir::LogDir;
-use vltava_metadata::support;
+use vltava_metadata::{Image, support, switches};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::extensions::tag;
 use vltava_protocol::problems::{Code, Problem};
@@ -147,6 +147,7 @@ fn of_unreadable(context: &Context) -> Option<Problem> {
 fn notices(context: &Context) -> Vec<Problem> {
     let mut safeguards = context.notices.lock().clone();
     safeguards.extend(support::warnings(&context.image(), &context.config.load()));
+    safeguards.extend(of_switches(&context.image()));
     let mut found = Vec::from_iter(safeguards.into_iter().map(|it| Code::Safeguard.problem(it)));
     found.extend(of_kept(context, Kind::Stray, "stray logs are set aside"));
     found.extend(of_kept(context, Kind::Damaged, "records behind a damaged batch are set aside"));
@@ -176,6 +177,22 @@ fn notices(context: &Context) -> Vec<Problem> {
         )));
     }
     found
+}
+
+/// Says why the cluster refuses writes that it has taken before.
+pub fn of_switches(image: &Image) -> Option<String> {
+    if let Some((peer, switch)) = switches::under_way(image) {
+        let what = switch.stage.words();
+        return Some(format!(
+            "the cluster {what} the cluster {peer}: finish the switch, or take it back (docs/switching.md)"
+        ));
+    }
+    let (_, fence) = switches::fences(image).next()?;
+    let topics = vltava_protocol::text::counted(switches::fences(image).count(), "topic");
+    Some(format!(
+        "the cluster {} has taken over {topics}: writes are refused here, and the records are kept (docs/switching.md)",
+        fence.peer
+    ))
 }
 
 fn of_kept(context: &Context, kind: Kind, subject: &str) -> Option<Problem> {

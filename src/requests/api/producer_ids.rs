@@ -15,6 +15,7 @@ use tokio::sync::Mutex;
 use super::context::Context;
 use vltava_log::manager::LogManager;
 use vltava_log::used_producer_ids::are_of_different_recoveries;
+use vltava_metadata::mirrors::LINKED_PRODUCER_IDS;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::allocate_producer_ids::AllocateProducerIdsRequest;
 
@@ -42,6 +43,12 @@ impl ProducerIds {
     pub(crate) async fn next(&self, context: &Context) -> Result<i64, ErrorCode> {
         let mut block = self.block.lock().await;
         let (lowest, file) = self.used.clone().unwrap_or_default();
+        // A block from before the cluster's first link may overlap with one of the other cluster.
+        if block.start < LINKED_PRODUCER_IDS
+            && context.image().next_producer_id >= LINKED_PRODUCER_IDS
+        {
+            *block = Range::default();
+        }
         for _ in 0..=SKIPPED_MAX {
             if let Some(id) = block.next() {
                 return Ok(id);

@@ -12,11 +12,11 @@ use std::cell::Cell;
 
 pub use points::{Held, hold, pass, plant};
 
-/// Every deliberate bug that tests can enable. Those that begin with `mirror-` need a run with two clusters,
-/// those with `disaster-` one with a disaster, those with `table-` one with tables, and those with `group-` one
+/// Every deliberate bug that tests can enable. Those that begin with `mirror-` or `switch-` need two clusters,
+/// those with `disaster-` a run with a disaster, those with `table-` one with tables, and those with `group-` one
 /// with consumer groups.
 #[cfg(any(debug_assertions, feature = "faults"))]
-pub const PLANTED: [&str; 54] = [
+pub const PLANTED: [&str; 56] = [
     "acknowledged-before-replicated",
     "no-deduplication-after-election",
     "high-watermark-ahead",
@@ -71,6 +71,8 @@ pub const PLANTED: [&str; 54] = [
     "mirror-adopts-start",
     "mirror-trusts-epochs",
     "mirror-outlasts-tombstones",
+    "switch-lifts-fence-early",
+    "switch-ignores-ends",
 ];
 
 /// Empty: a released binary has no deliberate bugs.

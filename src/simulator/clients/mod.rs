@@ -141,7 +141,11 @@ impl Client {
         shared.progress.borrow_mut().insert(name, 0);
         let mut random = Random::new(seed);
         let timeout_ms = if random.below(3) == 0 { HASTE_MS } else { TIME_LIMIT_MS };
-        let settings = Settings { client_id: name.to_owned(), ..shared.settings(timeout_ms) };
+        let mut settings = Settings { client_id: name.to_owned(), ..shared.settings(timeout_ms) };
+        if writers::NAMES.contains(&name) {
+            // A switch sends none of Vltava's own clients on.
+            settings.client_software_name = "application";
+        }
         let time_limit = Duration::from_millis(TIME_LIMIT_MS);
         Self {
             name,

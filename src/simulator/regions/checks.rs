@@ -104,15 +104,27 @@ fn open_transactions(batches: &[u8]) -> Vec<(i64, Offset)> {
 }
 
 impl Regions {
-    /// Checks the invariants of each cluster, and those between them.
-    pub(super) fn look(&mut self) -> Option<()> {
-        for world in [&mut self.source, &mut self.destination] {
-            world.look();
+    /// Keeps the newest metadata of each cluster.
+    pub(super) fn note_images(&mut self) {
+        for world in [&self.source, &self.destination] {
             let nodes = world.homes.iter().filter_map(|home| home.node.as_ref());
             let newest = &mut self.images[usize::from(world.site.subnet)];
             let images = nodes.map(|node| node.image()).chain(newest.take());
             *newest = images.max_by_key(|image| image.provenance.offset);
         }
+        if self.story.is_planned
+            && self.takes_writes(&self.source)
+            && self.takes_writes(&self.destination)
+        {
+            self.event_log.find(format!("{TOPIC} takes writes in both clusters"));
+        }
+    }
+
+    /// Checks the invariants of each cluster, and those between them.
+    pub(super) fn look(&mut self) -> Option<()> {
+        self.source.look();
+        self.destination.look();
+        self.note_images();
         for (partition, stored) in self.stored().into_iter().enumerate() {
             if let Some(why) = stored.failure.filter(|_| !self.may_fail) {
                 self.destination.event_log.find(format!("{TOPIC}-{partition} has failed: {why}"));
@@ -145,7 +157,7 @@ impl Regions {
         }
     }
 
-    fn image(&self, world: &World) -> Option<&Image> {
+    pub(super) fn image(&self, world: &World) -> Option<&Image> {
         self.images[usize::from(world.site.subnet)].as_deref()
     }
 

@@ -18,6 +18,8 @@
 //! * No producer of the new primary is taken for one of the old: it is neither fenced nor a duplicate.
 //! * Without faults, each start and stop completes. In the end all replicas of both clusters have the same bytes.
 //!
+//! `switching` is a run of its own, with planned switches.
+//!
 //! The functions here return `None` after a violated invariant, which ends the run.
 
 pub(super) mod book;
@@ -29,6 +31,7 @@ mod orders;
 mod recovery;
 mod steps;
 mod story;
+mod switching;
 mod verdict;
 
 #[cfg(test)]
@@ -106,10 +109,10 @@ pub(super) struct Regions {
 }
 
 impl Regions {
-    /// Creates both clusters, with their machines switched off.
-    pub(super) fn new(seed: u64, steps: usize, event_log: EventLog) -> Self {
+    /// Creates both clusters, with their machines switched off. Without `steps` they are for `switching`.
+    pub(super) fn new(seed: u64, steps: Option<usize>, event_log: EventLog) -> Self {
         let mut random = Random::new(seed);
-        let story = Story::draw(&mut random);
+        let story = steps.map_or(Story::SWITCHES, |_| Story::draw(&mut random));
         event_log.note(format!("{story:?}"));
         let network = Network::new(random.next_u64());
         let [source, destination] = [(0, "east: "), (1, "west: ")].map(|(subnet, prefix)| {
@@ -126,7 +129,8 @@ impl Regions {
             source,
             destination,
             images: [None, None],
-            stretch: steps / if story.is_plain() { STRETCHES } else { STRETCHES_WITH_STORY },
+            stretch: steps.unwrap_or(0)
+                / if story.is_plain() { STRETCHES } else { STRETCHES_WITH_STORY },
             writers: Vec::new(),
             writer_starts: 0,
             common_ends: Vec::new(),

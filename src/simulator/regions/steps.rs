@@ -143,7 +143,7 @@ impl Regions {
         Some(())
     }
 
-    async fn fault(&mut self) -> Option<()> {
+    pub(super) async fn fault(&mut self) -> Option<()> {
         let step = *self.random.one(&STEPS);
         match self.random.below(8) {
             0 => self.cut_link(),

@@ -23,6 +23,8 @@ pub(super) struct Story {
     /// Whether the topic is compacted. The mirror then misses a tombstone and the end of a transaction.
     pub(super) is_compacted: bool,
     pub(super) loss: Option<Loss>,
+    /// Whether the run has only planned switches.
+    pub(super) is_planned: bool,
 }
 
 /// The topic begins with records that are 20 days old. By default the east keeps a month, and the west a week.
@@ -69,6 +71,9 @@ pub(super) enum Cause {
 }
 
 impl Story {
+    pub(super) const SWITCHES: Self =
+        Self { history: None, is_compacted: false, loss: None, is_planned: true };
+
     pub(super) fn draw(random: &mut Random) -> Self {
         let history = History {
             month: *random.one(&MONTHS),
@@ -94,6 +99,7 @@ impl Story {
             history: (kind < 2).then_some(history),
             is_compacted: kind == 2,
             loss: (random.below(3) == 0).then_some(loss),
+            is_planned: false,
         }
     }
 

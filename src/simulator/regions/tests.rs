@@ -3,7 +3,7 @@
 use super::story::{Cause, Story};
 use crate::counts::Event;
 use crate::tests::text;
-use crate::{Plan, run_mirrors};
+use crate::{Plan, find_planted, run_mirrors, run_switches};
 use vltava_protocol::random::Random;
 
 /// Plans for short runs of the seeds whose scenario satisfies `fits`.
@@ -71,4 +71,19 @@ fn planted_adoption_of_a_start_is_found() {
 #[test]
 fn planted_miss_of_a_marker_is_found() {
     must_find("mirror-outlasts-tombstones", has_compaction, &["not committed", "is deleted"]);
+}
+
+#[test]
+fn a_disturbed_switch_is_finished_or_taken_back() {
+    let plan = Plan { seed: 0, steps: 0, is_loud: false, planted: None };
+    let counts = run_switches(plan).unwrap_or_else(|finding| panic!("{}", text(&finding)));
+    assert_eq!(counts.of(Event::Switch) + counts.of(Event::SwitchTakenBack), 2);
+}
+
+#[test]
+fn planted_early_lifting_of_a_fence_is_found() {
+    let plan =
+        Plan { seed: 0, steps: 0, is_loud: false, planted: Some("switch-lifts-fence-early") };
+    let found = find_planted(plan, 19..119).expect("the mistake is found");
+    assert!(found.findings[0].contains("takes writes"), "{}", text(&found));
 }

@@ -40,6 +40,11 @@ async fn clients(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure>
             usage.clients.sort_by_key(|(_, it)| std::cmp::Reverse(it.wrote.max(it.read)));
             of_topic(&usage, topic, top)
         }
+        None if usage.clients.iter().any(|(_, it)| it.sent_on.is_some()) => {
+            usage.clients.sort_by_key(|(_, it)| std::cmp::Reverse(it.sent_on));
+            let heads = [&COSTS[..], &["LAST-SENT-ON"]].concat();
+            table(&usage, top, &heads, |it| [costs(it), vec![moment(it.sent_on)]].concat())
+        }
         None => table(&usage, top, &COSTS, costs),
     });
     for (broker, why) in &usage.unknown {
@@ -58,9 +63,12 @@ fn costs(rates: &Rates) -> Vec<String> {
     ]
 }
 
+fn moment(at: Option<Millis>) -> String {
+    at.map_or("-".to_owned(), |ms| iso(ms / 1_000))
+}
+
 fn of_topic(usage: &Usage, topic: &str, top: usize) -> String {
-    let time = |at: Option<Millis>| at.map_or("-".to_owned(), |ms| iso(ms / 1_000));
-    let since = time(Some(usage.since));
+    let since = moment(Some(usage.since));
     match (usage.clients.is_empty(), usage.unknown.is_empty()) {
         (true, true) => format!(
             "No client has written or got records of {topic} since {since}, which is {} ago.\n\
@@ -69,7 +77,7 @@ fn of_topic(usage: &Usage, topic: &str, top: usize) -> String {
         ),
         (true, false) => format!("It is unknown whether a client uses {topic}.\n"),
         (false, _) => {
-            let rows = table(usage, top, &USES, |it| vec![time(it.wrote), time(it.read)]);
+            let rows = table(usage, top, &USES, |it| vec![moment(it.wrote), moment(it.read)]);
             format!("{rows}Uses before {since} may be missing.\n")
         }
     }

@@ -99,6 +99,7 @@ fn reply(reply: &TransactionReply) -> String {
             format!("markers{wants}{}", markers.iter().map(marker).collect::<String>())
         }
         TransactionReply::Done => "done".into(),
+        TransactionReply::Exported(all) => format!("exported {all:?}"),
         TransactionReply::NotCompleted(left) => format!("{} not completed", left.len()),
         TransactionReply::Survey(counts) => format!("survey {counts:?}"),
         TransactionReply::Refused(code) => code.name().into(),

@@ -5,8 +5,9 @@ use serde_json::{Value, json};
 
 use super::fault::Fault;
 use vltava_client::Cluster;
-use vltava_client::mirrors::{self, Action};
+use vltava_client::mirrors::{self, Action, questions};
 use vltava_protocol::mirrors::link::BOOTSTRAP;
+use vltava_protocol::mirrors::questions::Question;
 use vltava_protocol::mirrors::state::{Described, Status};
 
 /// A change of one mirrored topic.
@@ -34,6 +35,7 @@ fn topic(one: &Described) -> Value {
     json!({
         "topic": one.topic,
         "phase": one.mirror.phase.name(),
+        "writers": one.mirror.writers(),
         "inOrder": one.mirror.is_in_order,
         "partitions": one.partitions.iter().map(partition).collect::<Vec<_>>(),
     })
@@ -71,7 +73,8 @@ pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
         let (source, link_sync) = (link.get(BOOTSTRAP), link_sync(cluster, &link.name).await);
         rows.push(json!({"name": link.name, "source": source, "copier": link_sync, "topics": own}));
     }
-    Ok(json!({"mirrors": rows}))
+    let notes = questions::ask(cluster, &Question::Brokers).await.unwrap_or_default().remarks;
+    Ok(json!({"mirrors": rows, "notes": notes}))
 }
 
 /// Changes a mirrored topic. No action here removes records: that needs the command line, which previews them.

@@ -191,7 +191,7 @@ class Failover(Move):
         log, at = self.destination.batches(TOPIC, 0), report["partitions"][0]["stopped_at"]
         theirs = {batch.producer for batch in log if batch.offset < at}
         ours = {batch.producer for batch in log if batch.offset >= at and not batch.is_marker}
-        assert ours & theirs, f"the new producer should have one of the source's ids {theirs}, but has {ours}"
+        assert not ours & theirs, f"the new producer should have none of the source's ids {theirs}, but has {ours}"
 
     def come_back(self, report: Any, logs: list[list[Batch]], new: Clients) -> str:
         """Makes the old source a mirror, under load. Returns a line for the report."""

@@ -37,6 +37,7 @@ use inbox::Notice;
 use verifying::{Admission, VerificationRequest, Verifying};
 use vltava_log::Log;
 use vltava_log::append::{Appended, PendingAppend};
+use vltava_log::producers::Origin;
 use vltava_metrics::Metrics;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::{Error, ErrorCode};
@@ -207,13 +208,13 @@ impl PartitionActor {
         let mut questions = Vec::new();
         let replica = &self.spec.replica;
         let has_enough = replica.has_enough_in_sync();
-        let is_mirrored = prepare_mirror(replica, log);
+        let (is_mirrored, is_fenced) = prepare_mirror(replica, log);
         for append in appends {
             // Checked now, because the leadership may have changed while the append waited.
             let checked = replica.check_leader(append.leader_epoch);
-            if let Err(code) =
-                checked.and(leads.then_some(()).ok_or(ErrorCode::NotLeaderOrFollower))
-            {
+            let takes = leads && !(is_fenced && append.origin == Origin::Client);
+            let taken = takes.then_some(()).ok_or(ErrorCode::NotLeaderOrFollower);
+            if let Err(code) = checked.and(taken) {
                 append.refuse(code);
                 continue;
             }
@@ -276,16 +277,17 @@ impl PartitionActor {
     }
 }
 
-/// Makes the leader of a stopped mirror forget the producers of its source. True if the topic is still mirrored.
-fn prepare_mirror(replica: &Replica, log: &mut Log) -> bool {
+/// Makes the leader of a stopped mirror forget the producers of its source. Tells whether the topic is still
+/// mirrored, and whether it is fenced.
+fn prepare_mirror(replica: &Replica, log: &mut Log) -> (bool, bool) {
     let settings = replica.settings();
     let ends = settings.mirrored_ends.as_ref();
     if let Some(end) = ends.and_then(|ends| ends.get(&replica.id.partition))
         && let (true, epoch) = log.view().leadership()
     {
-        log.forget_producers_before(*end, epoch);
+        log.forget_producers_before(if settings.is_switched { 0 } else { *end }, epoch);
     }
-    settings.is_mirrored
+    (settings.is_mirrored, settings.is_fenced)
 }
 
 /// Logs a failed write. Producers retry many times a second, so a shortage is logged once until the log has grown.

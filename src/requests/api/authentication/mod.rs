@@ -272,6 +272,14 @@ impl Authentication {
         Ok(())
     }
 
+    /// The SASL mechanism with which the peer has logged in.
+    pub(super) fn mechanism(&self) -> Option<Mechanism> {
+        match *self.login.as_ref()?.stage.lock() {
+            Stage::Running { mechanism, .. } | Stage::Done { mechanism, .. } => Some(mechanism),
+            _ => None,
+        }
+    }
+
     /// The download of a token issuer's keys that must be awaited before [`step`](Self::step), if any.
     pub(super) fn key_wait(&self, message: &[u8]) -> Option<KeyWait> {
         let stage = self.login.as_ref()?.stage.lock();

@@ -18,7 +18,7 @@ use crate::api::table::{decode, served};
 use crate::api::{Refusal, frame, outdated, permissions};
 use vltava_client::{identity, survey};
 use vltava_config::safety;
-use vltava_metadata::features;
+use vltava_metadata::{features, switches};
 use vltava_network::dependency;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::tag;
@@ -120,7 +120,14 @@ fn check(call: &Call, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
         Some(_) if request.node_id == NONE => Err(ErrorCode::InvalidRequest),
         None if request.node_id != NONE => Err(ErrorCode::InvalidRequest),
         Some(cluster_id) if call.session.kind == ListenerKind::Broker => {
-            let is_here = *cluster_id == context.cluster_id && request.node_id == context.node_id;
+            // A Java client that is sent on still names the old cluster. Told to bootstrap again on the connection to
+            // its group's coordinator, it would wait there for minutes.
+            let is_sent_on = || {
+                !identity::is_own(&request.client_software_name)
+                    && switches::with(&context.image(), cluster_id).is_some()
+            };
+            let is_here = request.node_id == context.node_id
+                && (*cluster_id == context.cluster_id || is_sent_on());
             if is_here { Ok(()) } else { Err(ErrorCode::RebootstrapRequired) }
         }
         _ => Ok(()),

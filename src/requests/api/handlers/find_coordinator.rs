@@ -54,7 +54,7 @@ const fn is_known(key_type: i8) -> bool {
 }
 
 /// The response for one key, in the format before version 4.
-fn for_one(found: Coordinator) -> FindCoordinatorResponse {
+pub(in crate::api) fn for_one(found: Coordinator) -> FindCoordinatorResponse {
     FindCoordinatorResponse {
         error_code: found.error_code,
         error_message: found.error_message,

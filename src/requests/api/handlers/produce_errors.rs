@@ -72,7 +72,9 @@ pub(super) fn rejection(
 /// The current leader (KIP-951), for errors that mean the request went to the wrong node.
 fn current_leader(code: ErrorCode, replica: Option<&Replica>) -> LeaderIdAndEpoch {
     match (code, replica) {
-        (ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch, Some(replica)) => {
+        (ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch, Some(replica))
+            if !replica.settings().is_fenced =>
+        {
             LeaderIdAndEpoch {
                 leader_id: replica.leader(),
                 leader_epoch: replica.leader_epoch(),

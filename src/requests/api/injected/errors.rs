@@ -49,10 +49,17 @@ struct Support {
     has_topics: bool,
     names_target: fn(&Subject, &Rule) -> bool,
     refuse: Refuse,
+    refuse_whole: fn(&Call, &Reader, ErrorCode) -> Result<Answer, Refusal>,
 }
 
 const fn support<R: Refusable>() -> Support {
-    Support { key: R::KEY, has_topics: R::HAS_TOPICS, names_target: names::<R>, refuse: fail::<R> }
+    Support {
+        key: R::KEY,
+        has_topics: R::HAS_TOPICS,
+        names_target: names::<R>,
+        refuse: fail::<R>,
+        refuse_whole: whole::<R>,
+    }
 }
 
 static SUPPORTED: &[Support] = &[
@@ -97,6 +104,35 @@ pub(super) fn refuse(subject: Subject, rule: &Rule, code: ErrorCode) -> Result<P
     (api.refuse)(subject, rule, code)
 }
 
+/// Answers all of a request with `code`, without a rule. Closes the connection if there is no such answer.
+pub(in crate::api) fn refuse_whole(
+    call: &Call,
+    reader: &Reader,
+    code: ErrorCode,
+) -> Result<Answer, Refusal> {
+    match SUPPORTED.iter().find(|api| api.key == call.api) {
+        _ if call.api == ApiKey::Produce
+            && decode::<produce::ProduceRequest>(call, reader.clone())?.acks == 0 =>
+        {
+            Ok(Answer::Close)
+        }
+        _ if call.api == ApiKey::Fetch
+            && decode::<fetch::FetchRequest>(call, reader.clone())?.session_epoch > 0 =>
+        {
+            Ok(end_fetch_session(call))
+        }
+        Some(api) => (api.refuse_whole)(call, reader, code),
+        None => Ok(Answer::Close),
+    }
+}
+
+fn whole<R: Refusable>(call: &Call, reader: &Reader, code: ErrorCode) -> Result<Answer, Refusal> {
+    let (request, mut response) = (decode::<R>(call, reader.clone())?, R::Response::default());
+    request.note(call, code);
+    request.refuse(code.code(), call.version, &mut response);
+    Ok(frame::<R>(call.head(), &response))
+}
+
 /// The request, if it is a valid `R`.
 fn request<R: Request>(subject: &Subject) -> Option<R> {
     (subject.row.key == R::KEY).then(|| decode(&subject.call, subject.reader.clone()).ok())?
@@ -112,10 +148,10 @@ pub(super) fn is_incremental_fetch(subject: &Subject) -> bool {
 }
 
 /// The answer that makes a client repeat its fetch in full.
-pub(super) fn end_fetch_session(call: &Call) -> Pending {
+pub(super) fn end_fetch_session(call: &Call) -> Answer {
     let error_code = ErrorCode::FetchSessionIdNotFound.code();
     let response = fetch::FetchResponse { error_code, ..Default::default() };
-    Box::pin(std::future::ready(frame::<fetch::FetchRequest>(call.head(), &response)))
+    frame::<fetch::FetchRequest>(call.head(), &response)
 }
 
 /// A test for the partitions that `rule` is for.

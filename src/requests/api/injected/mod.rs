@@ -22,6 +22,7 @@ use super::Refusal;
 use super::answer::{Answer, Pending};
 use super::context::Call;
 use super::table::Row;
+pub(super) use errors::refuse_whole;
 pub(crate) use peer::watch;
 use rule::Action;
 pub use rule::{Rule, parse_period};
@@ -148,7 +149,9 @@ impl Subject {
 
     /// `working` is the handler, if it has begun.
     fn apply(mut self, verdict: Verdict, working: Option<Pending>) -> Result<Pending, Refusal> {
-        let Verdict::Hit(hit) = verdict else { return Ok(errors::end_fetch_session(&self.call)) };
+        let Verdict::Hit(hit) = verdict else {
+            return Ok(Box::pin(std::future::ready(errors::end_fetch_session(&self.call))));
+        };
         let api = self.row.key.name();
         tracing::info!(rule = hit.id, api, "a rule of the test applies to a request");
         let (session, is_new) = (self.call.session.clone(), working.is_none());

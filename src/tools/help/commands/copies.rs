@@ -109,7 +109,8 @@ pub(crate) const CLUSTER_MIRRORS: Program = Program::new("vltava cluster-mirrors
         ("Link to the other cluster",
             "vltava cluster-mirrors -b localhost:9092 --create --mirror east --mirror-config east.properties"),
         ("Copy a topic", "vltava cluster-mirrors -b localhost:9092 --start --mirror east --topics orders"),
-        ("Switch over", "vltava cluster-mirrors -b localhost:9092 --stop --mirror east"),
+        ("Plan to move the running clients here", "vltava cluster-mirrors -b localhost:9092 --switch --mirror east"),
+        ("End the copy", "vltava cluster-mirrors -b localhost:9092 --stop --mirror east"),
     ])
     .options(&[
         ("Connection", &[
@@ -123,6 +124,10 @@ pub(crate) const CLUSTER_MIRRORS: Program = Program::new("vltava cluster-mirrors
             opt("--start", "Begin to mirror the source's topics that --topics names.").one_of("action"),
             opt("--stop",
                 "Stop gracefully: wait until all records have arrived, and make the topics writable.").one_of("action"),
+            opt("--switch",
+                "Move the writes and the running clients to this cluster, and reverse the link.").one_of("action"),
+            opt("--unfence",
+                "Let this cluster take writes and keep its clients, without asking the other one.").one_of("action"),
             opt("--pause", "Copy nothing for now.").one_of("action"),
             opt("--resume", "Continue after a pause, or cancel a stop that still waits for records.").one_of("action"),
             opt("--recover", "Try failed partitions again.").one_of("action"),
@@ -132,7 +137,9 @@ pub(crate) const CLUSTER_MIRRORS: Program = Program::new("vltava cluster-mirrors
         ]),
         ("Mirror", &[
             opt("--mirror NAME", "The cluster mirror."),
-            opt("--mirror-config FILE", "Its properties: bootstrap.servers of the source, and how to log in there."),
+            opt("--mirror-config FILE",
+                "Its properties: bootstrap.servers of the source, and how to log in there. For --switch, those of \
+                 the reversed link, if the source has none yet."),
             opt("--delete-config KEYS", "Names of settings, separated by commas."),
         ]),
         ("Topics", &[
@@ -143,13 +150,23 @@ pub(crate) const CLUSTER_MIRRORS: Program = Program::new("vltava cluster-mirrors
             opt("--replication-factor N",
                 "The replicas of the topics that --start creates. The default is the cluster's."),
             opt("--source-server HOST:PORT",
-                "Where this command lists the source's topics for --start. The default is the mirror's \
+                "Where this command reaches the source, for --start and --switch. The default is the mirror's \
                  bootstrap.servers. Plain names in --topics need no list."),
             opt("--source-config FILE", "Properties of the client for --source-server."),
+            opt("--source-profile NAME", "The profile of the source, in the place of these two."),
+        ]),
+        ("Switching", &[
+            opt("--execute", "Carry out --switch or --unfence. Without it, they print their plan."),
+            opt("--cancel", "Take back a switch that was interrupted."),
+            opt("--keep-listener NAME", "A listener on which the source sends no client on. May be repeated."),
+            opt("--ignore-user NAME", "A user that only the source needs. May be repeated."),
+            opt("--allow-unchecked", "Switch although a cluster does not show all that the check compares."),
         ]),
         ("Stopping and recovering", &[
             opt("--now", "Fail over: stop without the source. Records that have not arrived are lost."),
-            opt("--timeout SECONDS", "How long --stop waits. The default is 120. The stop continues afterwards."),
+            opt("--no-fence", "With --now: let the source go on taking writes, as when this is a copy for a test."),
+            opt("--timeout SECONDS",
+                "How long --stop waits (120), which then continues; or --switch (30), which is then taken back."),
             opt("--truncate",
                 "Let --start and --recover remove records that the source does not have. They stay on the leader's \
                  disk for a day: --describe says where."),
@@ -182,6 +199,7 @@ pub(crate) const LINK: Program = Program::new("vltava link",
         ("Source", &[
             opt("--source-server HOST:PORT", "Brokers of the source. The default is the mirror's bootstrap.servers."),
             opt("--source-config FILE", "Properties of the client for the source and its registry."),
+            opt("--source-profile NAME", "The profile of the source, with its registry."),
             opt("--source-registry URL", "The schema registry of the source. Schemas are compared if both are given."),
         ]),
         ("Verdict", &[

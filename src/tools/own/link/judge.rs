@@ -15,6 +15,7 @@ use vltava_config::master_key;
 use vltava_metadata::masks::{strategies, tags_in};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::mirrors::link::{Filter, remote_kind};
+use vltava_protocol::mirrors::link_sync::{Part, SyncStatus};
 use vltava_protocol::mirrors::state::{Described, Phase, State};
 use vltava_protocol::types::Millis;
 
@@ -92,7 +93,11 @@ pub(super) fn judge(
 ) -> Findings {
     let mut notes = Notes::default();
     let running: Vec<_> = mirrors.iter().filter(|it| it.mirror.phase != Phase::Stopped).collect();
-    let names: BTreeSet<_> = running.iter().map(|one| one.topic.as_str()).collect();
+    let mut names: BTreeSet<_> = running.iter().map(|one| one.topic.as_str()).collect();
+    // A group that moves needs its offsets in the destination's own topics too.
+    names.extend(
+        source.mirrored_back.iter().flatten().filter(|_| !running.is_empty()).map(String::as_str),
+    );
     coverage(&mut notes, source, destination, &names);
     for one in running {
         progress(&mut notes, one);
@@ -135,6 +140,20 @@ pub(super) fn judge(
     findings
 }
 
+/// Adds the work that the link's sync has not done.
+pub(super) fn sync(findings: &mut Findings, status: &SyncStatus) {
+    for (part, outcome) in status.parts.iter().filter(|(part, _)| **part != Part::Fence) {
+        if let Some(why) = &outcome.problem {
+            findings.obstacle(
+                "sync",
+                format!("the sync of {}", part.name()),
+                why,
+                "remove the cause: the next round tries again",
+            );
+        }
+    }
+}
+
 /// Whether a cluster has withheld information that could hide an obstacle.
 pub(super) fn may_hide_obstacles(findings: &Findings, has_registries: bool) -> bool {
     findings.of(Unchecked).any(|finding| match finding.kind {
@@ -148,6 +167,15 @@ fn coverage(notes: &mut Notes, source: &Side, destination: &Side, mirrored: &BTr
     let next = "vltava cluster-mirrors --start, if clients need them";
     if mirrored.is_empty() {
         notes.add((Obstacle, "topics"), "the cluster mirror", "it mirrors no topic", next);
+    }
+    if source.mirrored_back.is_none() {
+        let cause = "it runs Apache Kafka, or Vltava up to 0.3.0, so it cannot be fenced and sends no client on";
+        notes.add(
+            (Difference, "fence"),
+            "the source",
+            cause,
+            "stop its producers yourself, before --stop or after a failover",
+        );
     }
     let names = source.topics.keys().filter(|name| !is_private(name));
     for name in names.filter(|name| !mirrored.contains(name.as_str())) {
@@ -263,6 +291,11 @@ fn settings(notes: &mut Notes, name: &str, theirs: &Topic, ours: &Topic) {
 
 /// Compares the topic settings that the mirror does not sync from source to destination.
 fn features(notes: &mut Notes, name: &str, (theirs, ours): (&Topic, &Topic), accepted: &Accepted) {
+    if theirs.id != ours.id && !theirs.id.is_zero() {
+        let cause = "the topic has another id here: running clients of franz-go, and share consumers, need a restart";
+        let next = "restart them after the move; or delete a mirror that 0.3.0 or you have created, and start it again";
+        notes.add((Difference, "clients"), name, cause, next);
+    }
     if let Some(kind) = remote_kind(|key| theirs.settings.get(key).map(String::as_str)) {
         let cause = format!(
             "{kind} at the source: all records are on the disks here, and there is no way back into the source's topic"
@@ -422,7 +455,7 @@ fn registries(notes: &mut Notes, source: &Side, destination: &Side) {
             }
         }
         None if source.topics.contains_key("_schemas") => {
-            let next = "give --source-registry and --registry";
+            let next = "give --source-registry and --registry to link check, or use two profiles with registries";
             notes.add((Unchecked, "schemas"), "schemas", "the source has a registry", next);
         }
         None => {}

@@ -11,7 +11,7 @@ use vltava_client::{ClientError, Cluster, admin};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::mirrors::link::REMOTE_SWITCHES;
-use vltava_protocol::types::{Millis, Offset, TopicPartition};
+use vltava_protocol::types::{Millis, Offset, TopicId, TopicPartition};
 use vltava_security::vocabulary::{Operation, ResourceType, spelled};
 
 /// The settings of topics that are compared.
@@ -56,6 +56,7 @@ pub(super) type Schemas = BTreeMap<(String, i64), (i64, String)>;
 /// A topic in one cluster.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Topic {
+    pub(super) id: TopicId,
     pub(super) partitions: usize,
     /// The fewest replicas of a partition, and the fewest in sync.
     pub(super) replicas: usize,
@@ -79,6 +80,8 @@ pub(super) struct Acl {
 #[derive(Clone, Debug)]
 pub(super) struct Side {
     pub(super) topics: BTreeMap<String, Topic>,
+    /// The topics that the source mirrors from the destination; none if it runs Kafka or an earlier release.
+    pub(super) mirrored_back: Option<Names>,
     pub(super) groups: Asked<Groups>,
     /// The ACLs; none without an authorizer.
     pub(super) acls: Asked<Option<BTreeSet<Acl>>>,
@@ -107,6 +110,7 @@ pub(super) async fn side(cluster: &mut Cluster) -> Result<Side, ClientError> {
     };
     Ok(Side {
         topics,
+        mirrored_back: None,
         groups,
         acls,
         has_policy,
@@ -122,6 +126,7 @@ async fn topics(cluster: &mut Cluster) -> Result<BTreeMap<String, Topic>, Client
     for topic in cluster.metadata(None, false).await?.topics {
         let all = &topic.partitions;
         let seen = Topic {
+            id: topic.topic_id,
             partitions: all.len(),
             replicas: all.iter().map(|one| one.replica_nodes.len()).min().unwrap_or(0),
             in_sync: all.iter().map(|one| one.isr_nodes.len()).min().unwrap_or(0),

@@ -29,8 +29,12 @@ fn side() -> Side {
     let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
     let one = || Names::from(["one".to_owned()]);
     let mut side = Side {
-        topics: [("t".to_owned(), Topic { partitions: 1, replicas: 3, in_sync: 3, settings })]
-            .into(),
+        topics: [(
+            "t".to_owned(),
+            Topic { partitions: 1, replicas: 3, in_sync: 3, settings, ..Topic::default() },
+        )]
+        .into(),
+        mirrored_back: Some(Names::new()),
         groups: Ok(offsets(5)),
         acls: Ok(Some([Acl::default()].into())),
         has_policy: false,

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::report::{cell, columns, problem};
 use crate::own::command::counted;
-use vltava_protocol::mirrors::state::{Described, Loss, Phase, Status, Stop};
+use vltava_protocol::mirrors::state::{Described, Handover, Loss, Phase, Status, Stop};
 use vltava_protocol::types::PartitionId;
 
 /// The most partitions listed as holding up a mirror's stop.
@@ -186,7 +186,21 @@ pub(super) fn text(topics: &[Described]) -> String {
         .flat_map(expired_lines)
         .chain(topics.iter().filter_map(masked_line))
         .collect();
-    format!("{}\n{verdict}{expired}These topics accept writes now.\n", columns(&heads, &rows))
+    let has = |handover| topics.iter().any(|topic| topic.mirror.handover == Some(handover));
+    let fates = [
+        (Handover::Unfenced, "The source cannot be fenced: keep its producers away from it.\n"),
+        (
+            Handover::FenceDue,
+            "Keep the link: it fences a source that runs Vltava as soon as it reaches it.\n",
+        ),
+        (Handover::Fenced, "The source is fenced, and keeps its records.\n"),
+    ];
+    let source =
+        fates.into_iter().find(|(handover, _)| has(*handover)).map_or("", |(_, text)| text);
+    format!(
+        "{}\n{verdict}{expired}{source}These topics accept writes now.\n",
+        columns(&heads, &rows)
+    )
 }
 
 /// The number of the source's oldest offsets that retention had deleted at the destination; none after a failover.

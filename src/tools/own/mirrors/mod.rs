@@ -1,12 +1,13 @@
 //! `vltava cluster-mirrors`: the links to other clusters and their topics, with the actions of KIP-1279.
 //!
-//! `start`, `stop` and `recover` are the actions with several steps. `report` and `loss` make the output, and are pure.
+//! `start`, `stop`, `switch` and `recover` have several steps. `report` and `loss` make the output, and are pure.
 
 mod loss;
 mod recover;
 pub(super) mod report;
 mod start;
 mod stop;
+mod switch;
 #[cfg(test)]
 pub(super) mod tests;
 
@@ -18,30 +19,40 @@ use serde_json::{Value, json};
 use super::command::{self, FAILED, Failure};
 use crate::argparse::Parsed;
 use crate::help::commands::copies::CLUSTER_MIRRORS as TOOL;
+use crate::profiles::file::Profile;
 use crate::tool::{self, IncludeList, Properties};
 use vltava_client::Cluster;
-use vltava_client::mirrors::{self, Action, many};
+use vltava_client::mirrors::{self, Action, many, questions};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::mirrors::link::{BOOTSTRAP, Link};
-use vltava_protocol::mirrors::state::{Described, Phase};
+use vltava_protocol::mirrors::questions::Question;
+use vltava_protocol::mirrors::state::{Described, Handover, Phase};
 
-const ACTIONS: [&str; 10] = [
+const ACTIONS: [&str; 12] = [
     "create", "alter", "start", "stop", "pause", "resume", "recover", "delete", "list", "describe",
+    "switch", "unfence",
 ];
-const OF_TOPICS: &[&str] = &["start", "stop", "pause", "resume", "recover", "describe"];
+const OF_TOPICS: &[&str] = &["start", "stop", "pause", "resume", "recover", "describe", "switch"];
 /// The options that only some actions have. `--delete --topics t` must not delete the whole link.
-const OWNERS: [(&str, &[&str]); 11] = [
-    ("mirror-config", &["create", "alter"]),
+const OWNERS: [(&str, &[&str]); 18] = [
+    ("mirror-config", &["create", "alter", "switch"]),
     ("delete-config", &["alter"]),
     ("topics", OF_TOPICS),
     ("exclude", OF_TOPICS),
     ("replication-factor", &["start"]),
-    ("source-server", &["start"]),
-    ("source-config", &["start"]),
+    ("source-server", &["start", "switch"]),
+    ("source-config", &["start", "switch"]),
+    ("source-profile", &["start", "switch"]),
+    ("execute", &["switch", "unfence"]),
+    ("cancel", &["switch"]),
+    ("keep-listener", &["switch"]),
+    ("ignore-user", &["switch"]),
+    ("allow-unchecked", &["switch"]),
+    ("no-fence", &["stop"]),
     ("now", &["stop"]),
     ("truncate", &["start", "recover"]),
     ("dry-run", &["recover"]),
-    ("timeout", &["stop"]),
+    ("timeout", &["stop", "switch"]),
 ];
 /// The longest wait until all brokers know a change.
 const SPREAD_MAX: Duration = Duration::from_secs(3);
@@ -85,7 +96,10 @@ fn action_of(parsed: &Parsed) -> Result<&'static str, Failure> {
         return Err(Failure::misread(format!("--{option} is for {owners}")));
     }
     let needed: &[&str] = match action {
-        "list" | "describe" => &[],
+        "unfence" if parsed.has("mirror") => {
+            return Err(Failure::misread("--unfence is for the whole cluster"));
+        }
+        "list" | "describe" | "unfence" => &[],
         "create" => &["mirror", "mirror-config"],
         "alter" if !parsed.has("delete-config") => &["mirror", "mirror-config"],
         "start" => &["mirror", "topics"],
@@ -103,6 +117,8 @@ async fn act(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         "list" | "describe" => return show(parsed, cluster).await,
         "start" => return start::start(parsed, cluster, name).await,
         "stop" => return stop::stop(parsed, cluster, name).await,
+        "switch" => return Box::pin(switch::switch(parsed, cluster, name)).await,
+        "unfence" => return switch::unfence(parsed, cluster).await,
         "pause" => return change(parsed, cluster, Action::Pause, "paused").await,
         "resume" => return change(parsed, cluster, Action::Resume, "resumed").await,
         "recover" => return recover::recover(parsed, cluster).await,
@@ -138,6 +154,9 @@ async fn warn_of_first_round(cluster: &mut Cluster, name: &str) {
             return;
         }
     }
+    complain(
+        "warning: the source has not answered yet, as behind a firewall. --describe shows whether it does\n",
+    );
 }
 
 fn print(parsed: &Parsed, json: &Value, text: &str) {
@@ -149,7 +168,11 @@ fn print(parsed: &Parsed, json: &Value, text: &str) {
 
 /// The properties of the file that an option names; none without the option.
 pub(super) fn properties(parsed: &Parsed, option: &str) -> Result<Properties, Failure> {
-    let Some(path) = parsed.value(option) else { return Ok(Properties::new()) };
+    let Some(path) = parsed.value(option) else {
+        let profile = parsed.value("source-profile").filter(|_| option == "source-config");
+        let profile = profile.map(Profile::load).transpose().map_err(Failure::misread)?;
+        return Ok(profile.map(|it| it.properties).unwrap_or_default());
+    };
     tool::properties_of(path).map_err(|thrown| {
         Failure::misread(format!("the file of --{option} cannot be read: {}", thrown.message))
     })
@@ -186,14 +209,20 @@ pub(super) async fn link(cluster: &mut Cluster, name: &str) -> Result<Link, Fail
 
 /// A client for the source of a link. The brokers do not reveal the link's secrets, so the user's own are needed.
 pub(super) fn source(parsed: &Parsed, link: &Link) -> Result<Cluster, Failure> {
-    let (server, protocol) = (parsed.value("source-server"), link.protocol());
+    if parsed.has("source-profile") && parsed.has("source-config") {
+        return Err(Failure::misread("--source-profile and --source-config exclude each other"));
+    }
+    let (properties, protocol) = (properties(parsed, "source-config")?, link.protocol());
+    let of_profile =
+        tool::property(&properties, BOOTSTRAP).filter(|_| parsed.has("source-profile"));
+    let server = parsed.value("source-server").or(of_profile);
     if protocol != "PLAINTEXT" && server.is_none() && !parsed.has("source-config") {
         return Err(Failure::misread(format!(
-            "this command asks the source itself, which uses {protocol}: give --source-config"
+            "this command asks the source itself, which uses {protocol}: give --source-config or --source-profile"
         )));
     }
     let server = server.or(link.get(BOOTSTRAP)).unwrap_or_default();
-    let cluster = tool::cluster(server, &properties(parsed, "source-config")?, "adminclient-2");
+    let cluster = tool::cluster(server, &properties, "adminclient-2");
     let cluster = cluster.map_err(|thrown| Failure::misread(Failure::from(thrown).why))?;
     Ok(cluster.within(SOURCE_TIMEOUT))
 }
@@ -265,7 +294,16 @@ async fn show(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         json.push(report::json(link, &link_sync, &own));
         texts.push(report::text(link, &link_sync, &own));
     }
-    print(parsed, &json!({"mirrors": json}), &texts.join("\n"));
+    let moved_to =
+        questions::ask(cluster, &Question::Brokers).await.unwrap_or_default().side.moved_to;
+    texts.extend(
+        moved_to
+            .iter()
+            .map(|link| format!("This cluster sends its clients on to the source of '{link}'.\n")),
+    );
+    let mut json = json!({"mirrors": json});
+    moved_to.into_iter().for_each(|link| json["clients_sent_to"] = link.into());
+    print(parsed, &json, &texts.join("\n"));
     Ok(0)
 }
 
@@ -317,17 +355,24 @@ async fn change(
 pub(super) async fn problems(cluster: &mut Cluster) -> Vec<String> {
     let end = tokio::time::Instant::now() + PROBLEMS_MAX;
     let stored = mirrors::stored(cluster, None).await.unwrap_or_default();
-    if stored.iter().all(|one| one.mirror.phase == Phase::Stopped) {
+    let is_live = |one: &Described| {
+        one.mirror.phase != Phase::Stopped || one.mirror.handover == Some(Handover::FenceDue)
+    };
+    if !stored.iter().any(is_live) {
         return Vec::new();
     }
     let topics = mirrors::describe(cluster, None).await.unwrap_or(stored);
     let mut lines: Vec<_> = topics.iter().filter_map(report::problem_line).collect();
-    let live = topics.iter().filter(|one| one.mirror.phase != Phase::Stopped);
+    let live = topics.iter().filter(|one| is_live(one));
     let links: BTreeSet<_> = live.map(|one| one.mirror.link.as_str()).collect();
     for link in links {
         let asking = Box::pin(mirrors::copier_status(cluster, link));
-        let Ok(Ok(status)) = tokio::time::timeout_at(end, asking).await else { break };
-        lines.extend(report::sync_problem(link, &status));
+        lines.extend(match tokio::time::timeout_at(end, asking).await {
+            Ok(Ok(status)) => report::sync_problem(link, &status),
+            _ => Some(format!(
+                "the state of the sync of {link} is not known: see cluster-mirrors --describe"
+            )),
+        });
     }
     lines
 }

@@ -9,7 +9,7 @@ use crate::tool;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::mirrors::link::{BOOTSTRAP, Link, is_secret};
 use vltava_protocol::mirrors::link_sync::SyncStatus;
-use vltava_protocol::mirrors::state::{Aside, Described, Phase, State, Status};
+use vltava_protocol::mirrors::state::{Aside, Described, Handover, Phase, State, Status};
 use vltava_protocol::types::Millis;
 
 /// A partition counts as lagging if it has not been caught up with its source for this long.
@@ -122,7 +122,9 @@ pub(super) fn text(link: &Link, link_sync: &SyncReport, topics: &[&Described]) -
             let note = match (&status.stored.stop, status.leader) {
                 (Some(stop), _) if mirror.phase == Phase::Stopped => {
                     let how = if mirror.is_in_order { "stopped gracefully" } else { "failed over" };
-                    format!("{how} at offset {}", stop.at.offset)
+                    let writers =
+                        mirror.handover.map(|_| format!("; writes go to {}", mirror.writers()));
+                    format!("{how} at offset {}{}", stop.at.offset, writers.unwrap_or_default())
                 }
                 (_, None) => problem(status).unwrap_or("its leader does not answer").to_owned(),
                 _ => problem(status).unwrap_or_default().to_owned(),
@@ -192,6 +194,7 @@ pub(super) fn json(link: &Link, link_sync: &SyncReport, topics: &[&Described]) -
             "topic": topic,
             "phase": mirror.phase.name(),
             "in_order": mirror.is_in_order,
+            "handover": mirror.handover.map(Handover::name),
             "partitions": partitions.iter().map(partition).collect::<Vec<_>>(),
         })
     };

@@ -7,9 +7,11 @@ use super::{PAUSE, change_each, chosen, complain, loss, print, report};
 use crate::argparse::Parsed;
 use crate::own::command::{self, FAILED, Failure};
 use vltava_client::Cluster;
+use vltava_client::admin::acls;
 use vltava_client::mirrors::{self, Action};
 use vltava_protocol::mirrors::link::ACCEPT_MASKED;
 use vltava_protocol::mirrors::state::{Described, Phase, State};
+use vltava_security::vocabulary::spelled;
 
 const TIMEOUT_SECONDS: u64 = 120;
 /// The interval between progress messages about the partitions that hold up a mirror's stop.
@@ -26,7 +28,11 @@ pub(super) async fn stop(
     if topics.is_empty() {
         return Err(Failure::new(format!("cluster mirror '{name}' has no such topic")));
     }
-    let action = if parsed.has("now") { Action::StopNow } else { Action::Stop };
+    let action = match (parsed.has("now"), parsed.has("no-fence")) {
+        (false, _) => Action::Stop,
+        (true, false) => Action::StopNow,
+        (true, true) => Action::Detach,
+    };
     let running =
         topics.iter().filter(|it| !matches!(it.mirror.phase, Phase::Sealing | Phase::Stopped));
     let masked: String = running.filter_map(loss::masked_line).collect();
@@ -40,6 +46,7 @@ pub(super) async fn stop(
     let seen = follow(cluster, &asked.into_iter().collect(), Duration::from_secs(seconds)).await?;
     let (stopped, waiting): (Vec<_>, Vec<_>) = seen.into_iter().partition(loss::is_writable);
     print(parsed, &loss::json(&stopped), &loss::text(&stopped));
+    warn_of_denials(cluster, &stopped).await;
     if !waiting.is_empty() && waiting.iter().all(has_failed) {
         return Err(Failure::new(format!(
             "these topics cannot stop gracefully:\n{}the stop continues after --recover; --resume cancels it, --stop \
@@ -70,6 +77,32 @@ pub(super) async fn stop(
     Ok(if stopped.len() == topics.len() { 0 } else { FAILED })
 }
 
+/// Names the denials that keep producers from the stopped topics. The sync may have copied one that was meant to keep
+/// them from the source.
+async fn warn_of_denials(cluster: &mut Cluster, stopped: &[Described]) {
+    for acl in acls::all(cluster).await.ok().flatten().unwrap_or_default() {
+        let [kind, pattern, operation, effect] =
+            spelled(acl.codes()).map(Option::unwrap_or_default);
+        let name = acl.resource_name.as_str();
+        let covers = |one: &&Described| {
+            if pattern == "Prefixed" {
+                one.topic.starts_with(name)
+            } else {
+                name == "*" || one.topic == name
+            }
+        };
+        if (kind, effect) == ("Topic", "Deny")
+            && matches!(operation, "Write" | "All")
+            && let Some(one) = stopped.iter().find(covers)
+        {
+            let (user, topic) = (&acl.principal, &one.topic);
+            complain(&format!(
+                "warning: an ACL on '{name}' denies {user} to write to {topic}. If it was meant for the source, delete the link, and then the ACL\n"
+            ));
+        }
+    }
+}
+
 /// Whether a partition has failed, and so blocks the mirror's stop until an operator acts.
 fn has_failed(topic: &Described) -> bool {
     topic.mirror.phase == Phase::Draining
@@ -96,7 +129,7 @@ async fn follow(
                     if is_late || seen.iter().all(|one| loss::is_writable(one) || has_failed(one)) {
                         return Ok(seen);
                     }
-                    if is_due {
+                    if is_due && !loss::waits(&seen).is_empty() {
                         told = Instant::now();
                         complain(&format!("waiting for:\n{}", loss::waits(&seen)));
                     }

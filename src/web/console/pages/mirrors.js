@@ -15,7 +15,7 @@ const ACTIONS = {
   resume: ["Resume", "Records are copied again. A stop that still waits is cancelled."],
   recover: ["Recover", "Failed partitions try again."],
   stop: ["Stop", "The topic accepts writes once all records have arrived. Stop the source's producers first."],
-  "stop-now": ["Fail over", "The topic accepts writes at once. Records that have not arrived are lost, and open transactions are aborted."],
+  "stop-now": ["Fail over", "The topic accepts writes at once, and is fenced at the source. Records that have not arrived are lost, and open transactions are aborted."],
 };
 /** @type {Record<string, string[]>} */
 const BY_PHASE = {
@@ -111,6 +111,7 @@ function mirror({ name, source, copier, topics }, again) {
   const ofTopics = [
     { title: "Topic", value: (one) => one.topic, show: (one) => link(one.topic, "topics", one.topic) },
     { title: "State", value: states, show: (one) => h("span", { class: hasFailed(one) && "bad" }, states(one)) },
+    { title: "Writes go to", value: (one) => one.writers },
     { title: "Lag", value: lag, number: true },
     { title: "Behind by", value: lagMs, show: (one) => span(lagMs(one)), number: true },
     { title: "", show: (one) => buttons(one, again) },
@@ -135,10 +136,11 @@ function mirror({ name, source, copier, topics }, again) {
 
 /** @param {Action} again */
 async function list(again) {
-  const { mirrors } = await call("mirrors");
+  const { mirrors, notes } = await call("mirrors");
   const none = "This cluster mirrors no other. The command vltava cluster-mirrors creates a link and starts its topics.";
-  if (mirrors.length === 0) return panel("", h("p", { class: "faint" }, none));
-  return h("div", {}, mirrors.map((one) => mirror(one, again)));
+  const state = notes.length > 0 && panel("Switch", notes.map((text) => h("p", {}, `${text[0].toUpperCase()}${text.slice(1)}.`)));
+  if (mirrors.length === 0) return h("div", {}, state, panel("", h("p", { class: "faint" }, none)));
+  return h("div", {}, state, mirrors.map((one) => mirror(one, again)));
 }
 
 /**

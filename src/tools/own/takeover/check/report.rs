@@ -96,6 +96,10 @@ impl Findings {
         self.add(Level::Unchecked, kind, place, cause, next);
     }
 
+    pub(crate) fn retain(&mut self, is_kept: impl FnMut(&Finding) -> bool) {
+        self.0.retain(is_kept);
+    }
+
     pub(crate) fn of(&self, level: Level) -> impl Iterator<Item = &Finding> {
         self.0.iter().filter(move |finding| finding.level == level)
     }

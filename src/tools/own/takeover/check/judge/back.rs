@@ -195,6 +195,7 @@ pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Finding
             Usage::Topic(needs) => ("topic", names_with(&facts.topics, needs)),
             Usage::Group(needs) => ("group", names_with(&facts.groups, needs)),
             Usage::Mirror => ("topic", facts.mirrored.iter().cloned().collect()),
+            Usage::Switch => ("topic", facts.fenced.iter().cloned().collect()),
             Usage::GroupDenial => ("the ACLs of", principals(true)),
             Usage::Automatic => continue,
         };

@@ -56,6 +56,8 @@ pub(crate) struct Facts {
     pub(crate) groups: BTreeMap<String, Settings>,
     /// The topics whose mirrors are not stopped.
     pub(crate) mirrored: BTreeSet<String>,
+    /// The topics that a switch or a failover has fenced.
+    pub(crate) fenced: BTreeSet<String>,
     /// The ACLs for groups and roles.
     pub(crate) group_acls: Vec<Acl>,
     /// The dynamic settings of each broker, and under `None` those of all.
@@ -117,6 +119,9 @@ impl Facts {
         for topic in image.topics.iter() {
             if vltava_metadata::mirrors::is_mirrored(image, &topic.name) {
                 facts.mirrored.insert(topic.name.to_string());
+            }
+            if vltava_metadata::switches::is_fenced(image, &topic.name) {
+                facts.fenced.insert(topic.name.to_string());
             }
             if let Some(key) = former_master_key(image, &topic.name) {
                 let settings = facts.topics.entry(topic.name.to_string()).or_default();
@@ -184,6 +189,12 @@ pub(crate) async fn visit(
             Ok(all) => {
                 let live = all.into_iter().filter(|one| one.mirror.phase != Phase::Stopped);
                 facts.mirrored = live.map(|one| one.topic).collect();
+                let topics = vltava_client::mirrors::questions::side(&mut cluster)
+                    .await
+                    .unwrap_or_default()
+                    .topics;
+                facts.fenced =
+                    topics.into_iter().filter_map(|(name, it)| it.fence.and(Some(name))).collect();
             }
             // The broker is Kafka, which has no mirrors. The facts from the metadata log are enough.
             Err(ClientError::Unsupported(_)) => {}

@@ -1,0 +1,83 @@
+//! Switches between clusters in the metadata, beside the entries of [`crate::mirrors`]:
+//!
+//! ```text
+//! vltava.mirror:switch:<id of the other cluster>   the latest switch with it
+//! vltava.mirror:fence:<topic id>                   the topic takes no writes, and why
+//! vltava.mirror:moved                              the switch after which the cluster sends its clients on
+//! ```
+
+use std::sync::Arc;
+
+use crate::image::Image;
+use crate::mirrors::under;
+use crate::topics::TopicImage;
+use vltava_protocol::extensions::setting::MIRROR;
+use vltava_protocol::json::decode;
+use vltava_protocol::mirrors::switch::{Stage, Switch, SwitchId};
+use vltava_protocol::types::TopicId;
+
+/// The metadata key of [`moved`].
+pub const MOVED_KEY: &str = "vltava.mirror:moved";
+
+/// The metadata key of the switch with the cluster `peer`.
+pub fn switch_key(peer: &str) -> String {
+    format!("{MIRROR}switch:{peer}")
+}
+
+/// The metadata key of a topic's fence.
+pub fn fence_key(id: TopicId) -> String {
+    format!("{MIRROR}fence:{id}")
+}
+
+/// The latest switch with each other cluster.
+pub fn all(image: &Image) -> impl Iterator<Item = (&str, Switch)> {
+    under(image, switch_key("")).filter_map(|(peer, text)| Some((peer, decode(text).ok()?)))
+}
+
+/// The latest switch with the cluster `peer`.
+pub fn with(image: &Image, peer: &str) -> Option<Switch> {
+    decode(image.configs.copies().get(&switch_key(peer))?).ok()
+}
+
+/// The switch `id`, if it is in one of these stages.
+pub fn in_stage(image: &Image, id: &SwitchId, stages: &[Stage]) -> Option<Switch> {
+    with(image, &id.peer).filter(|it| it.serial == id.serial && stages.contains(&it.stage))
+}
+
+/// The switch that waits for a further step, and the other cluster. There is at most one.
+pub fn under_way(image: &Image) -> Option<(&str, Switch)> {
+    all(image).find(|(_, switch)| switch.stage.is_under_way())
+}
+
+/// The switch that is under way to this cluster, over `link`.
+pub fn arriving<'a>(image: &'a Image, link: &str) -> Option<(&'a str, Switch)> {
+    under_way(image).filter(|(_, switch)| switch.link == link && switch.stage != Stage::Leaving)
+}
+
+/// The switch that is under way from this cluster.
+pub fn leaving(image: &Image) -> Option<Switch> {
+    Some(under_way(image)?.1).filter(|switch| switch.stage == Stage::Leaving)
+}
+
+/// The switch after which this cluster sends its clients on.
+pub fn moved(image: &Image) -> Option<Switch> {
+    decode(image.configs.copies().get(MOVED_KEY)?).ok()
+}
+
+/// Whether a topic takes no writes, because another cluster does or is about to.
+pub fn is_fenced(image: &Image, topic: &str) -> bool {
+    let copies = image.configs.copies();
+    !copies.is_empty()
+        && image.topics.id(topic).is_some_and(|id| copies.contains_key(&fence_key(id)))
+}
+
+/// The reason why a topic is fenced.
+pub fn fence_of(image: &Image, id: TopicId) -> Option<SwitchId> {
+    decode(image.configs.copies().get(&fence_key(id))?).ok()
+}
+
+/// All fenced topics.
+pub fn fences(image: &Image) -> impl Iterator<Item = (&Arc<TopicImage>, SwitchId)> {
+    under(image, format!("{MIRROR}fence:"))
+        .filter_map(|(id, text)| Some((image.topics.by_id(id.parse().ok()?)?, decode(text).ok()?)))
+}

@@ -1,0 +1,89 @@
+//! The checks of a partition before a graceful stop, and before a switch.
+
+use crate::fetching::Job;
+use crate::leading::Halt;
+use crate::masked;
+use crate::starts::Start;
+use vltava_client::Connection;
+use vltava_log::Log;
+use vltava_protocol::mirrors::state::Stored;
+use vltava_protocol::mirrors::switch::{EPOCH_JUMP, Stage, Switch};
+use vltava_requests::api::context::Context;
+
+/// Notes that a partition can take over in `switch`, once its leader epoch is far above the source's.
+pub(super) async fn check_for_switch(
+    context: &Context,
+    connection: &Connection,
+    (job, start): (&Job, &Start),
+    switch: &Switch,
+) -> Result<(), Halt> {
+    let (led, checked) = (&job.led, Some((switch.serial, job.led.leader_epoch)));
+    if switch.stage == Stage::Awaiting && masked::needs_consent(context, led) {
+        return Err(Halt::Problem(masked::NEEDS_CONSENT.to_owned()));
+    }
+    if switch.stage == Stage::Awaiting && led.progress.lock().checked_for != checked {
+        if led.leader_epoch - job.source_epoch < EPOCH_JUMP / 2 {
+            return Err(led.raise(job.source_epoch + EPOCH_JUMP));
+        }
+        start.verify(context, connection, job).await?;
+    }
+    led.progress.lock().checked_for = checked;
+    Ok(())
+}
+
+/// Reports that a caught-up partition can stop, or returns the reason why it must wait. Its log was compared with the
+/// source's when the stop began, since a change of the mirror's phase resets the fetch state.
+pub(super) async fn offer(
+    context: &Context,
+    connection: &Connection,
+    (job, start): (&Job, &Start),
+) -> Result<&'static str, Halt> {
+    if masked::needs_consent(context, &job.led) {
+        return Ok(masked::NEEDS_CONSENT);
+    }
+    let expired = start.verify(context, connection, job).await?;
+    let offering = job.led.with_log(move |led, log| match (obstacle(log), led.stop(log)) {
+        (Some(text), _) => Ok(text),
+        (None, Halt::Report(stored, epoch)) => {
+            Err(Halt::Report(Box::new(Stored { expired, ..*stored }), epoch))
+        }
+        (None, halt) => Err(halt),
+    });
+    offering.await
+}
+
+/// The reason why a log that has all records of the source cannot stop gracefully yet.
+fn obstacle(log: &Log) -> Option<&'static str> {
+    if log.producers().oldest_transaction().is_some() {
+        return Some("Waiting for an open transaction at the source to end.");
+    }
+    // The next leader may lack uncommitted records, and fetches nothing after the stop.
+    let is_committed = log.view().high_watermark() >= log.log_end_offset();
+    (!is_committed).then_some("Waiting until enough replicas have the last records.")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use super::*;
+    use vltava_log::OpenOptions;
+    use vltava_log::files::memory::MemoryFiles;
+    use vltava_log::settings::LogSettings;
+    use vltava_protocol::types::TopicPartition;
+    use vltava_protocol::wire::records::BatchBuilder;
+
+    #[test]
+    fn a_graceful_stop_waits_until_the_records_are_committed() {
+        let (files, name) = (Arc::new(MemoryFiles::new()), TopicPartition::new("t", 0));
+        let (settings, options) = (Arc::new(LogSettings::default()), OpenOptions::default());
+        let mut log = Log::open(files, Path::new("/t-0"), name, settings, &options).unwrap();
+        let mut batch = BatchBuilder::new().base_offset(0).partition_leader_epoch(4);
+        batch.append(0, None, Some(b"a"));
+        log.append_as_follower(&batch.build(), 4, 0).unwrap();
+        assert!(obstacle(&log).is_some());
+        log.set_high_watermark(1);
+        assert_eq!(obstacle(&log), None);
+    }
+}

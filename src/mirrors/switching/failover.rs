@@ -1,0 +1,98 @@
+//! Fences the source's topics after a failover, as soon as the link reaches it. That stays due until it is done.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::link_sync::{LinkSync, Mirrored};
+use crate::{leading, link_coordinator, source};
+use vltava_client::mirrors::{many, questions};
+use vltava_client::{ClientError, Cluster};
+use vltava_metadata::mirrors;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::mirror_resource::{REPORT, TOPIC};
+use vltava_protocol::json::encode;
+use vltava_protocol::mirrors::link::Link;
+use vltava_protocol::mirrors::questions::Question;
+use vltava_protocol::mirrors::state::{Handover, Phase};
+use vltava_protocol::mirrors::switch::{SWITCH, SwitchId};
+use vltava_protocol::mirrors::{TOPICS_MAX, resource_with};
+use vltava_requests::api::context::Context;
+
+/// The pause after a source has not answered, and after it has refused the link's user.
+const PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(10)];
+
+pub(crate) async fn fence_source(context: &Context, link: &Link, link_sync: &LinkSync<'_>) {
+    loop {
+        sleep(PAUSES[0]).await;
+        let image = context.image();
+        if !link_coordinator::is_here(context, &image) {
+            continue;
+        }
+        let due = mirrors::mirrors(&image).filter(|(_, it)| {
+            it.link == link.name
+                && it.phase == Phase::Stopped
+                && it.handover == Some(Handover::FenceDue)
+        });
+        let due = Vec::from_iter(due.map(|(topic, mirror)| (topic.clone(), mirror)));
+        if due.is_empty() {
+            continue;
+        }
+        let fencing = async {
+            let settings = source::settings(context, link).await.map_err(ClientError::Tls)?;
+            fence(context, &mut source::greeted(link, settings).await?, &due).await
+        };
+        let error = Box::pin(fencing).await.err();
+        link_sync.note_fencing(error.as_ref());
+        if error.is_some_and(|it| {
+            matches!(it, ClientError::Api(_) | ClientError::Login(_) | ClientError::Tls(_))
+        }) {
+            sleep(PAUSES[1]).await;
+        }
+    }
+}
+
+async fn fence(
+    context: &Context,
+    source: &mut Cluster,
+    due: &[Mirrored],
+) -> Result<(), ClientError> {
+    let report = |(topic, mirror): &Mirrored, result: Handover| {
+        let generation = [("generation", Some(mirror.generation.to_string()))];
+        resource_with((REPORT, &topic.id.to_string()), result.name(), generation)
+    };
+    // After a failover, the source's name may lead to another cluster, even to this one.
+    let id = source.metadata(Some(&[]), false).await?.cluster_id.unwrap_or_default();
+    if due.iter().any(|(_, mirror)| mirror.source_cluster != id) {
+        return Err(ClientError::Protocol(format!(
+            "The link reaches the cluster {id}, which was not the source."
+        )));
+    }
+    if let Err(ClientError::Unsupported(_)) =
+        questions::ask(source, &Question::Mirrored(String::new())).await
+    {
+        leading::send(context, due.iter().map(|one| report(one, Handover::Unfenced)).collect())
+            .await;
+        return Ok(());
+    }
+    let by = encode(&SwitchId { peer: context.cluster_id.clone(), serial: 0 });
+    let resources = due.iter().map(|(topic, mirror)| {
+        let entries = [
+            (SWITCH, by.clone()),
+            ("topic.id", mirror.source_topic.to_string()),
+            ("generation", mirror.generation.to_string()),
+        ];
+        resource_with(
+            (TOPIC, &topic.name),
+            "fence",
+            entries.map(|(name, value)| (name, Some(value))),
+        )
+    });
+    let mut failed = many::send(source, resources.collect(), TOPICS_MAX, false).await;
+    failed.retain(|_, result| {
+        result.as_ref().is_err_and(|it| it.code() != Some(ErrorCode::UnknownTopicOrPartition))
+    });
+    let done = due.iter().filter(|(topic, _)| !failed.contains_key(&*topic.name));
+    leading::send(context, done.map(|one| report(one, Handover::Fenced)).collect()).await;
+    failed.into_values().collect()
+}

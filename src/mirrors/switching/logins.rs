@@ -1,0 +1,60 @@
+//! How this broker's clients have logged in, and whether those of another cluster could do the same here.
+
+use std::collections::BTreeSet;
+
+use vltava_metadata::Image;
+use vltava_network::sasl::{Mechanism, scram};
+use vltava_protocol::mirrors::questions::Login;
+use vltava_requests::api::context::Context;
+
+fn protocol_of(context: &Context, image: &Image, listener: &str) -> Option<i16> {
+    Some(image.cluster.broker(context.node_id)?.endpoint(listener)?.security_protocol)
+}
+
+pub(super) fn present(context: &Context, image: &Image) -> BTreeSet<Login> {
+    let each = context.clients.logins().into_iter().filter_map(|(user, listener, mechanism)| {
+        let protocol = protocol_of(context, image, &listener)?;
+        Some(Login {
+            listener: listener.to_string(),
+            protocol,
+            mechanism: mechanism.to_owned(),
+            user,
+        })
+    });
+    each.collect()
+}
+
+/// The reason why a login would fail here, as far as that shows without its secret.
+pub(super) fn refusal(context: &Context, image: &Image, login: &Login) -> Option<String> {
+    let Login { listener, protocol, mechanism: name, user } = login;
+    match protocol_of(context, image, listener) {
+        None => {
+            return Some(format!(
+                "{user} uses the listener {listener}, which the destination lacks"
+            ));
+        }
+        Some(ours) if ours != *protocol => {
+            return Some(format!(
+                "{user} uses the listener {listener}, which has another security protocol at the destination"
+            ));
+        }
+        Some(_) => {}
+    }
+    let security = context.listeners.lock().get(listener)?.upgrade()?.load_full();
+    let server = &security.logins.as_ref()?.server;
+    let refused =
+        format!("{user} cannot log in with {name} on the destination's listener {listener}");
+    // A delegation token holds only in the cluster that has issued it.
+    let Some(mechanism) = Mechanism::from_name(name) else { return Some(refused) };
+    let account = user.strip_prefix("User:").unwrap_or(user);
+    let is_known = match mechanism.scram() {
+        Some(kind) => {
+            image.scram.get(if kind == scram::Mechanism::Sha256 { 1 } else { 2 }, account).is_some()
+        }
+        None => {
+            mechanism != Mechanism::Plain || server.has_directory() || server.has_account(account)
+        }
+    };
+    let works = is_known && server.mechanisms().contains(&mechanism);
+    (!works).then_some(refused)
+}

@@ -1,0 +1,67 @@
+//! The clusters at the other ends of this one's links.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::{Mirrors, source};
+use vltava_client::mirrors::questions;
+use vltava_client::{Cluster, Connection};
+use vltava_metadata::{Image, mirrors};
+use vltava_protocol::mirrors::link::Link;
+use vltava_protocol::mirrors::questions::Question;
+use vltava_protocol::mirrors::state::plain_reason;
+use vltava_requests::api::context::Context;
+use vltava_runtime::together::together;
+
+/// The least time between two failed attempts to connect, however many clients ask.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The client by which a broker asks the cluster that it sends its own clients to.
+#[derive(Default)]
+pub(crate) struct Successor {
+    client: Option<(Link, Cluster)>,
+    failed_at: Option<Instant>,
+}
+
+/// The id of the cluster that each link reaches, if its user may ask for that cluster's brokers.
+pub(super) async fn all(
+    context: &Context,
+    image: &Image,
+) -> BTreeMap<String, Result<String, String>> {
+    let links = mirrors::links(image);
+    let ids = together(links.iter().map(async |link| {
+        let settings = source::settings(context, link).await?;
+        let asking = async {
+            questions::ask(&mut source::greeted(link, settings).await?, &Question::Brokers).await
+        };
+        asking.await.map(|answer| answer.side.id).map_err(|error| plain_reason(&error.to_string()))
+    }))
+    .await;
+    links.into_iter().map(|link| link.name).zip(ids).collect()
+}
+
+pub(crate) async fn connect(context: &Context, name: &str) -> Option<Arc<Connection>> {
+    let link = mirrors::link(&context.image(), name)?;
+    let mut successor = Mirrors::of(context).successor.lock().await;
+    if successor.failed_at.is_some_and(|at| at.elapsed() < PAUSE) {
+        return None;
+    }
+    let known = successor.client.take().filter(|(known, _)| *known == link);
+    let connecting = async {
+        let mut cluster = match known {
+            Some((_, cluster)) => cluster,
+            None => source::cluster(&link, source::settings(context, &link).await.ok()?)
+                .within(Duration::ZERO),
+        };
+        Some((cluster.any().await.ok()?, cluster))
+    };
+    let (connection, cluster) = connecting.await.unzip();
+    *successor = Successor {
+        failed_at: cluster.is_none().then(Instant::now),
+        client: cluster.map(|it| (link, it)),
+    };
+    connection
+}

@@ -1,0 +1,70 @@
+//! Takes the transactional ids from this broker's coordinators, or gives them those of another cluster.
+
+use std::collections::BTreeMap;
+
+use vltava_protocol::mirrors::questions::{Answer, Producer};
+use vltava_protocol::mirrors::switch::SwitchId;
+use vltava_protocol::types::{PartitionId, TRANSACTION_TOPIC};
+use vltava_requests::api::context::Context;
+use vltava_runtime::together::together;
+use vltava_transactions::request::{TransactionReply, TransactionRequest};
+
+pub(super) async fn export(context: &Context, id: &SwitchId, answer: &mut Answer) {
+    ask_shards(context, answer, |_| TransactionRequest::Export(id.clone())).await;
+}
+
+pub(super) async fn import(
+    context: &Context,
+    id: &SwitchId,
+    all: Vec<Producer>,
+    answer: &mut Answer,
+) {
+    let mut shares = BTreeMap::<_, Vec<Producer>>::new();
+    for producer in all {
+        shares
+            .entry(context.transactions.partition_for(&producer.name))
+            .or_default()
+            .push(producer);
+    }
+    if !shares.contains_key(&None) {
+        let request = |shard| {
+            TransactionRequest::Import(id.clone(), shares.remove(&Some(shard)).unwrap_or_default())
+        };
+        ask_shards(context, answer, request).await;
+    }
+}
+
+async fn ask_shards(
+    context: &Context,
+    answer: &mut Answer,
+    mut request: impl FnMut(PartitionId) -> TransactionRequest,
+) {
+    let shards = Vec::from_iter(context.transactions.led());
+    let replies =
+        together(shards.iter().map(|shard| context.transactions.ask_in(*shard, request(shard.0))))
+            .await;
+    let image = context.image();
+    for ((number, epoch), reply) in shards.into_iter().zip(replies) {
+        // A shard may hear of the switch before it hears that another broker has taken its place.
+        if image
+            .topics
+            .partition(TRANSACTION_TOPIC, number)
+            .is_none_or(|it| it.leader_epoch != epoch)
+        {
+            continue;
+        }
+        match reply {
+            Ok(TransactionReply::Done) => answer.shards.push(number),
+            Ok(TransactionReply::Exported(Ok(producers))) => {
+                answer.shards.push(number);
+                answer.producers.extend(producers);
+            }
+            Ok(TransactionReply::Exported(Err(open))) => {
+                answer
+                    .remarks
+                    .push(format!("The transaction of '{}' is open.", open.escape_debug()));
+            }
+            _ => {}
+        }
+    }
+}
