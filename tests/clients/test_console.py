@@ -516,6 +516,7 @@ def test_a_mirror_is_paused_and_failed_over(tmp_path: Path, node: Node, browser:
             browser.button(button, "dialog").click()
             until("the dialog is closed", lambda: not browser.text("dialog"))
             shows_after_reload(result)
+            assert ("the source" if button == "Pause" else "this cluster") in browser.text("tbody tr")
         assert browser.complaints() == []
     finally:
         browser.driver.get("about:blank")

@@ -36,7 +36,9 @@ def test_the_commands_of_a_page_work(tmp_path: Path, page: str, shown: list[str]
 
 
 @pytest.mark.parametrize(
-    "pages", [["quick-start"], ["commands"], ["secured-cluster", "tasks"], ["tables"]], ids="+".join
+    "pages",
+    [["quick-start"], ["commands"], ["secured-cluster", "tasks"], ["tables"], ["switching"], ["regions"]],
+    ids="+".join,
 )
 def test_a_tutorial_prints_what_its_page_shows(tmp_path: Path, pages: list[str]) -> None:
     (tmp_path / "vltava").symlink_to(Path(binary()).resolve())

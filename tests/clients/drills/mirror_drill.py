@@ -10,11 +10,13 @@ from drills.mirror_cost import cost
 from drills.mirror_moves import failover, switch
 from drills.mirror_scale import scale
 from drills.mirror_stretched import stretched
+from drills.mirror_switch import move_clients
 from support import apache_kafka
 from support.node import KAFKA, VLTAVA
 
 MODES = {
     "switch": "a planned switch of producers and consumers to the destination of a mirror",
+    "clients": "switches under running clients of three libraries, with TLS, SCRAM and ACLs; needs Java and Go",
     "failover": "kill -9 of the source, a stop at once, and the way back",
     "cost": "the CPU and the lag of a mirror and of MirrorMaker 2; VLTAVA should be an optimised build",
     "scale": "the time of start, stop and failover for many topics; VLTAVA should be an optimised build",
@@ -30,6 +32,11 @@ def options() -> argparse.Namespace:
         mode.add_argument("--keep", type=Path, metavar="DIR", help="an empty directory for the nodes, which stays")
         if name in ("switch", "failover"):
             mode.add_argument("--source", choices=(KAFKA, VLTAVA), default=VLTAVA, help="the program of the source")
+        if name == "clients":
+            mode.add_argument("--switches", type=int, default=10, help="the number of switches (10)")
+            mode.add_argument(
+                "--failover", action="store_true", help="one switch, and a failover in the other direction"
+            )
         if name == "cost":
             mode.add_argument("--megabytes-per-second", type=float, default=20, help="the steady rate (20)")
         if name == "scale":
@@ -53,6 +60,8 @@ def main() -> None:
             switch(stage, given.source)
         elif given.mode == "failover":
             failover(stage, given.source)
+        elif given.mode == "clients":
+            move_clients(stage, 1 if given.failover else given.switches, 3, given.failover)
         elif given.mode == "cost":
             cost(stage, given.megabytes_per_second)
         elif given.mode == "scale":

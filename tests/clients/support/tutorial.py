@@ -15,7 +15,9 @@ from pathlib import Path
 
 END = "-- end of the command"
 # These change nothing, so a reader may repeat them until the cluster has caught up.
-READING = re.compile(r"cluster status|--describe|--dry-run|vltava why|vltava tables$|profiles test")
+READING = re.compile(
+    r"cluster status|--describe|--dry-run|vltava why|vltava tables$|profiles test|--switch --mirror \w+$"
+)
 # The pages leave out the line that names the cluster, and the one that only scripts get. Ids are random.
 VARYING = [(r"(?m)^(Using the|Error while executing) .*\n", ""), (r"(?<=cluster )[\w-]{22}|(?<=Undo )\w{8}", "ID")]
 # The disk of the machine may be nearly full.
@@ -58,7 +60,7 @@ class Reader:
         check = "trap 'echo FAILED' ERR" if kind == "sh" else "trap - ERR"
         print(f"{check}\n{{\n{command}\n}} < /dev/null\necho {END}", file=self.shell.stdin)
         output = read_until(self.shell, END).removesuffix(END + "\n")
-        assert "FAILED" not in output, f"{command}\n{output}"
+        assert "FAILED\n" not in output, f"{command}\n{output}"
         return output
 
     def follow(self, page: Path) -> None:

@@ -1,0 +1,257 @@
+"""Switches and failovers between two clusters, and links in both directions."""
+
+import json
+import shlex
+import shutil
+import socket
+import subprocess
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
+
+from drills.crash_txn import client
+from drills.mirror_cluster import TIMEOUT, Link, Region, Stage, output_of, run, stage_in
+from drills.mirror_switch import move_clients
+from support import apache_kafka
+from support.messages import Connection
+from support.node import binary, free_ports, until
+from support.web import Web
+
+SYNC = {"mirror.sync.interval.ms": 100, "mirror.acls.include": ".*", "mirror.quotas.enable": "true"}
+GRANT = "--allow-principal User:app --operation Write --topic orders"
+PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
+
+
+class Side(Region):
+    """One node with an authorizer and a registry. Only the listener APP has a login."""
+
+    link: Link
+
+    def __init__(self, stage: Stage, name: str, users: str) -> None:
+        super().__init__(stage, name)
+        [self.app] = free_ports(1)
+        self.node.add_listener("APP", self.app, self.app, "SASL_PLAINTEXT")
+        self.registry = Web(self.open_http("schema.registry.listener")[1], "admin:secret")
+        self.node.settings |= {
+            "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "super.users": "User:ANONYMOUS;User:admin",
+            "sasl.enabled.mechanisms": "PLAIN",
+            "listener.name.app.plain.sasl.jaas.config": f'{PLAIN} user_admin="secret" {users};',
+        }
+        self.format().start()
+
+    def tool(self, line: str) -> str:
+        return output_of(binary(), *shlex.split(line), "--bootstrap-server", self.address)
+
+    def switch(self, *options: str) -> subprocess.CompletedProcess[str]:
+        return run(*self.link.command("--switch", "--execute", *options))
+
+    def check(self) -> subprocess.CompletedProcess[str]:
+        return run(binary(), "link", "check", "-b", self.address, "--mirror", self.link.name)
+
+    def mirror(self, topic: str, *options: str) -> None:
+        self.link.start(topic, *options)
+        self.link.until(topic, "it has caught up", lambda found: found[0]["lag"] == 0)
+
+    def write(self, topic: str, count: int, seconds: int = TIMEOUT) -> bool:
+        errors, producer = list[Any](), Producer(client(self.address, **{"message.timeout.ms": seconds * 1000}))
+        for _ in range(count):
+            producer.produce(topic, b"x", on_delivery=lambda error, _: errors.append(error))
+        producer.flush()
+        return not any(errors)
+
+    def commit(self, group: str, topic: str, offset: int) -> None:
+        with self.asker(group) as asker:
+            asker.commit(offsets=[TopicPartition(topic, 0, offset)], asynchronous=False)
+
+    def producer_id(self) -> int:
+        with closing(Connection(self.node.port)) as connection:
+            return int(connection.ask("InitProducerId", 1, {"transactional_id": None})["producer_id"])
+
+    def register(self, subject: str) -> int:
+        return self.registry.call("POST", f"/subjects/{subject}/versions", {"schema": '"int"'}).status
+
+    def admin(self, user: str) -> AdminClient:
+        login = {"sasl.mechanism": "PLAIN", "sasl.username": user, "sasl.password": "secret"}
+        return AdminClient(client(f"127.0.0.1:{self.app}", **{"security.protocol": "SASL_PLAINTEXT"} | login))
+
+    def await_rounds(self) -> None:
+        """Waits until a whole round of the sync has begun and ended."""
+        seen = set[int]()
+
+        def has_run() -> bool:
+            seen.add(self.link.ask("--describe")["mirrors"][0]["copier"]["parts"].get("settings", {}).get("at", 0))
+            return len(seen) > 3
+
+        until("the sync has run", has_run)
+
+
+Sides = tuple[Side, Side]
+
+
+@pytest.fixture
+def sides(tmp_path: Path) -> Iterator[Sides]:
+    """The west mirrors the ten orders of the east."""
+    with stage_in(tmp_path) as stage:
+        east = Side(stage, "source", 'user_app="secret" user_local="secret"')
+        west = Side(stage, "destination", 'user_app="secret"')
+        east.create("orders", 1)
+        assert east.write("orders", 10) and west.producer_id() == 0
+        east.link, west.link = Link("back", west, east), Link("there", east, west).configure("--create", SYNC)
+        west.mirror("orders")
+        yield east, west
+
+
+@pytest.mark.skipif(bool(apache_kafka.missing()) or not shutil.which("go"), reason="the clients need Java and Go")
+def test_running_clients_of_three_libraries_follow_a_switch_there_and_back(tmp_path: Path) -> None:
+    with stage_in(tmp_path) as stage:
+        move_clients(stage, switches=2, nodes=1)
+
+
+def test_a_switch_checks_first_and_moves_schemas_and_permissions(sides: Sides) -> None:
+    east, west = sides
+    east.create("secret", 1)
+    east.tool(f"acls --add {GRANT}")
+    assert east.register("first") == 200
+    west.link.configure("--alter", {"mirror.schemas.enable": "true"})
+    stranger = east.admin("local")
+    stranger.list_consumer_groups().result(TIMEOUT)
+    careful = "configs --alter --group jobs --add-config share.isolation.level=read_committed"
+    east.tool(careful)
+    refused = west.switch()
+    assert "jobs: only the source has share.isolation.level=read_committed" in refused.stdout
+    west.tool(careful)
+    assert refused.returncode == 1 and "User:local cannot log in with PLAIN" in refused.stdout
+    assert "obstacle: secret: they stay at the source" in refused.stdout and east.write("orders", 1)
+    del stranger
+    west.mirror("secret")
+    assert (done := west.switch()).returncode == 0, done
+    assert "The switch is finished" in west.switch().stdout and west.switch("--cancel").returncode == 1
+
+    told = east.admin("app").list_topics(timeout=TIMEOUT)
+    assert [broker.port for broker in told.brokers.values()] == [west.app] and list(told.topics) == ["orders"]
+    until("the events have the switch", lambda: "ended the topic's fence" in east.tool("events"))
+    assert "raised the partitions" not in west.tool("events")
+    assert east.cluster_id in east.tool("cluster cluster-id")
+    assert any(
+        one["user"] == "User:app" and one["lastSentOn"]
+        for one in json.loads(east.tool("clients --seconds 1 --json"))["clients"]
+    )
+    assert (east.register("second"), west.register("second")) == (422, 200)
+    west.tool(f"acls --remove --force {GRANT}")
+    until("the old cluster revokes it too", lambda: "User:app" not in east.tool("acls --list"))
+    until("the schema comes back", lambda: east.registry.call("GET", "/subjects/second/versions").status == 200)
+    assert "User:app" not in west.tool("acls --list")
+
+
+def test_an_interrupted_switch_is_taken_back_or_finished_and_a_failover_forgets_transactions(sides: Sides) -> None:
+    east, west = sides
+    producer = Producer(client(east.address, **{"transactional.id": "slow", "transaction.timeout.ms": 600_000}))
+    producer.init_transactions(TIMEOUT)
+
+    def begin() -> None:
+        producer.begin_transaction()
+        producer.produce("orders", b"open")
+        assert producer.flush(TIMEOUT) == 0
+
+    def interrupt() -> None:
+        with subprocess.Popen(west.link.command("--switch", "--execute"), stderr=subprocess.PIPE, text=True) as command:
+            assert any("The transaction of 'slow' is open" in line for line in command.stderr or ())
+            command.kill()
+
+    begin()
+    assert "the switch is taken back" in west.switch("--timeout", "1").stderr
+    interrupt()
+    assert "holds writes back" in run(binary(), "cluster", "status", "-b", east.address).stdout
+    assert "is taken back" in west.switch("--cancel").stdout
+    interrupt()
+    producer.commit_transaction(TIMEOUT)
+    assert (done := west.switch()).returncode == 0, done
+    begin()
+    assert "slow" in west.tool("transactions list") and "slow" not in east.tool("transactions list")
+    west.node.kill()
+    east.link.stop("orders", "--now")
+    assert east.write("orders", 1)
+    with pytest.raises(KafkaException):
+        producer.commit_transaction(5)
+
+
+def test_a_failover_fences_the_source_and_the_way_back_waits_for_a_member(sides: Sides) -> None:
+    east, west = sides
+    assert west.producer_id() > 1 << 48 > east.producer_id()
+    west.link.ask("--pause")
+    assert east.write("orders", 5)
+    with closing(Consumer(client(east.address, **{"group.id": "g", "enable.auto.commit": False}))) as member:
+        east.commit("g", "orders", 15)
+        member.subscribe(["orders"])
+        until("it is a member", lambda: member.poll(0.1) or member.assignment())
+        at = west.link.stop("orders", "--now")["partitions"][0]["stopped_at"]
+        until(
+            "the source is fenced",
+            lambda: "has taken over 1 topic" in run(binary(), "cluster", "status", "-b", east.address).stdout,
+        )
+        assert not east.write("orders", 1, seconds=2) and west.write("orders", 8)
+        assert "These topics take writes again: orders" in east.tool("cluster-mirrors --unfence --execute")
+        assert east.write("orders", 1)
+        east.link.configure("--create", SYNC)
+        east.mirror("orders", "--truncate")
+        until("the check names the group", lambda: "'g': It would skip records" in east.check().stdout)
+    until("the group is moved back", lambda: east.committed("g", "orders", 1) == [at])
+    until("nothing is due", lambda: east.check().returncode == 0)
+
+
+def test_offsets_go_both_ways_and_nothing_returns_from_its_copy(sides: Sides) -> None:
+    east, west = sides
+    west.create("local", 1)
+    assert west.write("local", 10) and east.register("gone") == 200
+    west.registry.ok("PUT", "/mode", {"mode": "READONLY"})
+    east.tool(f"acls --add {GRANT}")
+    east.tool("configs --alter --user app --add-config producer_byte_rate=5000")
+    everything = SYNC | {"mirror.topics.include": ".*", "mirror.schemas.enable": "true"}
+    west.link.configure("--alter", everything)
+    east.link.configure("--create", everything).until("local", "it arrives", lambda found: found[0]["lag"] == 0)
+    for topic in ("orders", "local"):
+        east.commit("g", topic, 7)
+    until("both offsets arrive", lambda: west.committed("g", "orders", 1) == west.committed("g", "local", 1) == [7])
+    west.await_rounds()
+    assert "User:app" in west.tool("acls --list") and "5000" in west.tool("configs --describe --user app")
+
+    # The west keeps its copies for now, and the east forgets what it has seen.
+    west.link.configure("--alter", {"mirror.sync.interval.ms": 3_600_000})
+    until("its first round ends", lambda: "topics" in west.link.ask("--describe")["mirrors"][0]["copier"]["parts"])
+    east.tool(f"acls --remove --force {GRANT}")
+    east.tool("configs --alter --user app --delete-config producer_byte_rate")
+    east.tool("consumer-groups --delete --group g")
+    for path in ("/subjects/gone", "/subjects/gone?permanent=true"):
+        assert east.registry.call("DELETE", path).status == 200
+    east.link.configure("--alter", {"mirror.sync.interval.ms": 101})
+    east.await_rounds()
+    assert not east.tool("consumer-groups --list").strip()
+    east.tool("topics --delete --topic orders")
+    east.await_rounds()
+    assert "orders" not in east.tool("topics --list") + east.tool("acls --list")
+    assert "5000" not in east.tool("configs --describe --user app")
+    assert east.registry.call("GET", "/subjects/gone/versions").status == 404
+    west.link.configure("--alter", SYNC)
+    west.await_rounds()
+    assert "User:app" not in west.tool("acls --list") and "5000" not in west.tool("configs --describe --user app")
+
+
+def test_a_used_topic_id_a_copied_denial_and_a_silent_source_are_named(sides: Sides) -> None:
+    east, west = sides
+    assert "franz-go" not in west.check().stdout
+    west.tool("topics --delete --topic orders")
+    west.mirror("orders")
+    assert "running clients of franz-go" in west.check().stdout
+    east.tool(f"acls --add {GRANT.replace('allow', 'deny')}")
+    west.await_rounds()
+    assert "denies User:app to write to orders" in run(*west.link.command("--stop")).stderr
+    assert east.write("orders", 1)
+    with socket.create_server(("127.0.0.1", 0)) as mute:
+        (file := west.directory / "mute").write_text(f"bootstrap.servers=127.0.0.1:{mute.getsockname()[1]}")
+        assert "warning" in run(*Link("mute", east, west).command("--create", "--mirror-config", str(file))).stderr
