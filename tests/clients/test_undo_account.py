@@ -37,7 +37,7 @@ def test_kafka_passes_over_the_kept_offsets_of_a_deleted_topic(tmp_path: Path) -
         until("they are in the log", lambda: any(b"vltava.undo:" in file.read_bytes() for file in logs))
         nodes.stop()
         nodes.start(KAFKA)
-        assert committed(other, "readers") == [5]
+        until("Kafka has loaded the offsets", lambda: committed(other, "readers") == [5])
         [group] = nodes.ask("OffsetFetch", 8, {"groups": [{"group_id": "readers", "topics": None}]})["groups"]
         assert [topic["name"] for topic in group["topics"]] == [other.name]
 
