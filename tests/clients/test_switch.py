@@ -137,6 +137,12 @@ def test_a_switch_checks_first_and_moves_schemas_and_permissions(sides: Sides) -
     assert [broker.port for broker in told.brokers.values()] == [west.app] and list(told.topics) == ["orders"]
     until("the events have the switch", lambda: "ended the topic's fence" in east.tool("events"))
     assert "raised the partitions" not in west.tool("events")
+    # Java's client still names the old cluster when it reaches the new one. 129 is REBOOTSTRAP_REQUIRED.
+    for software, cluster, code in ("java", east.cluster_id, 0), ("java", "x", 129), ("vltava", east.cluster_id, 129):
+        with closing(Connection(west.node.port)) as connection:
+            library = {"client_software_name": software, "client_software_version": "1"}
+            greeting = library | {"cluster_id": cluster, "node_id": next(iter(told.brokers))}
+            assert connection.ask("ApiVersions", 5, greeting)["error_code"] == code
     assert east.cluster_id in east.tool("cluster cluster-id")
     assert any(
         one["user"] == "User:app" and one["lastSentOn"]
