@@ -6,7 +6,7 @@ import shutil
 import socket
 import subprocess
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
@@ -111,6 +111,25 @@ def sides(tmp_path: Path) -> Iterator[Sides]:
 def test_running_clients_of_three_libraries_follow_a_switch_there_and_back(tmp_path: Path) -> None:
     with stage_in(tmp_path) as stage:
         move_clients(stage, switches=2, nodes=1)
+
+
+def test_members_that_commit_nothing_find_a_new_coordinator_with_the_old_node_id(sides: Sides) -> None:
+    east, west = sides
+    with ExitStack() as stack:
+        members = []
+        for protocol in ("classic", "consumer"):
+            settings = {"group.id": protocol, "group.protocol": protocol, "enable.auto.commit": False}
+            members.append(stack.enter_context(closing(Consumer(client(east.address, **settings)))))
+            members[-1].subscribe(["orders"])
+
+        def are_members(side: Side) -> bool:
+            for member in members:
+                member.poll(0.1)
+            return side.tool("consumer-groups --list --state").count("Stable") == 2
+
+        until("both have joined", lambda: are_members(east))
+        assert (done := west.switch()).returncode == 0, done
+        until("both have joined the new cluster", lambda: are_members(west))
 
 
 def test_a_switch_checks_first_and_moves_schemas_and_permissions(sides: Sides) -> None:

@@ -251,6 +251,7 @@ pub(super) fn session(kind: ListenerKind, principal: &str) -> Arc<Session> {
         is_on_behalf: false,
         watched: Default::default(),
         usage: Default::default(),
+        search: Default::default(),
     })
 }
 

@@ -124,6 +124,8 @@ pub struct Session {
     pub watched: Weak<tokio::net::TcpStream>,
     /// The counts of the client, from its first request after the login on.
     pub usage: OnceLock<Connected>,
+    /// The client's search for a coordinator, in a cluster that has taken part in a switch.
+    pub search: Mutex<super::moved::Search>,
 }
 
 /// Longer client ids are not kept between requests, in bytes.

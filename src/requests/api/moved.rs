@@ -17,8 +17,9 @@ use vltava_client::identity;
 use vltava_client::mirrors::questions;
 use vltava_metadata::switches;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::java::partition_for;
 use vltava_protocol::mirrors::questions::Question;
-use vltava_protocol::types::{NONE, NodeId};
+use vltava_protocol::types::{Millis, NONE, NodeId};
 use vltava_protocol::wire::api_key::ApiKey;
 use vltava_protocol::wire::codec::Reader;
 use vltava_protocol::wire::message::Request;
@@ -28,6 +29,10 @@ use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataRespons
 
 /// The longest wait for the other cluster. After it the connection is closed, and the client tries again.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// A client that has just started may ask for its coordinator several times within this time.
+const SEARCH_MIN_MS: Millis = 1_500;
+/// The longest pause within a search for a coordinator, and the time that a client gets to connect to the right one.
+const SEARCH_PAUSE_MS: Millis = 30_000;
 
 /// The answer for a client that is sent on; none if the request is served here.
 pub(super) fn send_on(
@@ -81,12 +86,47 @@ pub(super) fn send_on(
         _ => ErrorCode::NotCoordinator,
     };
     // Most clients keep a connection when its node id gets another address. librdkafka does not, and kcat would end.
-    let reconnects = software.contains("rdkafka") || software.starts_with("confluent-kafka");
     let answer = match injected::refuse_whole(call, reader, code)? {
-        Answer::Frame(outgoing) if !reconnects => Answer::Last(outgoing),
+        Answer::Frame(outgoing) if !is_librdkafka(software) => Answer::Last(outgoing),
         answer => answer,
     };
     Ok(Some(Box::pin(std::future::ready(answer))))
+}
+
+fn is_librdkafka(software: &str) -> bool {
+    software.contains("rdkafka") || software.starts_with("confluent-kafka")
+}
+
+/// A client's repeated questions for one coordinator.
+#[derive(Debug, Default)]
+pub struct Search {
+    key_hash: i32,
+    /// A question before this time belongs to the same search.
+    ends_at: Millis,
+    refused_from: Millis,
+}
+
+/// Whether a client must be told once that there is no coordinator for `key`.
+///
+/// librdkafka has a separate connection to its coordinator, and keeps that at the old address if the new coordinator
+/// has the same node id. It then asks again after each refusal there, until an error makes it forget the address.
+pub(super) fn is_stuck(call: &Call, key: &str) -> bool {
+    if !call.session.software.get().is_some_and(|(name, _)| is_librdkafka(name))
+        || switches::all(&call.context.image.load()).next().is_none()
+    {
+        return false;
+    }
+    let (now, mut search) = (call.context.clock.monotonic(), call.session.search.lock());
+    let key_hash = partition_for(key, i32::MAX as usize);
+    if search.key_hash != key_hash || now >= search.ends_at {
+        (search.key_hash, search.refused_from) = (key_hash, now + SEARCH_MIN_MS);
+    }
+    search.ends_at = now + SEARCH_PAUSE_MS;
+    let is_stuck = now >= search.refused_from;
+    if is_stuck {
+        search.refused_from = now + SEARCH_PAUSE_MS;
+    }
+    is_stuck
 }
 
 fn relay(asking: impl Future<Output = Option<Answer>> + 'static) -> Pending {
@@ -177,7 +217,7 @@ async fn coordinators(call: Call, link: String, request: FindCoordinatorRequest)
         *one = match other
             .brokers
             .get(&node_id)
-            .filter(|_| one.error_code == 0 && !denied.contains(&key))
+            .filter(|_| one.error_code == 0 && !denied.contains(&key) && !is_stuck(&call, &key))
         {
             Some((host, port)) => Coordinator {
                 key,

@@ -338,6 +338,7 @@ async fn serve(
         successor: OnceLock::new(),
         is_on_behalf: false,
         usage: OnceLock::new(),
+        search: Default::default(),
         watched: watched.as_ref().map(Arc::downgrade).unwrap_or_default(),
     });
     let settings =

@@ -109,6 +109,7 @@ pub(in crate::api) fn session(
         is_on_behalf: false,
         watched: call.session.watched.clone(),
         usage: Default::default(),
+        search: Default::default(),
     })
 }
 

@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 use crate::api::context::Call;
-use crate::api::{auto_create, dedup, permissions};
+use crate::api::{auto_create, dedup, moved, permissions};
 use vltava_metadata::topics::{PartitionRegistration, TopicImage};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java::partition_for;
@@ -101,7 +101,7 @@ async fn find(call: &Call, key_type: i8, key: String, topic: &mut Topic) -> Coor
     let leader =
         leader.and_then(|leader| image.cluster.alive_brokers().find(|broker| broker.id == leader));
     let found = leader.and_then(|leader| Some((leader, leader.endpoint(&call.session.listener)?)));
-    let Some((leader, endpoint)) = found else {
+    let Some((leader, endpoint)) = found.filter(|_| !moved::is_stuck(call, &key)) else {
         return nobody(key, ErrorCode::CoordinatorNotAvailable);
     };
     Coordinator {
