@@ -130,6 +130,9 @@ def test_members_that_commit_nothing_find_a_new_coordinator_with_the_old_node_id
         until("both have joined", lambda: are_members(east))
         assert (done := west.switch()).returncode == 0, done
         until("both have joined the new cluster", lambda: are_members(west))
+    with closing(Connection(east.node.port)) as connection:
+        asked = {"topics": [{"topic": "orders", "partitions": [{"partition": 0}]}]}
+        assert connection.ask("OffsetForLeaderEpoch", 2, asked)["topics"][0]["partitions"][0]["error_code"] == 6
 
 
 def test_a_switch_checks_first_and_moves_schemas_and_permissions(sides: Sides) -> None:

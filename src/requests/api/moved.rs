@@ -26,6 +26,10 @@ use vltava_protocol::wire::message::Request;
 use vltava_protocol::wire::messages::find_coordinator::{Coordinator, FindCoordinatorRequest};
 use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
 use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataResponseTopic};
+use vltava_protocol::wire::messages::offset_for_leader_epoch::{
+    EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
+    OffsetForLeaderTopicResult,
+};
 
 /// The longest wait for the other cluster. After it the connection is closed, and the client tries again.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
@@ -86,11 +90,34 @@ pub(super) fn send_on(
         _ => ErrorCode::NotCoordinator,
     };
     // Most clients keep a connection when its node id gets another address. librdkafka does not, and kcat would end.
-    let answer = match injected::refuse_whole(call, reader, code)? {
+    let answer = match call.api {
+        ApiKey::OffsetForLeaderEpoch => refuse_epochs(call, decode(call, reader.clone())?),
+        _ => injected::refuse_whole(call, reader, code)?,
+    };
+    let answer = match answer {
         Answer::Frame(outgoing) if !is_librdkafka(software) => Answer::Last(outgoing),
         answer => answer,
     };
     Ok(Some(Box::pin(std::future::ready(answer))))
+}
+
+/// If the connection were only closed, librdkafka would begin each new one with this request again.
+fn refuse_epochs(call: &Call, request: OffsetForLeaderEpochRequest) -> Answer {
+    let error_code = ErrorCode::NotLeaderOrFollower.code();
+    let topics = request.topics.into_iter().map(|topic| {
+        let refusals = topic.partitions.iter().map(|it| EpochEndOffset {
+            error_code,
+            partition: it.partition,
+            ..Default::default()
+        });
+        OffsetForLeaderTopicResult {
+            topic: topic.topic,
+            partitions: refusals.collect(),
+            ..Default::default()
+        }
+    });
+    let response = OffsetForLeaderEpochResponse { topics: topics.collect(), ..Default::default() };
+    frame::<OffsetForLeaderEpochRequest>(call.head(), &response)
 }
 
 fn is_librdkafka(software: &str) -> bool {
