@@ -63,6 +63,7 @@ fn mask(criterion: &mut Criterion) {
         let topic = MaskedTopic {
             name: "t",
             hidden: &hidden,
+            details: None,
             key_strategy: Strategy::Topic,
             value_strategy: Strategy::Topic,
         };

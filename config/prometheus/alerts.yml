@@ -374,6 +374,14 @@ groups:
           summary: "{{ $labels.instance }} is running out of room, files or connections"
           description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/conditions.md."
 
+      - alert: VltavaTenantRunsOut
+        expr: vltava_conditions{code="tenant-fills"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "A tenant is running out of its disk space on {{ $labels.instance }}"
+          description: "`vltava tenants` has the details. See {{ $labels.code }} in docs/conditions.md."
+
       - alert: VltavaNodeFails
         expr: vltava_conditions{code=~"disk-full|master-key-missing|other-history|second-quorum|logs-offline|coordinator-failed"} > 0
         for: 1m

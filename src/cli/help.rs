@@ -287,6 +287,7 @@ pub(super) const SIM: Program = Program::new("vltava sim",
                  are refused, controllers are erased or old, logs become strays."),
             opt("--mirrors", "Simulate two clusters that mirror a topic, stop the mirror and take the way back."),
             opt("--switches", "Simulate planned switches between two clusters, with two operators."),
+            opt("--hub", "Simulate a hub that renames the topic of another cluster, and tiers it."),
             opt("--plant NAME",
                 "Plant a mistake, in a debug build or one with the feature faults. The name all tries each mistake \
                  with up to --seeds seeds (default: 1000), prints the first that finds it, and exits with 1 if none \

@@ -66,6 +66,8 @@ the server
   undo [ACT]                       bring back deleted topics, records, offsets and ACLs, or erase them for good
   why QUESTION                     explain the state of a group, a partition or a permission, and what to do
   clients                          list the clients by what they cost, or the writers and readers of a topic
+  tenants                          show the disk space and the partitions of each tenant, beside its limits
+  export, plan, apply              keep topics, users, ACLs, quotas, rules and links in files
   tables                           list the Iceberg tables of topics, with their lag
   schemas …                        list, compare, check, register, export and import the schemas of a registry
   storage …                        format and inspect log directories

@@ -9,8 +9,8 @@ use super::help::SIM;
 use super::{complain, say};
 use vltava_runtime::faults::PLANTED;
 use vltava_simulator::{
-    Counts, Finding, Plan, find_planted, run as simulate, run_disaster, run_mirrors, run_switches,
-    run_tables, run_undo,
+    Counts, Finding, Plan, find_planted, run as simulate, run_disaster, run_hub, run_mirrors,
+    run_switches, run_tables, run_undo,
 };
 
 /// The number of seeds that `--plant all` tries for each deliberately injected bug.
@@ -25,6 +25,7 @@ struct Options {
     is_loud: bool,
     has_mirrors: bool,
     has_switches: bool,
+    has_hub: bool,
     only_disasters: bool,
     has_undo: bool,
     has_tables: bool,
@@ -42,6 +43,7 @@ impl Options {
         match (self.has_mirrors, self.only_disasters) {
             (true, _) => &[(run_mirrors, " --mirrors")],
             (_, true) => &[DISASTER],
+            _ if self.has_hub => &[(run_hub, " --hub")],
             _ if self.has_switches => &[(run_switches, " --switches")],
             _ if self.has_tables => &[(run_tables, " --tables")],
             _ if self.has_undo => &[(run_undo, " --undo"), DISASTER],
@@ -172,6 +174,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             "--steps" => options.steps = size(number()?),
             "--jobs" => options.jobs = size(number()?).clamp(1, 1_024),
             "--verbose" | "-v" => options.is_loud = true,
+            "--hub" => options.has_hub = true,
             "--switches" => options.has_switches = true,
             "--mirrors" => options.has_mirrors = true,
             "--tables" => options.has_tables = true,
@@ -192,13 +195,15 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
     let kinds = [
         options.has_mirrors,
         options.has_switches,
+        options.has_hub,
         options.only_disasters,
         options.has_undo,
         options.has_tables,
     ];
     if kinds.into_iter().filter(|is_chosen| *is_chosen).count() > 1 {
         return Err(
-            "--tables, --undo, --mirrors, --switches and --disasters exclude each other".to_owned()
+            "--tables, --undo, --mirrors, --switches, --hub and --disasters exclude each other"
+                .to_owned(),
         );
     }
     options.count = count.unwrap_or(if options.plants_all { SEEDS_FOR_EACH } else { 1 });

@@ -90,6 +90,8 @@ pub struct Cluster {
     report_unreachable: Option<ReportUnreachable>,
     /// Whether the nodes are controllers instead of brokers.
     is_of_controllers: bool,
+    /// The address of the node that gets the requests which any node could answer.
+    only: Option<String>,
     /// The connection to the controller that was last believed to be active.
     active_controller: Option<Arc<Connection>>,
 }
@@ -102,6 +104,7 @@ impl Cluster {
         // Keep an invalid bootstrap address as it is: the connection attempt reports it.
         let plain = |part: &str| Address::parse(part).map_or(part.to_owned(), |it| it.to_string());
         Self {
+            only: None,
             bootstrap: parts.map(plain).collect(),
             settings,
             deadline,
@@ -116,6 +119,11 @@ impl Cluster {
             is_of_controllers: false,
             active_controller: None,
         }
+    }
+
+    /// Sends the requests that any node could answer to the one at `address`; without one, to any node again.
+    pub fn ask_only(&mut self, address: Option<String>) {
+        self.only = address;
     }
 
     /// Treats the bootstrap addresses as controllers. [`Cluster::ask`] then asks the active one.
@@ -213,6 +221,9 @@ impl Cluster {
 
     /// A connection to any node. Retries until the deadline.
     pub async fn any(&mut self) -> Result<Arc<Connection>, ClientError> {
+        if let Some(address) = self.only.clone() {
+            return self.connect(&address).await;
+        }
         let mut pause = Pause::until(self.deadline);
         loop {
             let known = self.nodes.values().map(Node::address);

@@ -52,6 +52,7 @@ pub mod requests;
 mod security;
 pub mod survey;
 pub mod tables;
+pub mod tenants;
 pub mod traffic;
 pub mod undo;
 pub mod usage;

@@ -12,11 +12,13 @@ use crate::ClientError;
 use crate::connection::read_frame;
 use vltava_network::sasl::Login;
 use vltava_network::tls;
+use vltava_network::transport::Buffers;
 use vltava_network::transport::{Stream, Transport};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::split_authority;
 use vltava_protocol::wire::exchange;
 use vltava_protocol::wire::message::Request;
+use vltava_protocol::wire::messages::api_versions::ApiVersionsRequest;
 use vltava_protocol::wire::messages::sasl_authenticate::SaslAuthenticateRequest;
 use vltava_protocol::wire::messages::sasl_handshake::SaslHandshakeRequest;
 
@@ -44,6 +46,29 @@ pub struct Route {
     pub transport: Transport,
     /// The TLS and SASL settings of the connections.
     pub security: Security,
+}
+
+impl Route {
+    /// Opens a connection to a node of Vltava, and sends one request. Returns the bare connection with the response.
+    pub(crate) async fn open_with<R: Request>(
+        &self,
+        address: &str,
+        client_id: &str,
+        (request, version): (&R, i16),
+    ) -> Result<(Stream, R::Response), ClientError> {
+        let (stream, attempt) = self.transport.connect(address, Buffers::default()).await?;
+        let (mut stream, _) = self.security.protect(stream, address, client_id).await?;
+        let mut requests = FirstRequests { stream: &mut stream, client_id, next_id: 0 };
+        let greeting = ApiVersionsRequest {
+            client_software_name: crate::identity::SOFTWARE.to_owned(),
+            client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+            ..Default::default()
+        };
+        requests.ask(&greeting, 3).await?;
+        let response = requests.ask(request, version).await?;
+        attempt.answered();
+        Ok((stream, response))
+    }
 }
 
 impl fmt::Debug for Security {
@@ -90,7 +115,7 @@ impl Security {
         }
         let mut used_up_at = None;
         if let Some(login) = login {
-            let session_ms = SaslRequests { stream: &mut stream, client_id, next_id: 0 }
+            let session_ms = FirstRequests { stream: &mut stream, client_id, next_id: 0 }
                 .log_in(login, host)
                 .await?;
             let session =
@@ -102,14 +127,14 @@ impl Security {
     }
 }
 
-/// The request sequence of a SASL login.
-struct SaslRequests<'a> {
+/// The requests on a bare connection, one at a time, such as those of a SASL login.
+struct FirstRequests<'a> {
     stream: &'a mut Stream,
     client_id: &'a str,
     next_id: i32,
 }
 
-impl SaslRequests<'_> {
+impl FirstRequests<'_> {
     async fn ask<R: Request>(
         &mut self,
         request: &R,

@@ -212,6 +212,7 @@ accessors! {
     pub num_network_threads: i32 = "num.network.threads";
     pub metrics_series_max: i32 = "metrics.series.max";
     pub proxy_protocol_addresses: list = "proxy.protocol.addresses";
+    pub mirror_aws_hosts: list = "mirror.aws.hosts";
     pub proxy_protocol_listeners: list = "proxy.protocol.listeners";
     pub serving_threads: i32 = "serving.threads";
     pub undo_initial_window_ms: i64 = "undo.initial.window.ms";

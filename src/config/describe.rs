@@ -17,6 +17,7 @@ use crate::server::Config;
 use crate::strimzi;
 use crate::topic_rules;
 use crate::value::{self, Value};
+use vltava_protocol::tenants;
 
 /// The source of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -135,7 +136,7 @@ pub fn describe_broker_default(config: &Config) -> Vec<Entry> {
 
 fn broker_entry(config: &Config, name: &str) -> Entry {
     let key = keys::find_setting(name);
-    let is_rule = topic_rules::is_rule(name);
+    let is_rule = topic_rules::is_rule(name) || tenants::prefix_in(name).is_some();
     let kind = broker_kind(name);
     let names = keys::broker_synonyms(name, true);
     let is_from_vault =
@@ -158,7 +159,9 @@ fn broker_entry(config: &Config, name: &str) -> Entry {
 }
 
 fn broker_kind(name: &str) -> Option<Kind> {
-    let is_text = topic_rules::is_rule(name) || strimzi::is_public(name);
+    let is_text = topic_rules::is_rule(name)
+        || tenants::prefix_in(name).is_some()
+        || strimzi::is_public(name);
     keys::broker_kind(name).or(is_text.then_some(Kind::String))
 }
 

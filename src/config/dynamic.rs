@@ -17,6 +17,7 @@ use crate::topic_rules;
 use crate::value::{self, parse_list};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::java::Pattern;
+use vltava_protocol::tenants;
 use vltava_protocol::types::{list_entries, list_items};
 
 /// Settings by name.
@@ -123,6 +124,7 @@ fn check_each(settings: &Settings, per_broker: bool) -> Result<(), ApiError> {
     }
     for (name, text) in settings {
         topic_rules::validate(name, text, per_broker).map_err(invalid_request)?;
+        tenants::validate(name, text, per_broker).map_err(invalid_request)?;
         // Unknown names are allowed, as in Kafka: they may belong to a plug-in.
         let base = keys::listener_key(name).unwrap_or(name);
         if let Some(key) = keys::find_setting(base).or_else(|| keys::find(QUOTA, base)) {

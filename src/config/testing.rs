@@ -1,4 +1,4 @@
-//! Configurations for tests that need only a few settings.
+//! Configurations for tests and tools that need only a few settings.
 
 use crate::Config;
 

@@ -13,6 +13,7 @@ use crate::elections::NO_LEADER;
 use crate::lookups::has_uncordoned;
 use crate::machine::Machine;
 use crate::requests::{Decision, code_and_message};
+use crate::tenants::Room;
 use crate::undo::Stamp;
 use crate::{names, topic_rules};
 use vltava_config::topic_rules::Topic;
@@ -80,7 +81,7 @@ impl Machine {
         let mut last = Vec::new();
         // If a name appears twice, neither topic is created: it is unclear which one the client wants.
         let duplicates = duplicates(request);
-        let mut shown = DefaultConfigsCache::default();
+        let (mut shown, mut room) = (DefaultConfigsCache::default(), Room::of(self.image()));
         for topic in &request.topics {
             if duplicates.contains(topic.name.as_str()) {
                 continue;
@@ -90,7 +91,15 @@ impl Machine {
                 last.push(refused(&topic.name, &ApiError::new(ErrorCode::InvalidRequest, text)));
                 continue;
             }
-            match self.create_topic((topic, None), permits, stamp, &mut shown) {
+            let created = self.create_topic((topic, None), permits, stamp, &mut shown);
+            // A limit must not keep lost records from returning.
+            let created = created.and_then(|(result, new)| {
+                match topic.configs.iter().any(|it| it.name == UNDO_SOURCE) {
+                    true => Ok((result, new)),
+                    false => Ok((result, room.admit(self.image(), &topic.name, new)?)),
+                }
+            });
+            match created {
                 Ok((result, new)) => {
                     topics.push(result);
                     records.extend(new);
@@ -147,6 +156,7 @@ impl Machine {
         crate::switches::check_new_topic(self.image(), &topic.name)?;
         let mut overrides = overrides(topic)?;
         crate::tables::check_new(self.image(), &self.config, &topic.name, &overrides)?;
+        crate::masks::check_secret(&overrides)?;
         let source = match stamp {
             Some(stamp) => self.take_source(&topic.name, &mut overrides, stamp)?,
             None => None,

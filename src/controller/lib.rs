@@ -110,6 +110,7 @@ mod scram;
 mod support;
 mod switches;
 mod tables;
+mod tenants;
 mod timers;
 mod topic_configs;
 mod topics;

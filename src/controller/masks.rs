@@ -4,12 +4,17 @@ use crate::topic_configs::topic_change;
 use vltava_config::Config;
 use vltava_metadata::Image;
 use vltava_metadata::configs::ConfigMap;
-use vltava_metadata::masks::{self, MASKED_TAGS, tags_in};
+use vltava_metadata::masks::{
+    self, EXCEPT, KEY_TAG, MASKED_TAGS, PSEUDONYM_TAGS, SECRET, listed, tags_in,
+};
 use vltava_metadata::support;
 use vltava_protocol::acl::tag_resource;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_raft::events::VersionedRecord;
 use vltava_security::vocabulary::ResourceType as AclType;
+
+/// The schemas of a topic are searched once for each.
+const PSEUDONYM_TAGS_MAX: usize = 8;
 
 /// Checks the records that change the settings of one resource. `visible_tags`: see
 /// [`crate::requests::RequestContext::visible_tags`].
@@ -22,11 +27,12 @@ pub(crate) fn check_change(
     let Some((topic, before, after)) = topic_change(image, &records, masks::can_uncover) else {
         return Ok(records);
     };
-    // Other subjects may lack the tags.
-    let keeps_subjects = masks::strategies(&before) == masks::strategies(&after);
-    let lifted =
-        tags_in(&before).filter(|tag| !keeps_subjects || tags_in(&after).all(|it| it != *tag));
-    let mut needed = lifted.map(|tag| tag_resource(tag, topic));
+    check_details(image, config, &after)?;
+    let mut lifted = masks::lifted(&before, &after);
+    if masks::changes_pseudonyms(&before, &after) {
+        lifted.extend(listed(&after, PSEUDONYM_TAGS));
+    }
+    let mut needed = lifted.into_iter().map(|tag| tag_resource(tag, topic));
     if let Some(name) = needed.find(|name| !visible_tags.contains(name)) {
         let why = format!("This change would uncover masked fields, and needs Read on {name}.");
         return Err(ApiError::new(ErrorCode::TopicAuthorizationFailed, why));
@@ -44,6 +50,7 @@ pub(crate) fn check_new(
     topic: &str,
     settings: &ConfigMap,
 ) -> Result<(), ApiError> {
+    check_details(image, config, settings)?;
     if tags_in(settings).next().is_none() {
         return Ok(());
     }
@@ -72,4 +79,54 @@ pub(crate) fn check_new(
         return Ok(());
     };
     Err(ApiError::new(ErrorCode::InvalidConfig, format!("{MASKED_TAGS} cannot be set: {why}")))
+}
+
+fn check_details(image: &Image, config: &Config, settings: &ConfigMap) -> Result<(), ApiError> {
+    let outside = |inner, outer| {
+        listed(settings, inner).iter().any(|it| !listed(settings, outer).contains(it))
+    };
+    let is_part = |item: &str| match item.strip_suffix(".*").unwrap_or(item) {
+        "none" | "key" | "value" => true,
+        "header" => item != "header",
+        path => {
+            ["key.", "value.", "header."].iter().any(|it| path.starts_with(it))
+                && !path.contains('*')
+        }
+    };
+    let why = if outside(PSEUDONYM_TAGS, MASKED_TAGS) {
+        format!("Each of {PSEUDONYM_TAGS} must be in {MASKED_TAGS} too.")
+    } else if outside(KEY_TAG, PSEUDONYM_TAGS) || listed(settings, KEY_TAG).len() > 1 {
+        format!("{KEY_TAG} must be one of {PSEUDONYM_TAGS}.")
+    } else if listed(settings, PSEUDONYM_TAGS).len() > PSEUDONYM_TAGS_MAX {
+        format!("{PSEUDONYM_TAGS} may have {PSEUDONYM_TAGS_MAX} tags.")
+    } else if !masks::has_details(settings) {
+        return Ok(());
+    } else if tags_in(settings).next().is_none() {
+        format!(
+            "{EXCEPT} needs {MASKED_TAGS}: the permission for these tags says who gets everything."
+        )
+    } else if let Some(item) = listed(settings, EXCEPT).into_iter().find(|item| !is_part(item)) {
+        format!(
+            "{EXCEPT} cannot have '{item}'. Write key, value.FIELD, value.FIELD.*, header.NAME, or none."
+        )
+    } else if let Some(node) = support::PSEUDONYMS.node_without(image, config) {
+        format!(
+            "{EXCEPT} and {PSEUDONYM_TAGS} cannot be set: {node} runs {}.",
+            support::PSEUDONYMS.lacked_by
+        )
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::new(ErrorCode::InvalidConfig, why))
+}
+
+/// Refuses a secret for a new topic. Its creator's rights to tags are not known, and it could hash any guess.
+pub(crate) fn check_secret(settings: &ConfigMap) -> Result<(), ApiError> {
+    match listed(settings, SECRET).is_empty() {
+        true => Ok(()),
+        false => {
+            let why = format!("{SECRET} can only be set on a topic that exists.");
+            Err(ApiError::new(ErrorCode::InvalidConfig, why))
+        }
+    }
 }

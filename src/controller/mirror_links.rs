@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use crate::mirror_settings::check_effect;
-use crate::mirrors::{Decided, invalid, no_link, refused, set};
+use crate::mirrors::{Decided, invalid, no_link, number, refused, set};
 use crate::names;
-use vltava_metadata::{Image, mirrors, switches};
+use vltava_config::{Config, validate_topic_values};
+use vltava_metadata::{Image, mirrors, support, switches};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::mirrors::ACTION;
 use vltava_protocol::mirrors::link::Link;
@@ -17,7 +18,12 @@ const LINKS_MAX: usize = 100;
 /// The longest entry about a copy: its fingerprint, and the ids of two clusters.
 const COPY_BYTES_MAX: usize = 500;
 
-pub(super) fn decide_link(image: &Image, resource: &AlterConfigsResource, action: &str) -> Decided {
+pub(super) fn decide_link(
+    image: &Image,
+    config: &Config,
+    resource: &AlterConfigsResource,
+    action: &str,
+) -> Decided {
     let name = resource.resource_name.as_str();
     names::validate(name)
         .map_err(|_| invalid("The name must follow the rules for topic names."))?;
@@ -38,27 +44,22 @@ pub(super) fn decide_link(image: &Image, resource: &AlterConfigsResource, action
         };
     }
     if action == "delete" {
-        let is_live = |mirror: &Mirror| mirror.link == name && mirror.phase != Phase::Stopped;
-        if let Some((topic, _)) = mirrors::mirrors(image).find(|(_, mirror)| is_live(mirror)) {
-            let topic = &topic.name;
-            return Err(refused(format!("'{name}' still mirrors topic '{topic}': stop it first.")));
-        }
-        let is_used = |switch: Switch| switch.link == name;
-        if switches::under_way(image)
-            .map(|it| it.1)
-            .into_iter()
-            .chain(switches::moved(image))
-            .any(is_used)
-        {
-            return Err(refused(format!("A switch needs '{name}': see --switch, or --unfence.")));
-        }
+        check_unused(image, name)?;
         after.settings.clear();
     } else {
         let given: Vec<_> = resource.configs.iter().map(|config| config.name.as_str()).collect();
         let change = || before.as_ref().map_or(Ok(()), |before| after.check_change(before, &given));
         let checked = after.check().and_then(|()| check_effect(&after, before.as_ref()));
-        let checked = checked.and_then(|()| change());
+        let of_topics =
+            after.topic_settings().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        let checked =
+            checked.and_then(|()| change()).and_then(|()| validate_topic_values(&of_topics));
         checked.map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;
+    }
+    if after.is_of_platforms()
+        && let Some(node) = support::LINKS.node_without(image, config)
+    {
+        return Err(refused(format!("These settings need a later release on {node}.")));
     }
     if action == "create" && before.as_ref().is_some_and(|before| *before != after) {
         let text = format!("The cluster mirror '{name}' exists already.");
@@ -79,6 +80,19 @@ pub(super) fn decide_link(image: &Image, resource: &AlterConfigsResource, action
         .collect())
 }
 
+fn check_unused(image: &Image, name: &str) -> Result<(), ApiError> {
+    let is_live = |mirror: &Mirror| mirror.link == name && mirror.phase != Phase::Stopped;
+    if let Some((topic, _)) = mirrors::mirrors(image).find(|(_, mirror)| is_live(mirror)) {
+        let topic = &topic.name;
+        return Err(refused(format!("'{name}' still mirrors topic '{topic}': stop it first.")));
+    }
+    let under_way = switches::under_way(image).map(|it| it.1);
+    if under_way.into_iter().chain(switches::moved(image)).any(|it: Switch| it.link == name) {
+        return Err(refused(format!("A switch needs '{name}': see --switch, or --unfence.")));
+    }
+    Ok(())
+}
+
 /// Stores or removes the origins that the sync of a link reports.
 pub(super) fn note_copies(image: &Image, resource: &AlterConfigsResource) -> Decided {
     let link = resource.resource_name.as_str();
@@ -90,4 +104,17 @@ pub(super) fn note_copies(image: &Image, resource: &AlterConfigsResource) -> Dec
         }
     });
     each.collect()
+}
+
+/// Stores the fingerprint of a secret for pseudonyms, unless it has one.
+pub(super) fn note_secret(image: &Image, resource: &AlterConfigsResource) -> Decided {
+    let (key, fingerprint) =
+        (mirrors::secret_key(&resource.resource_name), number::<u64>(resource, "fingerprint")?);
+    match image.configs.copies().contains_key(&key) {
+        true => Ok(Vec::new()),
+        false if key.len() > COPY_BYTES_MAX => {
+            Err(invalid("The name of the master key is too long."))
+        }
+        false => Ok(vec![set(key, Some(fingerprint.to_string()))]),
+    }
 }

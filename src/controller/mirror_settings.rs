@@ -23,7 +23,8 @@ const OF_TLS: [&str; 15] = [
     "truststore.type",
 ];
 /// The settings that a SASL login reads, after `sasl.`.
-const OF_LOGIN: [&str; 28] = [
+const OF_LOGIN: [&str; 29] = [
+    "client.callback.handler.class",
     "jaas.config",
     "kerberos.min.time.before.relogin",
     "kerberos.service.name",

@@ -15,8 +15,9 @@ use std::sync::Arc;
 
 use crate::configs;
 use crate::machine::Machine;
-use crate::mirror_links::{decide_link, note_copies};
+use crate::mirror_links::{decide_link, note_copies, note_secret};
 use crate::requests::{Decision, code_and_message};
+use crate::tenants::Room;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::features::ELR_VERSION;
 use vltava_metadata::topics::{PartitionRegistration, TopicImage};
@@ -50,8 +51,8 @@ const RECORDS_MAX: usize = 10_000;
 const CLUSTER_ID_BYTES_MAX: usize = 1_000;
 /// The highest leader epoch that a mirror may set. Leaves room for later elections.
 const EPOCH_MAX: LeaderEpoch = LeaderEpoch::MAX / 2;
-/// The settings that no mirrored topic may switch on: they keep part of the log outside its replicas.
-const EXCLUDED: [&str; 2] = ["remote.storage.enable", "diskless.enable"];
+/// The settings that no mirrored topic may switch on: they keep new records outside its replicas.
+const EXCLUDED: [&str; 1] = ["diskless.enable"];
 
 pub(super) fn invalid(text: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, text)
@@ -171,7 +172,9 @@ fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) ->
         ("stop", Mirroring | Paused | Draining) => after.phase = Draining,
         ("stop-now", Mirroring | Paused | Draining) => {
             after.phase = Sealing;
-            after.handover = is_on(entry_of(resource, FENCE)).then_some(Handover::FenceDue);
+            // A topic with another name does not take the place of its source.
+            let fences = is_on(entry_of(resource, FENCE)) && before.source_name.is_none();
+            after.handover = fences.then_some(Handover::FenceDue);
             records.extend(switch.map(crate::switches::give_up));
         }
         ("stop" | "stop-now", Sealing | Stopped) => {}
@@ -273,12 +276,16 @@ impl Machine {
         };
         let (are_reports, are_topics) = (are(REPORT, REPORTS_MAX), are(TOPIC, TOPICS_MAX));
         let (mut records, mut responses, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut room = Room::of(self.image());
         for resource in all {
             let fits = all.len() == 1 || are_reports || are_topics && records.len() < RECORDS_MAX;
             // Two new topics whose names differ only in `.` and `_` would collide.
             let is_first = seen.insert(resource.resource_name.replace('.', "_"))
                 && entry_of(resource, "new.id").is_none_or(|id| seen.insert(format!("id {id}")));
             let decided = match fits && is_first {
+                true if entry_of(resource, ACTION) == Some("start") => self
+                    .decide_mirror(resource, permits)
+                    .and_then(|new| room.admit(self.image(), &resource.resource_name, new)),
                 true => self.decide_mirror(resource, permits),
                 false => Err(invalid(SEND_ALONE)),
             };
@@ -303,11 +310,12 @@ impl Machine {
         let action = entry_of(resource, ACTION).unwrap_or_default();
         match resource.resource_type {
             LINK => {
-                let mut records = decide_link(self.image(), resource, action)?;
+                let mut records = decide_link(self.image(), &self.config, resource, action)?;
                 records.extend(self.own_producer_ids());
                 Ok(records)
             }
             REPORT if action == "copies" => note_copies(self.image(), resource),
+            REPORT if action == "secret" => note_secret(self.image(), resource),
             SWITCH if action == "unfence" => Ok(self.stand_alone()),
             SWITCH if action == "coordinators" => self.raise_coordinators(resource),
             SWITCH => self.decide_switch(resource),
@@ -327,7 +335,11 @@ impl Machine {
         let may_cut = is_on(entry_of(resource, TRUNCATE));
         let mirror =
             Mirror { phase: Phase::Mirroring, may_cut, is_in_order: false, handover: None, ..plan };
-        mirrors::link(self.image(), &mirror.link).ok_or_else(|| no_link(&mirror.link))?;
+        let link =
+            mirrors::link(self.image(), &mirror.link).ok_or_else(|| no_link(&mirror.link))?;
+        if link.prefix().is_some() != mirror.source_name.is_some() {
+            return Err(just_changed(name));
+        }
         if mirror.source_cluster.len() > CLUSTER_ID_BYTES_MAX {
             return Err(invalid("The source's cluster id is too long."));
         }

@@ -154,7 +154,13 @@ impl Machine {
         match next.stage {
             Stage::Awaiting | Stage::Leaving => {
                 self.check_nodes()?;
-                mirrors::link(image, &next.link).ok_or_else(|| no_link(&next.link))?;
+                let link = mirrors::link(image, &next.link).ok_or_else(|| no_link(&next.link))?;
+                if link.prefix().is_some() || link.is_offer() {
+                    return Err(refused(format!(
+                        "No client can move over the cluster mirror '{}'.",
+                        link.name
+                    )));
+                }
                 if switches::under_way(image).is_some()
                     || switches::fences(image).any(|(_, it)| it.serial > 0)
                 {

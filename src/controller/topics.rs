@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::create_topics::{NewPartition, PARTITIONS_PER_REQUEST_MAX, all_fenced};
 use crate::machine::Machine;
 use crate::requests::{Decision, code_and_message, explained};
+use crate::tenants::Room;
 use crate::topic_rules::check_partition_count;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{TopicId, Uuid};
@@ -108,14 +109,16 @@ impl Machine {
         let duplicate = ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
         let mut results: Vec<CreatePartitionsTopicResult> =
             duplicates.iter().map(|name| grown(name, &Err(duplicate.clone()))).collect();
-        let mut records = Vec::new();
+        let (mut records, mut room) = (Vec::new(), Room::of(self.image()));
         for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str()))
         {
             let allowed = crate::mirrors::check_growth(self.image(), &topic.name).and_then(|()| {
                 check_partition_count(self.image(), &self.config, &topic.name, topic.count)
             });
-            let result =
-                allowed.and_then(|()| self.grow(topic, permits)).map(|new| records.extend(new));
+            let result = allowed
+                .and_then(|()| self.grow(topic, permits))
+                .and_then(|new| room.admit(self.image(), &topic.name, new))
+                .map(|new| records.extend(new));
             results.push(grown(&topic.name, &result));
         }
         if request.validate_only {

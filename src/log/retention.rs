@@ -181,6 +181,18 @@ impl Log {
         self.remove_due(Millis::MAX).map(drop)
     }
 
+    /// Removes the segments whose records are all deleted, without waiting for the next round of retention.
+    pub fn drop_deleted(&mut self, now: Millis) -> Result<(), Error> {
+        self.check_usable()?;
+        let (start, end) = (self.view.removals().explained_start, self.log_end_offset());
+        if self.replacing {
+            return Ok(());
+        }
+        self.delete_front(now, &mut Retained::default(), |_, next| {
+            Ok(next.map_or(end, |next| next.base_offset()) <= start)
+        })
+    }
+
     /// The tiering settings, if the log's segments are being uploaded.
     fn copying(&self) -> Option<TierSettings> {
         self.settings.tier.filter(|tier| tier.is_copying)
@@ -250,7 +262,12 @@ impl Log {
         if is_copying {
             let start = self.log_start_offset();
             let ends = segments.iter().skip(1).take(count).map(|next| next.base_offset());
-            count = ends.take_while(|end| *end <= start || self.is_copied_up_to(*end)).count();
+            let keeps_last = self.copying().is_some_and(|tier| tier.keeps_last_batch);
+            let last = segments.iter().rfind(|it| keeps_last && it.size() > 0);
+            let kept_from = last.map_or(Offset::MAX, |it| it.base_offset());
+            count = ends
+                .take_while(|end| *end <= start || *end <= kept_from && self.is_copied_up_to(*end))
+                .count();
         }
         // While older segments wait for their upload, rolling more would only make more small objects.
         if is_active_due && count + 1 >= segments.len() {

@@ -77,6 +77,8 @@ pub struct TierSettings {
     pub local_retention_ms: Millis,
     /// `local.retention.bytes`, resolved: uploaded segments beyond this many bytes are deleted locally.
     pub local_retention_bytes: i64,
+    /// Whether the last batch stays on the disk. A mirror compares it with its source's.
+    pub keeps_last_batch: bool,
 }
 
 impl Default for LogSettings {

@@ -55,6 +55,7 @@ pub mod store;
 pub mod support;
 pub mod switches;
 pub mod tables;
+pub mod tenants;
 pub mod topics;
 pub mod undo;
 pub mod unreadable;

@@ -10,6 +10,47 @@ use vltava_protocol::types::{Millis, list_items};
 /// The setting of topics that names the tags whose fields only some may read.
 pub const MASKED_TAGS: &str = "masked.tags";
 
+/// The setting that lists all that readers of masked records get.
+pub const EXCEPT: &str = "masked.except";
+/// The setting that names the masked tags whose fields become pseudonyms.
+pub const PSEUDONYM_TAGS: &str = "pseudonym.tags";
+/// The setting that gives one of these tags to keys without a schema.
+pub const KEY_TAG: &str = "pseudonym.key.tag";
+/// The setting that says whether such keys are numbers.
+pub const KEY_TYPE: &str = "pseudonym.key.type";
+/// The setting that names the master key for pseudonyms.
+pub const SECRET: &str = "pseudonym.secret";
+/// The settings that say how a topic with masked tags is masked.
+pub const DETAILS: [&str; 5] = [EXCEPT, PSEUDONYM_TAGS, KEY_TAG, KEY_TYPE, SECRET];
+
+/// The items of one of these settings.
+pub fn listed<'a>(settings: &'a ConfigMap, key: &str) -> Vec<&'a str> {
+    list_items(settings.get(key).map_or("", String::as_str)).collect()
+}
+
+/// Whether a topic has pseudonyms, or lists what its readers get.
+pub fn has_details(settings: &ConfigMap) -> bool {
+    [EXCEPT, PSEUDONYM_TAGS].iter().any(|key| !listed(settings, key).is_empty())
+}
+
+/// Whether a change makes other pseudonyms than before. Who may do that can hash any guess.
+pub fn changes_pseudonyms(before: &ConfigMap, after: &ConfigMap) -> bool {
+    !listed(after, SECRET).is_empty()
+        && DETAILS.iter().any(|key| *key != EXCEPT && listed(before, key) != listed(after, key))
+}
+
+/// The tags whose readers a change of settings may show more than before.
+pub fn lifted<'a>(before: &'a ConfigMap, after: &ConfigMap) -> Vec<&'a str> {
+    let (shown, key_tag) = (listed(before, EXCEPT), listed(before, KEY_TAG));
+    let is_new = |item: &&str| *item != "none" && !shown.contains(item);
+    // Other subjects may lack the tags.
+    let lifts_all = strategies(before) != strategies(after)
+        || !shown.is_empty()
+            && (listed(after, EXCEPT).is_empty() || listed(after, EXCEPT).iter().any(is_new))
+        || !key_tag.is_empty() && key_tag != listed(after, KEY_TAG);
+    tags_in(before).filter(|tag| lifts_all || tags_in(after).all(|it| it != *tag)).collect()
+}
+
 /// The tags in a topic's settings.
 pub fn tags_in(settings: &ConfigMap) -> impl Iterator<Item = &str> + Clone {
     list_items(settings.get(MASKED_TAGS).map_or("", String::as_str))
@@ -47,7 +88,10 @@ pub fn guarded_topics(image: &Image, since: Millis) -> Vec<(String, ConfigMap)> 
 
 /// Whether a change of this setting can uncover fields: it names the tags, or the subjects that have them.
 pub fn can_uncover(key: &str) -> bool {
-    key == MASKED_TAGS || key == UNMASKED_TAGS || key.ends_with(".subject.name.strategy")
+    key == MASKED_TAGS
+        || DETAILS.contains(&key)
+        || key == UNMASKED_TAGS
+        || key.ends_with(".subject.name.strategy")
 }
 
 /// The rules for the subjects of keys and of values. They count also where schema ids are not validated.

@@ -8,6 +8,7 @@
 //! vltava.mirror:partition:<topic id>:<number>:cut
 //! vltava.mirror:copy:<link>:<part of the sync>:<fingerprint>   where an ACL, a quota or a schema comes from
 //! vltava.mirror:retired:<topic id>                            a deleted topic had the id of its source
+//! vltava.mirror:secret:<master key>                           the fingerprint of a secret for pseudonyms
 //! ```
 
 use std::collections::BTreeMap;
@@ -18,14 +19,19 @@ use crate::topics::TopicImage;
 use vltava_protocol::extensions::setting::MIRROR;
 use vltava_protocol::mirrors::link::Link;
 use vltava_protocol::mirrors::state::{Handover, Mirror, Phase, Stored};
-use vltava_protocol::types::{Offset, PartitionId, TopicId};
+use vltava_protocol::types::{Offset, PartitionId, TopicId, TopicIdPartition};
 
 /// The producer ids of a linked cluster begin at a random number above this one, so that no two clusters share any.
 pub const LINKED_PRODUCER_IDS: i64 = 1 << 48;
 
 /// Whether the cluster has a link, or anything that a link has left.
 pub fn is_linked(image: &Image) -> bool {
-    under(image, MIRROR.to_owned()).next().is_some()
+    under(image, MIRROR.to_owned()).any(|(key, _)| !key.starts_with("secret:"))
+}
+
+/// The metadata key of the fingerprint that the master key `name` had when it first made pseudonyms.
+pub fn secret_key(name: &str) -> String {
+    format!("{MIRROR}secret:{name}")
 }
 
 /// The beginning of the keys that tell where the copies of a link come from.
@@ -158,4 +164,10 @@ pub fn stored(image: &Image, id: TopicId, partition: PartitionId) -> Stored {
 pub fn all_stored(image: &Image, topic: &TopicImage) -> Vec<(PartitionId, Stored)> {
     let state = |(partition, _)| (partition, stored(image, topic.id, partition));
     topic.partitions.iter().map(state).collect()
+}
+
+/// Whether a truncation of the partition is under way, or waits for an operator's consent.
+pub fn may_be_cut(image: &Image, id: TopicIdPartition) -> bool {
+    let stored = stored(image, id.topic_id, id.partition);
+    stored.keep.or(stored.proposed).is_some()
 }

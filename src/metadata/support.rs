@@ -11,6 +11,8 @@ use crate::own_settings::{self, ENCRYPTION_KEY};
 use crate::{features, masks, mirrors, switches, tables};
 use vltava_config::{Config, DISKLESS_ENABLE, is_true, master_key};
 use vltava_protocol::extensions::feature;
+use vltava_protocol::mirrors::link::Link;
+use vltava_protocol::tenants;
 use vltava_protocol::types::NodeId;
 
 /// The levels of each of our features. None is ever finalized, so 0 must be among them.
@@ -46,6 +48,8 @@ pub enum Usage {
     Mirror,
     /// A switch is under way, a topic is fenced, or the clients are sent on.
     Switch,
+    /// A link renames topics, gives them settings, or is opened by its source.
+    Link,
     /// An ACL denies something to a group or a role.
     GroupDenial,
     /// It is used wherever the nodes have it.
@@ -137,6 +141,38 @@ pub const MASKS: Ability = Ability {
     remedy: "take Read on the topic from those who may not see the fields, and delete masked.tags",
 };
 
+/// Pseudonyms, and lists of what readers get.
+pub const PSEUDONYMS: Ability = Ability {
+    name: "pseudonyms",
+    feature: feature::PLATFORMS,
+    lacked_by: SWITCH.lacked_by,
+    usage: Usage::Topic(masks::has_details),
+    rule: Rule::RefusesNodes,
+    harm: "makes no pseudonyms, and would show keys, headers and unlisted fields",
+    remedy: "take Read on the topic from those who may not see them, and delete masked.except and pseudonym.*",
+};
+
+/// Links that rename topics, give them settings, or are opened by their source.
+pub const LINKS: Ability = Ability {
+    name: "link",
+    feature: feature::PLATFORMS,
+    lacked_by: SWITCH.lacked_by,
+    usage: Usage::Link,
+    rule: Rule::RefusesNodes,
+    harm: "knows no link that renames topics, gives them settings, or is opened by its source",
+    remedy: "stop the link's topics, and delete it",
+};
+
+const TENANTS: Ability = Ability {
+    name: "tenants",
+    feature: feature::PLATFORMS,
+    lacked_by: SWITCH.lacked_by,
+    usage: Usage::Topic(|settings| settings.keys().any(|key| tenants::prefix_in(key).is_some())),
+    rule: Rule::Warns,
+    harm: "holds no tenant to its limits of disk and partitions",
+    remedy: "delete quota.disk.* and quota.partitions.* from the settings of all brokers",
+};
+
 /// ACLs for groups and roles.
 pub const GROUPS: Ability = Ability {
     name: "groups",
@@ -216,13 +252,16 @@ pub const COMPARISON: Ability = Ability {
 };
 
 /// All abilities.
-pub const ALL: [&Ability; 13] = [
+pub const ALL: [&Ability; 16] = [
     &ENCRYPTION,
     &MIRRORS,
     &SWITCH,
     &VALIDATION,
     &DISKLESS,
     &MASKS,
+    &PSEUDONYMS,
+    &LINKS,
+    &TENANTS,
     &GROUPS,
     &QUEUES,
     &TABLES,
@@ -240,6 +279,7 @@ pub fn registered(config: &Config) -> impl Iterator<Item = (&'static str, Versio
         (feature::UNDO, true),
         (feature::STREAM, true),
         (feature::SWITCH, true),
+        (feature::PLATFORMS, true),
         (feature::COMPARISON, true),
         (feature::GROUPS, config.authorizer_groups_enable()),
         (feature::MASKS, config.has_authorizer()),
@@ -316,6 +356,10 @@ impl Ability {
                 Some(format!("group '{}'", first(ResourceType::GROUP, needs)?.escape_debug()))
             }
             Usage::Mirror => Some(format!("topic '{}'", mirrors::any_mirrored(image)?)),
+            Usage::Link => {
+                let link = mirrors::links(image).into_iter().find(Link::is_of_platforms)?;
+                Some(format!("the cluster mirror '{}'", link.name))
+            }
             Usage::Switch => match switches::fences(image).next() {
                 Some((topic, _)) => Some(format!("topic '{}'", topic.name)),
                 None => {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::{Mirrors, dispatching, link_coordinator, settling};
+use crate::{Mirrors, dispatching, link_coordinator, offering, settling};
 use vltava_metadata::mirrors;
 use vltava_protocol::mirrors::link::Link;
 use vltava_requests::api::context::Context;
@@ -23,7 +23,7 @@ pub(super) async fn watch_over(tasks: &mut JoinSet<()>) {
 /// The work of the actor: runs the tasks of all links on this broker.
 pub async fn run(context: Arc<Context>) {
     let (mut shown, mut tasks) = (context.shown.subscribe(), JoinSet::new());
-    let mut running: BTreeMap<String, (Link, [AbortHandle; 2])> = BTreeMap::new();
+    let mut running: BTreeMap<String, (Link, Vec<AbortHandle>)> = BTreeMap::new();
     tasks.spawn_local(relayed(settling::run(context.clone())));
     loop {
         follow(&context, &mut running, &mut tasks);
@@ -37,19 +37,26 @@ pub async fn run(context: Arc<Context>) {
 
 fn follow(
     context: &Arc<Context>,
-    running: &mut BTreeMap<String, (Link, [AbortHandle; 2])>,
+    running: &mut BTreeMap<String, (Link, Vec<AbortHandle>)>,
     tasks: &mut JoinSet<()>,
 ) {
     let image = context.image();
     let links = mirrors::links(&image);
     running.retain(|_, (link, handles)| {
         let stays = links.contains(link);
-        handles.iter().filter(|_| !stays).for_each(AbortHandle::abort);
+        if !stays {
+            handles.iter().for_each(AbortHandle::abort);
+            Mirrors::of(context).offers.lock().remove(&link.name);
+        }
         stays
     });
     for link in links {
         running.entry(link.name.clone()).or_insert_with(|| {
-            let handles = [
+            if link.is_offer() {
+                let task = tasks.spawn_local(relayed(offering::run(context.clone(), link.clone())));
+                return (link, vec![task]);
+            }
+            let handles = vec![
                 tasks.spawn_local(relayed(dispatching::run(context.clone(), link.clone()))),
                 tasks.spawn_local(relayed(link_coordinator::run(context.clone(), link.clone()))),
             ];

@@ -41,7 +41,7 @@ pub(super) fn no_batch(offset: Offset) -> Halt {
 }
 
 fn target(job: &Job) -> Target<'_> {
-    Target::from(&job.led.replica.name).in_epoch(job.source_epoch)
+    Target::new(job.led.source_name(), job.led.replica.id.partition).in_epoch(job.source_epoch)
 }
 
 /// Asks the source for the offset at `time`, with ListOffsets.
@@ -87,7 +87,7 @@ pub(super) async fn batches(
     mut see: impl FnMut(usize, Result<Batch<'_>, i16>),
 ) -> Result<(), ClientError> {
     let place =
-        |it: &Wanted<'_>| (it.job.led.replica.name.topic.clone(), it.job.led.replica.id.partition);
+        |it: &Wanted<'_>| (it.job.led.source_name().to_owned(), it.job.led.replica.id.partition);
     let mut open = wanted.iter().map(place).zip(0..).collect_map();
     // Repeats the fetch for the remaining partitions. Each response has at least one batch, however large.
     while !open.is_empty() {

@@ -144,15 +144,17 @@ pub(super) fn likeness(ours: &Batch<'_>, theirs: &Batch<'_>, has_masks: bool) ->
 
 /// The hashes of one record.
 struct Digest {
-    /// Of the timestamp, the key and the producer's headers.
-    rest: u64,
+    timestamp: i64,
+    /// Of the key and the producer's headers; none if a mask has changed these too.
+    rest: Option<u64>,
     /// None for a masked record.
     value: Option<u64>,
 }
 
 impl Digest {
     fn matches(&self, other: &Self) -> bool {
-        self.rest == other.rest && self.value.zip(other.value).is_none_or(|(one, two)| one == two)
+        let both = [self.rest.zip(other.rest), self.value.zip(other.value)];
+        self.timestamp == other.timestamp && both.into_iter().flatten().all(|(one, two)| one == two)
     }
 }
 
@@ -161,13 +163,17 @@ fn digests(batch: &Batch<'_>) -> Result<BTreeMap<Offset, Digest>, RecordsError> 
     let (payload, mut all) = (batch.payload(UNPACKED_MAX)?, BTreeMap::new());
     for record in payload.records() {
         let (record, mut hasher) = (record?, DefaultHasher::new());
-        (record.timestamp, record.key).hash(&mut hasher);
+        record.key.hash(&mut hasher);
         let headers = record.headers.filter(|header| header.key != MASKED.as_bytes());
         headers.for_each(|header| (header.key, header.value).hash(&mut hasher));
-        let rest = hasher.finish();
+        let mut marks = record
+            .headers
+            .filter(|header| header.key == MASKED.as_bytes())
+            .filter_map(|it| it.value);
+        let rest = marks.all(|mark| !mark.starts_with(b"record")).then(|| hasher.finish());
         record.value.hash(&mut hasher);
         let value = (!is_masked(&record)).then(|| hasher.finish());
-        all.insert(record.offset, Digest { rest, value });
+        all.insert(record.offset, Digest { timestamp: record.timestamp, rest, value });
     }
     Ok(all)
 }

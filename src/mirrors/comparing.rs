@@ -57,7 +57,7 @@ impl Pending {
     async fn of(job: Job, cluster: Option<&str>, now: Millis) -> Result<Self, Halt> {
         let at = locate(&job, cluster).await?;
         let (led, mut header, mut last) = (&job.led, None, Last::Same);
-        if led.replica.view().await?.log_start_offset() < at.offset {
+        if led.replica.view().await?.local_start_offset() < at.offset {
             let bytes = led.replica.read_bytes(at.offset - 1, 0).await?;
             header = first(&bytes).map(|batch| *batch.header());
             // Ignores a batch timestamp in the future, which a producer may have set.
@@ -92,7 +92,7 @@ pub(super) async fn compare(
     ask_last_batches(connection, &mut all).await?;
     for one in all {
         let replica = &one.job.led.replica;
-        let answer = ends.remove(&(replica.name.topic.clone(), replica.name.partition));
+        let answer = ends.remove(&(one.job.led.source_name().to_owned(), replica.name.partition));
         let agreed = agree(context, connection, &one, answer).await;
         results.push((replica.id, agreed.map(|()| one.at.offset)));
     }
@@ -106,13 +106,13 @@ async fn epoch_ends(
 ) -> Result<BTreeMap<(String, PartitionId), EpochEndOffset>, ClientError> {
     let (mut topics, mut ends) = (Vec::<OffsetForLeaderTopic>::new(), BTreeMap::new());
     for Pending { job, at, .. } in all.iter().filter(|one| one.at.epoch != NONE) {
-        let name = &job.led.replica.name;
-        if topics.last().is_none_or(|last| last.topic != name.topic) {
-            topics.push(OffsetForLeaderTopic { topic: name.topic.clone(), ..Default::default() });
+        let name = job.led.source_name();
+        if topics.last().is_none_or(|last| last.topic != name) {
+            topics.push(OffsetForLeaderTopic { topic: name.to_owned(), ..Default::default() });
         }
         if let Some(last) = topics.last_mut() {
             last.partitions.push(OffsetForLeaderPartition {
-                partition: name.partition,
+                partition: job.led.replica.id.partition,
                 current_leader_epoch: job.source_epoch,
                 leader_epoch: at.epoch,
                 ..Default::default()
@@ -239,7 +239,7 @@ async fn first_difference(
     if is_planted("mirror-trusts-epochs") {
         return Ok(None);
     }
-    let start = job.led.replica.view().await?.log_start_offset();
+    let start = job.led.replica.view().await?.local_start_offset();
     let mut low = start.max(asking::offset(connection, job, EARLIEST).await?);
     if low >= end {
         return Ok(None);
@@ -299,9 +299,9 @@ async fn lose(
         return Ok(led.move_end(context, offset).await);
     }
     // The requests to the source used the topic's name, which may belong to a re-created topic by now.
-    let name = &led.replica.name.topic;
+    let name = led.source_name();
     let topics =
-        Some(vec![MetadataRequestTopic { name: Some(name.clone()), ..Default::default() }]);
+        Some(vec![MetadataRequestTopic { name: Some(name.to_owned()), ..Default::default() }]);
     let request =
         MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
     match source::find(&connection.ask(&request).await?, name, &led.mirror) {

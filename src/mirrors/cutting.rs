@@ -8,7 +8,9 @@ use vltava_log::kept::{KEPT_MS, Kind};
 use vltava_metadata::Image;
 use vltava_protocol::mirrors::state::{Aside, Loss, Point};
 use vltava_protocol::types::{Offset, TopicIdPartition};
+use vltava_replicas::remote_log::RemoteSegmentState;
 use vltava_requests::api::context::Context;
+use vltava_runtime::faults::is_planted;
 
 /// The extent of a truncation of a mirrored log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +44,8 @@ impl Cut {
     /// The truncation that keeps the offsets from `head` to `tail`.
     pub(super) fn at(log: &Log, head: Offset, tail: Offset) -> Self {
         let (start, end) = (log.log_start_offset(), log.log_end_offset());
-        let head = head.min(tail).max(start);
+        // The first records of a tiered log may be only in the object store, of which there is no backup.
+        let head = if log.view().is_tiered() { start } else { head.min(tail).max(start) };
         let is_whole = tail <= start && start < end;
         let loss = Loss { head: head - start, tail: end - tail.max(start), is_whole };
         Self { head, tail, end, loss, truncations: log.truncations() }
@@ -52,6 +55,35 @@ impl Cut {
 /// Whether a partition has only one replica.
 pub(super) fn is_alone(image: &Image, id: TopicIdPartition) -> bool {
     image.topics.partition_by_id(id.topic_id, id.partition).is_some_and(|it| it.replicas.len() == 1)
+}
+
+/// Fails unless all records from the offset `tail` on are only on the disks. It also holds once all replicas have been
+/// truncated, so no former leader can finish an upload of such records unnoticed.
+pub(super) fn check_uploads(context: &Context, led: &Led, tail: Offset) -> Result<(), Halt> {
+    let Some(tier) = context.partitions.tier() else { return Ok(()) };
+    let waits = || {
+        Halt::Problem("Waiting until it is known which records are in tiered storage.".to_owned())
+    };
+    let copies = match tier.copies(&led.replica.id) {
+        _ if !led.replica.is_tiered() || is_planted("hub-cuts-uploads") => return Ok(()),
+        copies => copies.ok_or_else(waits)?,
+    };
+    let last = |state| {
+        copies
+            .iter()
+            .filter(|it| it.state == state)
+            .map(|it| it.end_offset)
+            .max()
+            .filter(|it| *it >= tail)
+    };
+    match (last(RemoteSegmentState::Finished), last(RemoteSegmentState::Started)) {
+        (Some(end), _) => Err(led.fail(format!(
+            "It would be cut at offset {tail}, but its records up to {end} are in tiered storage, where nothing is \
+             cut. --stop --now keeps all, and a link with a prefix can mirror the source under another name."
+        ))),
+        (None, Some(_)) => Err(waits()),
+        (None, None) => Ok(()),
+    }
 }
 
 /// Backs up the records that `cut` removes, and deletes those at the log's head. The caller may truncate the tail only

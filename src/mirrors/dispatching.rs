@@ -95,7 +95,7 @@ struct View {
 impl View {
     /// Refreshes the metadata if that is due, or if the set of topics has changed.
     async fn refresh(&mut self, all: &[Led], interval: Duration) {
-        let topic = |led: &Led| (led.replica.name.topic.clone(), led.mirror.source_topic);
+        let topic = |led: &Led| (led.source_name().to_owned(), led.mirror.source_topic);
         let topics: BTreeSet<_> = all.iter().map(topic).collect();
         let is_covered = topics.is_subset(&self.topics);
         if is_covered && Instant::now() < self.due_at {
@@ -139,21 +139,20 @@ impl View {
 
     /// The address of the partition's leader at the source, and the work for its fetcher.
     fn place(&self, led: &Led) -> Result<(String, Job), Halt> {
-        if led.replica.is_tiered() {
-            return Err(led.fail("A topic with tiered storage cannot be mirrored into.".to_owned()));
-        }
         // If the last refresh failed, that error is the real cause, not the stale metadata.
         let problem = |why: String| Halt::Problem(self.failure.clone().unwrap_or(why));
-        let (metadata, name) = (&self.metadata, &led.replica.name);
-        let at = metadata.topics.binary_search_by(|it| it.name.as_deref().cmp(&Some(&name.topic)));
+        let (metadata, name) = (&self.metadata, led.source_name());
+        let at = metadata.topics.binary_search_by(|it| it.name.as_deref().cmp(&Some(name)));
         let topic = at.ok().and_then(|at| metadata.topics.get(at));
-        let topic = match source::identify(metadata, topic, &name.topic, &led.mirror) {
+        let topic = match source::identify(metadata, topic, name, &led.mirror) {
             Ok(topic) => topic,
             Err(Missing::Transient(why)) => return Err(problem(why)),
             Err(Missing::Permanent(why)) => return Err(led.fail(why)),
         };
         let leaderless = || problem("The partition has no leader at the source.".to_owned());
-        let at = topic.partitions.binary_search_by_key(&name.partition, |it| it.partition_index);
+        let at = topic
+            .partitions
+            .binary_search_by_key(&led.replica.id.partition, |it| it.partition_index);
         let partition = at.ok().and_then(|at| topic.partitions.get(at));
         let partition = partition.filter(|it| it.leader_epoch >= 0).ok_or_else(leaderless)?;
         let broker = metadata.brokers.iter().find(|broker| broker.node_id == partition.leader_id);

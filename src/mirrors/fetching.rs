@@ -186,7 +186,7 @@ impl Fetcher {
         let each = || self.slots.iter().map(|(id, slot)| (&slot.job, id.topic_id));
         self.by_id = each().map(|(job, ours)| (job.source_topic, ours)).collect_map();
         self.by_name =
-            each().map(|(job, ours)| (job.led.replica.name.topic.clone(), ours)).collect_map();
+            each().map(|(job, ours)| (job.led.source_name().to_owned(), ours)).collect_map();
         self.sweep_at = now;
     }
 
@@ -298,7 +298,7 @@ impl Fetcher {
             let fetched = self.slots.get(&id).and_then(|slot| Some((&slot.job, slot.end?)));
             self.asked.extend(fetched.map(|(job, _)| (id, job.source_topic)));
             let asked = fetched.map(|(job, fetch_offset)| Asked {
-                topic: job.led.replica.name.topic.as_str().into(),
+                topic: job.led.source_name().into(),
                 leader_epoch: job.source_epoch,
                 fetch_offset,
                 last_fetched_epoch: NONE,
@@ -388,6 +388,9 @@ impl Fetcher {
             return Ok(None);
         }
         slot.records_at = Instant::now();
+        if let Some(why) = context.tenants.refusal(&slot.job.led.replica, &records) {
+            return Err(Halt::Problem(why));
+        }
         slot.guard.check(context, connection, &slot.job.led, (end, &records)).await?;
         masked::check(&self.shared, &slot.job.led, end, &records).await?;
         slot.job.led.replica.traffic().mirrored(records.len());

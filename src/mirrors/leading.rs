@@ -96,6 +96,11 @@ impl Led {
             && self.stored == other.stored
     }
 
+    /// The topic's name at the source.
+    pub(super) fn source_name(&self) -> &str {
+        self.mirror.name_at_source(&self.replica.name.topic)
+    }
+
     /// Asks for a new leader epoch, of at least `epoch_min`.
     pub(super) fn raise(&self, epoch_min: LeaderEpoch) -> Halt {
         Halt::Report(Box::new(Stored::clone(&self.stored)), epoch_min)

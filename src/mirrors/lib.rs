@@ -18,6 +18,9 @@
 //!    for that offset, and `settling` truncates there with `cutting`. `machine` has these decisions.
 //! 6. A planned switch takes the place of steps 4 and 5, and keeps the producers: see `switching`.
 //!
+//! With a prefix a topic has another name here, so each request to the source takes `Mirror::name_at_source`. If the
+//! source opens the link, `offering` supplies the connections, and nothing else differs.
+//!
 //! # Invariants
 //!
 //! * A batch is appended only if its leader epoch is below the partition's. So the cluster's own batches have higher
@@ -27,6 +30,7 @@
 //! * Records are fetched only from a leader of the source that has been compared with the log, in its present epoch.
 //! * Records are truncated only with permission for that one truncation, after a durable backup, and on all replicas
 //!   before any other record is mirrored: an absent replica could have other records under the same epochs.
+//! * Records in tiered storage are never truncated.
 
 pub mod actor;
 mod asking;
@@ -41,6 +45,7 @@ mod link_coordinator;
 mod link_sync;
 mod machine;
 mod masked;
+mod offering;
 mod previewing;
 mod requests;
 mod retention;
@@ -63,7 +68,8 @@ use parking_lot::Mutex;
 use vltava_client::Connection;
 use vltava_metadata::topics::TopicImage;
 use vltava_metadata::{Image, mirrors};
-use vltava_network::transport::Transport;
+use vltava_network::transport::{Offers, Transport};
+use vltava_objects::object_store::msk;
 use vltava_protocol::mirrors::state::{Aside, Described, Mirror, Phase, Status};
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset, TopicIdPartition};
 use vltava_protocol::wire::messages::describe_configs::{
@@ -108,19 +114,26 @@ pub struct Mirrors {
     copied: Mutex<link_sync::Outcomes>,
     wishes: Mutex<link_sync::wishes::Queues>,
     successor: tokio::sync::Mutex<switching::peers::Successor>,
+    /// The idle connections of each link that its source opens.
+    offers: Mutex<BTreeMap<String, Arc<Offers>>>,
+    aws: msk::Identity,
 }
 
 impl Mirrors {
     /// Creates the mirror state of a broker that reaches other clusters over `transport`.
     pub fn new(transport: Transport) -> Self {
-        let (progress, copied, wishes, successor) = Default::default();
-        Self { transport, progress, copied, wishes, successor }
+        let (progress, copied, wishes, successor, offers, aws) = Default::default();
+        Self { transport, progress, copied, wishes, successor, offers, aws }
     }
 
     /// The mirrors of the broker that `context` belongs to.
     pub fn of(context: &Context) -> &Self {
         let service: &dyn Any = &*context.mirrors;
         service.downcast_ref().expect("a node has no other mirror service")
+    }
+
+    fn offers(&self, link: &str) -> Arc<Offers> {
+        self.offers.lock().entry(link.to_owned()).or_default().clone()
     }
 
     /// The number of failed sync rounds on this broker, by link and by what is synced (offsets, schemas and so on).

@@ -51,11 +51,16 @@ impl Topic {
         (self.image.clone(), self.mirror.clone())
     }
 
+    fn source_name(&self) -> &str {
+        self.mirror.name_at_source(&self.image.name)
+    }
+
+    /// The partitions at the source.
     fn places(&self) -> impl Iterator<Item = TopicPartition> {
         self.image
             .partitions
             .iter()
-            .map(|(number, _)| TopicPartition::new(&*self.image.name, number))
+            .map(|(number, _)| TopicPartition::new(self.source_name(), number))
     }
 
     fn is_drained(&self) -> bool {
@@ -158,7 +163,7 @@ async fn look(
     link_sync: &LinkSync<'_>,
     topics: &[Topic],
 ) -> Result<(), String> {
-    let names: Vec<_> = topics.iter().map(|topic| topic.image.name.to_string()).collect();
+    let names: Vec<_> = topics.iter().map(|topic| topic.source_name().to_owned()).collect();
     let metadata = source.metadata(Some(&names), false).await.map_err(|it| it.to_string())?;
     let (mut reports, mut level, mut outcome) = (Vec::new(), Vec::new(), Ok(()));
     let ends = source_ends(source, topics.iter()).await;

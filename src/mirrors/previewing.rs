@@ -26,7 +26,7 @@ pub(super) async fn all(
         image.topics.by_name(name).filter(|_| mirrors::is_mirrored(&image, name) == is_recovery)
     };
     let topics: Vec<_> = names.iter().map(topic).collect();
-    let asked: Vec<_> = topics.iter().flatten().map(|topic| topic.name.to_string()).collect();
+    let asked: Vec<_> = topics.iter().flatten().map(|topic| (&*topic.name, None)).collect();
     let mut opened = None;
     if !is_recovery && !asked.is_empty() {
         opened = Some(Opened::new(context, &image, link, &asked).await?);

@@ -22,7 +22,8 @@ use vltava_protocol::json::{decode, encode};
 use vltava_protocol::mirrors::link::{OWNER, is_secret};
 use vltava_protocol::mirrors::state::Stored;
 use vltava_protocol::mirrors::{
-    ACTION, ASK_ALONE, SEND_ALONE, TOPICS_MAX, TRUNCATE, entry_of, resource_with, switch,
+    ACTION, ASK_ALONE, SEND_ALONE, SOURCE_NAME, TOPICS_MAX, TRUNCATE, entry_of, resource_with,
+    switch,
 };
 use vltava_protocol::types::host_port;
 use vltava_protocol::wire::api_key::ListenerKind;
@@ -148,7 +149,8 @@ async fn all_planned(
     let (image, mut all) = (context.image(), Vec::new());
     check_nodes(context, &image).await?;
     let link = starts.first().and_then(|start| entry_of(start, "link")).unwrap_or_default();
-    let names: Vec<_> = starts.iter().map(|start| start.resource_name.clone()).collect();
+    let names: Vec<_> =
+        starts.iter().map(|start| (&*start.resource_name, entry_of(start, SOURCE_NAME))).collect();
     for (start, plan) in starts.iter().zip(starting::plan_all(context, &image, link, &names).await?)
     {
         match plan {

@@ -73,6 +73,8 @@ async fn align(context: &Context, led: &Led, keep: Point) -> Result<Halt, Halt> 
         (led.stored.keep_from, cutting::is_alone(&context.image(), led.replica.id));
     let cut = led.with_log(move |_, log| Ok(Cut::of(log, keep, keep_from, is_alone))).await?;
     let (lost, end) = (cut.loss.total(), cut.end);
+    let unmatched = led.replica.unmatched_followers(led.leader_epoch, end);
+    cutting::check_uploads(context, led, cut.tail)?;
     if lost > 0 && !led.mirror.may_cut && !led.stored.may_cut {
         return Err(led.fail(format!(
             "It has {lost} records that the source does not share. --recover --truncate cuts them; --stop --now keeps all."
@@ -91,7 +93,7 @@ async fn align(context: &Context, led: &Led, keep: Point) -> Result<Halt, Halt> 
     if cut.tail < end {
         return Ok(led.move_end(context, cut.tail).await);
     }
-    match led.replica.unmatched_followers(led.leader_epoch, end) {
+    match unmatched {
         Some(nodes) if nodes.is_empty() => {
             let Stored { stop, aside, .. } = Stored::clone(&led.stored);
             Ok(Halt::Report(Box::new(Stored { stop, aside, ..Stored::default() }), 0))

@@ -14,9 +14,11 @@ use vltava_metadata::topics::TopicImage;
 use vltava_metadata::{Image, mirrors};
 use vltava_network::sasl::{self, Login, Mechanism};
 use vltava_network::tls;
+use vltava_network::transport::Transport;
+use vltava_objects::object_store::msk;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::mirrors::link::{BOOTSTRAP, Link};
+use vltava_protocol::mirrors::link::{Link, OPENED_BY};
 use vltava_protocol::mirrors::state::{Described, Mirror, Phase, Point, Stored, plain_reason};
 use vltava_protocol::types::list_items;
 use vltava_protocol::wire::messages::metadata::{MetadataResponse, MetadataResponseTopic};
@@ -28,7 +30,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(3);
 const GREETED_MAX: usize = 32;
 
 /// Loads the link's security settings and the files that they name. The error contains no secret.
-fn security(link: &Link, config: &Config) -> Result<Security, String> {
+fn security(link: &Link, config: &Config, aws: msk::Identity) -> Result<Security, String> {
     let setting = |key: &str| match key {
         // The broker's own credentials must not be used for another cluster, and a link must not override the broker's
         // limits.
@@ -38,11 +40,20 @@ fn security(link: &Link, config: &Config) -> Result<Security, String> {
         _ => link.get(key).map(str::to_owned),
     };
     let (protocol, mut protection) = (link.protocol(), Protection::default());
-    if protocol.ends_with("SSL") {
+    // A connection that the source has opened has its TLS already.
+    if protocol.ends_with("SSL") && link.get(OPENED_BY).is_none() {
         let user = format!("the link {}", link.name);
         protection.tls = Some(tls::Client::load(&setting)?.watched(user, tls::Role::Link));
     }
-    if protocol.starts_with("SASL") {
+    if protocol.starts_with("SASL") && msk::is_asked(&setting) {
+        // The host name of a source that opens the link is only its own claim.
+        let hosts = if link.get(OPENED_BY).is_none() {
+            config.mirror_aws_hosts().to_vec()
+        } else {
+            Vec::new()
+        };
+        protection.login = Some(Arc::new(aws.login(&setting, Some(hosts))?));
+    } else if protocol.starts_with("SASL") {
         let name = link.get("sasl.mechanism").unwrap_or("GSSAPI").trim();
         let mechanism = Mechanism::from_name(name);
         let mechanism =
@@ -69,21 +80,26 @@ pub(super) async fn settings(
     context: &Context,
     link: &Link,
 ) -> Result<vltava_client::Settings, String> {
-    let (owned, config) = (link.clone(), context.config.load_full());
-    let loading = vltava_runtime::blocking::spawn_blocking(move || security(&owned, &config));
+    let mirrors = Mirrors::of(context);
+    let (owned, config, aws) = (link.clone(), context.config.load_full(), mirrors.aws.clone());
+    let transport = match link.get(OPENED_BY) {
+        Some(_) => Transport::Offered(mirrors.offers(&link.name)),
+        None => mirrors.transport.clone(),
+    };
+    let loading = vltava_runtime::blocking::spawn_blocking(move || security(&owned, &config, aws));
     let security = loading.await.map_err(|_| "The settings cannot be read.".to_owned())??;
     Ok(vltava_client::Settings {
         client_id: format!("mirror-{}-{}", link.name, context.node_id),
         connect_timeout_ms: 3_000,
         request_timeout_ms: 30_000,
-        route: Route { transport: Mirrors::of(context).transport.clone(), security },
+        route: Route { transport, security },
         ..vltava_client::Settings::default()
     })
 }
 
 /// A client for the source cluster, not connected yet.
 pub(super) fn cluster(link: &Link, settings: vltava_client::Settings) -> Cluster {
-    cluster_at(link.get(BOOTSTRAP).unwrap_or_default(), settings)
+    cluster_at(link.bootstrap(), settings)
 }
 
 fn cluster_at(bootstrap: &str, settings: vltava_client::Settings) -> Cluster {
@@ -97,7 +113,7 @@ pub(super) async fn greeted(
     settings: vltava_client::Settings,
 ) -> Result<Cluster, ClientError> {
     let mut attempts = JoinSet::new();
-    for address in list_items(link.get(BOOTSTRAP).unwrap_or_default()).take(GREETED_MAX) {
+    for address in list_items(link.bootstrap()).take(GREETED_MAX) {
         let mut one = cluster_at(address, settings.clone()).within(Duration::ZERO);
         attempts.spawn_local(async move {
             match Box::pin(one.any()).await {
@@ -125,16 +141,17 @@ pub(super) enum Missing {
     Permanent(String),
 }
 
-/// The topic in the source's metadata, if it is the one that `mirror` has begun with.
+/// The topic in the source's metadata, if it is the one that `mirror` has begun with. `name` is its name here.
 pub(super) fn find<'a>(
     metadata: &'a MetadataResponse,
     name: &str,
     mirror: &Mirror,
 ) -> Result<&'a MetadataResponseTopic, Missing> {
+    let name = mirror.name_at_source(name);
     identify(metadata, listed(metadata, name), name, mirror)
 }
 
-/// Like `find`, for a caller that has looked the name up itself.
+/// Like `find`, for a caller that has looked the source's name up itself.
 pub(super) fn identify<'a>(
     metadata: &MetadataResponse,
     topic: Option<&'a MetadataResponseTopic>,
@@ -149,8 +166,14 @@ pub(super) fn identify<'a>(
         answered(topic, name).map_err(|error| Missing::Transient(error.text().to_owned()))?;
     let (id, wanted) = (topic.topic_id, mirror.source_topic);
     if !id.is_zero() && !wanted.is_zero() && id != wanted {
+        let way = match mirror.source_name {
+            Some(_) => format!(
+                " Keep the old records with --stop --now, then go on with --start --topics {name} --as NAME."
+            ),
+            None => String::new(),
+        };
         return Err(Missing::Permanent(format!(
-            "The source's topic was deleted and created again: its id is {id}, not {wanted}."
+            "The source's topic was deleted and created again: its id is {id}, not {wanted}.{way}"
         )));
     }
     Ok(topic)
@@ -198,26 +221,59 @@ pub(super) struct Opened {
     pub(super) link: Link,
     pub(super) source: Cluster,
     metadata: MetadataResponse,
+    /// The source's name of each topic, by its name here.
+    pub(super) names: BTreeMap<String, String>,
     /// The topics that the source has mirrored itself, once it has been asked.
     mirrored: Option<BTreeMap<String, Described>>,
 }
 
 impl Opened {
+    /// `names` has the topics' names here, each with the source's if the prefix does not lead to that.
     pub(super) async fn new(
         context: &Context,
         image: &Image,
         link: &str,
-        names: &[String],
+        names: &[(&str, Option<&str>)],
     ) -> Result<Self, ApiError> {
         let unknown = format!("There is no cluster mirror '{link}'.");
         let link = mirrors::link(image, link);
         let link = link.ok_or_else(|| ApiError::new(ErrorCode::ResourceNotFound, unknown))?;
+        if link.is_offer() {
+            return Err(refused(
+                "This end of the link only opens connections: ask the destination.".to_owned(),
+            ));
+        }
+        let prefix = link.prefix();
+        let names = names.iter().map(|&(name, given)| {
+            let former = || {
+                mirrors::mirror_of(image, image.topics.id(name)?)
+                    .filter(|it| it.link == link.name)?
+                    .source_name
+            };
+            let theirs = match prefix {
+                None if given.is_some() => {
+                    Err("Only a link with a prefix gives a topic another name.".to_owned())
+                }
+                None => Ok(name.to_owned()),
+                Some(prefix) => match name.strip_prefix(prefix) {
+                    Some(rest) => Ok(given
+                        .map(str::to_owned)
+                        .or_else(former)
+                        .unwrap_or_else(|| rest.to_owned())),
+                    None => Err(format!(
+                        "The name '{name}' does not begin with the link's prefix '{prefix}'."
+                    )),
+                },
+            };
+            Ok((name.to_owned(), theirs.map_err(refused)?))
+        });
+        let names: BTreeMap<_, _> = names.collect::<Result<_, ApiError>>()?;
         let settings = settings(context, &link).await;
         let settings = settings.map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;
         let mut source = cluster(&link, settings);
-        let metadata = source.metadata(Some(names), false).await;
+        let metadata = source.metadata(Some(&Vec::from_iter(names.values().cloned())), false).await;
         let metadata = metadata.map_err(|error| unanswered(source.with_cause(error)))?;
-        Ok(Self { link, source, metadata, mirrored: None })
+        Ok(Self { link, source, metadata, mirrored: None, names })
     }
 
     /// The topics that the source has itself mirrored, possibly more than those opened. One request fetches all.
@@ -248,7 +304,8 @@ impl Opened {
         image: &Image,
         name: &str,
     ) -> Result<Plan, ApiError> {
-        let theirs = answered(listed(&self.metadata, name), name)?;
+        let source_name = self.names.get(name).cloned().unwrap_or_default();
+        let theirs = answered(listed(&self.metadata, &source_name), &source_name)?;
         if theirs.partitions.iter().all(|partition| partition.leader_epoch < 0) {
             return Err(refused(
                 "The source reports no leader epochs: Kafka 2.1 or later is required.".into(),
@@ -258,13 +315,14 @@ impl Opened {
             link: self.link.name.clone(),
             source_cluster: self.metadata.cluster_id.clone().unwrap_or_default(),
             source_topic: theirs.topic_id,
+            source_name: self.link.prefix().map(|_| source_name.clone()),
             ..Mirror::default()
         };
         let partitions = theirs.partitions.len();
         let mut plan =
             Plan { mirror, partitions, keep: Vec::new(), settings: Vec::new(), keeps_id: false };
         if let Some(ours) = image.topics.by_name(name) {
-            let theirs = self.mirrored().await.map_err(unanswered)?.get(name).cloned();
+            let theirs = self.mirrored().await.map_err(unanswered)?.get(&source_name).cloned();
             relate(context, image, &mut self.source, (ours, theirs), &mut plan).await?;
         }
         Ok(plan)

@@ -1,21 +1,22 @@
 //! Plans the start of many topics over one connection to the source: their settings, and the reasons to refuse them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::link_sync::schemas::incomplete_subjects;
+use crate::link_sync::schemas::{self, Lacking};
 use crate::source::{Opened, Plan, refused, unanswered};
 use crate::topic_settings::{self, Extent, Rules, Theirs};
 use vltava_client::admin::settings::{BROKER, Scope, describe_request};
 use vltava_client::{ClientError, Cluster, identity};
 use vltava_config::master_key;
-use vltava_metadata::Image;
 use vltava_metadata::configs::ConfigMap;
 use vltava_metadata::masks::{self, MASKED_TAGS};
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
+use vltava_metadata::{Image, mirrors};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ApiError;
-use vltava_protocol::mirrors::link::{Link, REMOTE_TOPICS, SCHEMAS, remote_kind};
+use vltava_protocol::mirrors::link::{Link, PREFIX, REMOTE_TOPICS, SCHEMAS, remote_kind};
+use vltava_protocol::mirrors::state::{Described, Mirror, Phase};
 use vltava_requests::api::context::Context;
 
 /// Plans the start of mirroring for each topic in `names`, in their order.
@@ -23,28 +24,45 @@ pub(super) async fn plan_all(
     context: &Arc<Context>,
     image: &Image,
     link: &str,
-    names: &[String],
+    names: &[(&str, Option<&str>)],
 ) -> Result<Vec<Result<Plan, ApiError>>, ApiError> {
     let mut opened = Opened::new(context, image, link, names).await?;
-    let mut answer = topic_settings::ask(&mut opened.source, names).await.map_err(unanswered)?;
+    let at_source = Vec::from_iter(opened.names.values().cloned());
+    let mut answer =
+        topic_settings::ask(&mut opened.source, &at_source).await.map_err(unanswered)?;
     // Best effort: if the source denies listing its own mirrors, a later failback may copy more than needed.
     let mirrored = opened.mirrored().await.cloned().unwrap_or_default();
     let key_of_all = encryption_key(&mut opened.source).await.unwrap_or_default();
     let (config, mut plans) = (context.config.load_full(), Vec::new());
     let rules = Rules::new(&config, &opened.link);
-    let incomplete = match answer.topics.values().flatten().any(|it| rules.copies_masks(it)) {
-        true => Box::pin(incomplete_subjects(context, &opened.link, &mut opened.source)).await,
-        false => Ok(BTreeSet::new()),
-    };
-    for name in names {
+    let live = live_names(image, link);
+    let has_masks = answer.topics.values().flatten().any(|it| rules.copies_masks(it));
+    let mut lacking = Ok(Lacking::default());
+    if has_masks || opened.link.is_on(SCHEMAS) {
+        let mut new: BTreeMap<_, _> =
+            opened.names.clone().into_iter().map(|(ours, theirs)| (theirs, ours)).collect();
+        new.retain(|theirs, ours| !live.contains_key(theirs) && !mirrors::is_mirrored(image, ours));
+        new.retain(|theirs, _| matches!(answer.topics.get(theirs), Some(Ok(_))));
+        let compared = schemas::before_start(context, &opened.link, &mut opened.source, new);
+        lacking = Box::pin(compared).await;
+    }
+    for &(name, _) in names {
         let planned = opened.plan(context, image, name).await;
         plans.push(planned.and_then(|mut plan| {
             let silent =
                 || Err(ClientError::Protocol("The source returned no settings.".to_owned()));
-            let theirs = answer.topics.remove(name).unwrap_or_else(silent).map_err(unanswered)?;
-            check_storage(name, &theirs, &opened.link)?;
+            let source_name = plan.mirror.name_at_source(name).to_owned();
+            let further = mirrored.get(&source_name);
+            check_renaming(context, &opened.link, (name, &plan.mirror), &live, further)?;
+            let theirs =
+                answer.topics.remove(&source_name).unwrap_or_else(silent).map_err(unanswered)?;
+            check_storage(&source_name, &theirs, &opened.link)?;
             if rules.copies_masks(&theirs) {
-                check_masks(name, &theirs, config.has_authorizer(), &incomplete)?;
+                let incomplete = lacking.as_ref().map(|it| &it.incomplete);
+                check_masks(name, &theirs, config.has_authorizer(), incomplete)?;
+            }
+            if plan.mirror.generation == 0 && opened.link.is_on(SCHEMAS) {
+                check_conflicts(name, &theirs, lacking.iter().flat_map(|it| &it.conflicts))?;
             }
             if image.topics.id(name).is_some() {
                 // Never shortens retention yet: until compared with the source's, the local records may be the only
@@ -54,21 +72,78 @@ pub(super) async fn plan_all(
                 return Ok(plan);
             }
             let key = theirs.get(ENCRYPTION_KEY).map_or(&key_of_all, |it| &it.value);
-            check_encryption(name, key, config.log_encryption_key())?;
+            if opened.link.topic_settings().all(|(key, _)| key != ENCRYPTION_KEY) {
+                check_encryption(name, key, config.log_encryption_key())?;
+            }
             plan.settings = rules.first(&theirs);
             // The id may have been in use here if it has come from here, and it names objects in a bucket that both
             // clusters may share.
             plan.keeps_id = plan.mirror.source_cluster != context.cluster_id
-                && mirrored
-                    .get(name)
-                    .is_none_or(|it| it.mirror.source_cluster != context.cluster_id)
+                && plan.mirror.source_name.is_none()
+                && further.is_none_or(|it| it.mirror.source_cluster != context.cluster_id)
                 && remote_kind(|key| theirs.get(key).map(|it| it.value.as_str())).is_none();
-            plan.mirror.generation =
-                mirrored.get(name).map_or(0, |it| it.mirror.generation.saturating_add(1));
+            plan.mirror.generation = further.map_or(0, |it| it.mirror.generation.saturating_add(1));
             Ok(plan)
         }));
     }
     Ok(plans)
+}
+
+/// The topics that a link mirrors now under another name: their names here, by those at the source.
+pub(super) fn live_names(image: &Image, link: &str) -> BTreeMap<String, String> {
+    let live =
+        mirrors::mirrors(image).filter(|(_, it)| it.link == link && it.phase != Phase::Stopped);
+    live.filter_map(|(topic, mirror)| Some((mirror.source_name?, topic.name.to_string()))).collect()
+}
+
+/// Refuses a second copy of a topic, and one that would go round in a circle under ever longer names. `further` is the
+/// source's own mirror state of the topic.
+fn check_renaming(
+    context: &Context,
+    link: &Link,
+    (name, mirror): (&str, &Mirror),
+    live: &BTreeMap<String, String>,
+    further: Option<&Described>,
+) -> Result<(), ApiError> {
+    let Some((prefix, theirs)) = link.prefix().zip(mirror.source_name.as_ref()) else {
+        return Ok(());
+    };
+    let is_from_here = |it: &Mirror| it.source_cluster == context.cluster_id;
+    let has_passed =
+        |it: &Mirror| it.source_name.as_ref().is_some_and(|earlier| earlier.contains(prefix));
+    let further = further.map(|it| &it.mirror).filter(|it| it.phase != Phase::Stopped);
+    let why = match live.get(theirs).filter(|other| *other != name) {
+        Some(other) => format!("is mirrored into '{other}': stop that first"),
+        None if theirs.starts_with("__") => "is internal".to_owned(),
+        None if is_from_here(mirror)
+            || further.is_some_and(|it| is_from_here(it) || has_passed(it)) =>
+        {
+            "has its records from this cluster".to_owned()
+        }
+        None => return Ok(()),
+    };
+    Err(refused(format!("The source's topic '{theirs}' {why}.")))
+}
+
+/// Whether the records of the topic `name` may have the schemas of `subject`.
+fn needs(name: &str, theirs: &Theirs, subject: &str) -> bool {
+    let settings: ConfigMap =
+        theirs.iter().map(|(key, it)| (key.clone(), it.value.clone())).collect_map();
+    masks::depends_on(name, &settings, subject.rsplit(':').next().unwrap_or_default())
+}
+
+/// Refuses a topic whose schema ids mean other schemas here: its readers would get wrong values, and no error.
+fn check_conflicts<'a>(
+    name: &str,
+    theirs: &Theirs,
+    mut conflicts: impl Iterator<Item = &'a String>,
+) -> Result<(), ApiError> {
+    conflicts.find(|subject| needs(name, theirs, subject)).map_or(Ok(()), |subject| {
+        Err(refused(format!(
+            "The schemas of '{subject}' conflict with others in this cluster, so '{name}' would be decoded wrongly. \
+             A link with {PREFIX} keeps the schemas of its source apart."
+        )))
+    })
 }
 
 /// The default encryption key for all topics, if the source runs Vltava. Earlier releases omit it when they describe a
@@ -86,8 +161,8 @@ async fn encryption_key(source: &mut Cluster) -> Option<String> {
 fn check_storage(name: &str, theirs: &Theirs, link: &Link) -> Result<(), ApiError> {
     match remote_kind(|key| theirs.get(key).map(|it| it.value.as_str())) {
         Some(kind) if !link.filter("remote.topics").matches(name) => Err(refused(format!(
-            "Topic '{name}' is {kind} at the source. Its mirror keeps all records on this cluster's disks, and a \
-             failback cannot mirror into the source's topic. To accept that, name it in {REMOTE_TOPICS} of the \
+            "Topic '{name}' is {kind} at the source. Unless it is tiered here, its mirror keeps all records on this \
+             cluster's disks, and a failback may be impossible. To accept that, name it in {REMOTE_TOPICS} of the \
              cluster mirror."
         ))),
         _ => Ok(()),
@@ -100,14 +175,9 @@ fn check_masks(
     name: &str,
     theirs: &Theirs,
     has_authorizer: bool,
-    incomplete: &Result<BTreeSet<String>, String>,
+    incomplete: Result<&BTreeSet<String>, &String>,
 ) -> Result<(), ApiError> {
-    let settings: ConfigMap =
-        theirs.iter().map(|(key, it)| (key.clone(), it.value.clone())).collect_map();
-    let is_needed = |subject: &&String| {
-        masks::depends_on(name, &settings, subject.rsplit(':').next().unwrap_or_default())
-    };
-    let why = match incomplete.as_ref().map(|all| all.iter().find(is_needed)) {
+    let why = match incomplete.map(|all| all.iter().find(|subject| needs(name, theirs, subject))) {
         _ if !has_authorizer => format!(
             "this cluster has no authorizer. To mirror it without masks, name {MASKED_TAGS} in \
              mirror.topic.properties.exclude."

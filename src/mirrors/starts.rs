@@ -42,7 +42,7 @@ impl Policies {
         }
         let ours = Retention::of(&led.replica.settings().config);
         let follows = retention::is_copied(&led.link(context))
-            && asking::retention(connection, &led.replica.name.topic)
+            && asking::retention(connection, led.source_name())
                 .await?
                 .is_some_and(|theirs| !theirs.keeps_less(ours));
         self.0.insert(led.replica.id.topic_id, follows);
@@ -192,7 +192,7 @@ impl Start {
         }
         let Some(written_at) = written_at else { return Ok(None) };
         let ours = Retention::of(&led.replica.settings().config);
-        let theirs = asking::retention(connection, &led.replica.name.topic).await?;
+        let theirs = asking::retention(connection, led.source_name()).await?;
         let expected = ours.after_copy(theirs.unwrap_or(ours), &led.link(context));
         if expected.explains(context.clock.now().saturating_sub(written_at), view.size()) {
             return Ok(Some(start - self.seen));
@@ -223,11 +223,14 @@ pub(super) async fn plan_heads(
     if !retention::is_copied(&link) {
         let own = image.configs.topic(name).cloned().unwrap_or_default();
         let ours = Retention::of(&LogConfig::lenient(&context.config.load(), &own));
-        let theirs = Retention::of_answer(source.ask(&Retention::question(name)).await?);
+        let theirs = Retention::of_answer(
+            source.ask(&Retention::question(plan.mirror.name_at_source(name))).await?,
+        );
         if !theirs.is_some_and(|theirs| ours.after_copy(theirs, &link).keeps_less(ours)) {
             return Ok(());
         }
     }
+    let name = plan.mirror.name_at_source(name);
     let places = (0..).take(plan.keep.len()).map(|number| TopicPartition::new(name, number));
     let times = places.map(|place| (place, EARLIEST)).collect_map();
     let mut starts = offsets::list_offsets(source, &times, 0).await?;

@@ -118,7 +118,7 @@ impl Guard {
         let theirs = match self.theirs.filter(|(asked_at, _)| asked_at.elapsed() < KNOWN) {
             Some((_, theirs)) => theirs,
             None => {
-                let theirs = asking::retention(connection, &led.replica.name.topic).await?;
+                let theirs = asking::retention(connection, led.source_name()).await?;
                 self.theirs.insert((Instant::now(), theirs.unwrap_or(ours))).1
             }
         };

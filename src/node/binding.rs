@@ -77,13 +77,14 @@ fn open(
         config.proxy_protocol_listeners().iter().any(|it| it.eq_ignore_ascii_case(&listener.name));
     let balancers = if is_proxied { balancers.into() } else { Arc::default() };
     let socket = match transport {
-        Transport::Tcp => bind_host(&listener.host, listener.port, config).and_then(|socket| {
-            let backlog = backlog(config);
-            if listener.port == 0 {
-                socket.listen(backlog)?;
-            }
-            Ok(transport::Listener::Tcp(Arc::new(socket.into()), backlog))
-        }),
+        Transport::Tcp | Transport::Offered(_) => bind_host(&listener.host, listener.port, config)
+            .and_then(|socket| {
+                let backlog = backlog(config);
+                if listener.port == 0 {
+                    socket.listen(backlog)?;
+                }
+                Ok(transport::Listener::Tcp(Arc::new(socket.into()), backlog))
+            }),
         Transport::Memory(host) => host
             .listen(listener.port)
             .map(|listener| transport::Listener::Memory(Arc::new(listener))),

@@ -92,6 +92,8 @@ pub mod tag {
     /// In OffsetCommit, and in the stored offsets: four bytes that tell from where a link has copied them. In the
     /// groups of OffsetFetch: the offsets with that origin are left out.
     pub const ORIGIN: u32 = 30_407;
+    /// DescribeLogDirs: asks what the tenants use, and has the answer ([`crate::tenants`]).
+    pub const TENANTS: u32 = 30_408;
 }
 
 /// Supported features in the registrations of nodes. They are never finalized. A controller of Kafka stores them too,
@@ -115,6 +117,8 @@ pub mod feature {
     pub const TABLES: &str = "vltava.tables";
     /// The node fences topics, and takes part in switches ([`crate::mirrors::switch`]).
     pub const SWITCH: &str = "vltava.switch";
+    /// The node knows links that rename or that the source opens, pseudonyms, `masked.except`, and tenants' limits.
+    pub const PLATFORMS: &str = "vltava.platforms";
 }
 
 /// Headers of records.

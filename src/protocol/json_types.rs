@@ -40,6 +40,7 @@ private! {
     "table-entry": tables::Entry,
     "table-statuses": Vec<tables::Status>,
     "table-swap": [Option<tables::Entry>; 2],
+    "tenants": Vec<crate::tenants::Tenant>,
     "undo-act": undo::Act,
     "undo-act-time": undo::Dated,
     "undo-holdings": undo::Holdings,

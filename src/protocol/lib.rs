@@ -98,6 +98,7 @@ pub mod usage;
 
 // Iceberg tables, as nodes and tools speak of them.
 pub mod tables;
+pub mod tenants;
 
 // The list of the values above that are JSON.
 pub mod json_types;

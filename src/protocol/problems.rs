@@ -113,6 +113,8 @@ pub enum Code {
     DiskFills,
     /// Open files or connections are near their limit.
     LimitNear,
+    /// A tenant has used nearly all of its disk space, or all.
+    TenantFills,
     /// A group has members and unread records, but its offset stands still.
     GroupStuck,
     /// Retention is about to delete records that a group has not read.
@@ -185,6 +187,7 @@ impl Code {
         Self::ConnectionRefused,
         Self::DiskFills,
         Self::LimitNear,
+        Self::TenantFills,
         Self::GroupStuck,
         Self::GroupNearRetention,
         Self::TransactionHangs,
@@ -234,6 +237,7 @@ impl Code {
             | Self::RevocationListOutdated
             | Self::DiskFills
             | Self::LimitNear
+            | Self::TenantFills
             | Self::GroupStuck
             | Self::GroupNearRetention
             | Self::TransactionHangs

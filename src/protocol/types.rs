@@ -163,6 +163,9 @@ pub fn by_topic<'a, P>(
     topics
 }
 
+/// The topic in which `vltava apply` notes what it has made.
+pub const APPLIED_TOPIC: &str = "_vltava_applied";
+
 #[cfg(test)]
 mod tests {
     use super::*;

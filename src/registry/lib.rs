@@ -27,6 +27,7 @@
 //! # Other files
 //!
 //! * `validator.rs` checks the schema ids of produced records.
+//! * `renaming.rs` moves another registry's subjects into the context of a link.
 //! * `values.rs` finds the schemas for a topic's table.
 
 mod compatibility;
@@ -42,6 +43,7 @@ mod parsing;
 mod readings;
 mod records;
 mod relatives;
+mod renaming;
 mod request;
 mod routes;
 mod scope;
@@ -53,7 +55,7 @@ mod tests;
 mod validator;
 mod values;
 
-pub use masker::{Masked, MaskedTopic, Masker};
+pub use masker::{Details, Masked, MaskedTopic, Masker};
 pub use masks::{Masks, Unusable};
 pub use readings::{Origin, Progress};
 pub use records::Record;

@@ -14,7 +14,7 @@ use crate::state::State;
 use crate::validator::Strategy;
 use vltava_schemas::Format;
 use vltava_schemas::framing::{Frame, SchemaId, write_prefix};
-use vltava_schemas::masking::{Plan, Scratch};
+use vltava_schemas::masking::{Approval, Plan, Pseudonyms, Scratch};
 
 /// How many schemas a masker remembers, of keys and of values.
 const KNOWN_MAX: usize = 64;
@@ -24,6 +24,17 @@ const NEW_IDS_MAX: i32 = 1_000;
 const WINDOW_BYTES: [usize; 4] = [0, 8, 12, 16];
 const AMBIGUOUS: &str = "it fits two schemas that hide different bytes";
 
+/// How a topic is masked beyond blanks for its tags.
+#[derive(Default)]
+pub struct Details {
+    /// The hidden tags whose fields become pseudonyms, each with its key.
+    pub pseudonyms: Vec<(String, [u8; 32])>,
+    /// What may be shown of a key.
+    pub keys: Approval,
+    /// What may be shown of a value.
+    pub values: Approval,
+}
+
 /// A topic as one reader sees it.
 #[derive(Clone, Copy)]
 pub struct MaskedTopic<'a> {
@@ -31,6 +42,8 @@ pub struct MaskedTopic<'a> {
     pub name: &'a str,
     /// The tags that the reader may not see.
     pub hidden: &'a [String],
+    /// Its pseudonyms and listed fields, if it has any.
+    pub details: Option<&'a Details>,
     /// The rule for the subjects of keys.
     pub key_strategy: Strategy,
     /// The rule for the subjects of values.
@@ -194,11 +207,14 @@ impl Masks {
             side: Side { masks: self, state, topic, is_key, origin: None },
             all: Vec::new(),
         };
+        let (mut trial, pseudonyms) =
+            (Trial::default(), topic.details.iter().flat_map(|it| &it.pseudonyms));
+        trial.scratch.pseudonyms.extend(pseudonyms.map(|(_, key)| Pseudonyms::new(key)));
         Masker {
             values: known(false),
             keys: known(true),
             is_key_subject_tagged: None,
-            trial: Trial::default(),
+            trial,
             has_missed: false,
             problem: None,
             doubt: None,
@@ -336,6 +352,31 @@ impl<'a> Masker<'a> {
             .key(meaning.plans(side, &frame), header, data, is_certain)
             .unwrap_or_else(may_hide)
             || header.is_some() && self.key_prefix_hides(data)
+    }
+
+    /// The pseudonyms of the tag with this index in [`Details::pseudonyms`].
+    pub fn pseudonyms(&mut self, tag: usize) -> &mut Pseudonyms {
+        &mut self.trial.scratch.pseudonyms[tag]
+    }
+
+    /// Appends a key with the pseudonyms of its tagged fields. False if it has no certain schema, or would lose a
+    /// field: compaction would then take different keys for one.
+    pub fn key(&mut self, header: Option<&[u8]>, data: &[u8], out: &mut Vec<u8>) -> bool {
+        let frame = frame(header, data).filter(|_| self.keys.side.topic.details.is_some());
+        let Some(frame) = frame.filter(|_| header.is_none() || !self.key_prefix_hides(data)) else {
+            return false;
+        };
+        let meaning = self.keys.get(&frame, header.unwrap_or(data));
+        self.has_missed |= meaning.is_missed;
+        match meaning.own.as_deref() {
+            Ok([plan]) => {
+                plan.mask(&frame, data, &mut self.trial.scratch, out).is_ok_and(|outcome| {
+                    out.extend(if outcome.is_changed { &[] } else { data });
+                    !outcome.has_lost
+                })
+            }
+            _ => false,
+        }
     }
 
     /// Whether a key fits the schema of an earlier header, under the topic's subjects, and that has a hidden field.

@@ -13,7 +13,7 @@ use crate::relatives;
 use crate::scope::Scope;
 use crate::state::State;
 use vltava_schemas::Format;
-use vltava_schemas::masking::{Hidden, Listing, Plan, Source, Tagging};
+use vltava_schemas::masking::{Approval, Hidden, Listing, Plan, Source, Tagging};
 
 /// The limits of the cache. The entries that were not used for longest go first.
 const FAMILIES_MAX: usize = 4_096;
@@ -21,8 +21,8 @@ const BYTES_MAX: usize = 128 << 20;
 /// The most versions whose tags count for one record.
 const VERSIONS_MAX: usize = 20_000;
 
-/// The subjects of a record, and the hidden tags. Both are sorted.
-type Key = (Vec<String>, Vec<String>);
+/// The subjects of a record, and the hidden tags, both sorted; the tags with pseudonyms, and the listed fields.
+type Key = (Vec<String>, Vec<String>, (Vec<String>, Approval));
 type Versions = Option<Arc<Vec<Arc<Version>>>>;
 
 /// A bounded cache of the plans for masking records. One serves a whole broker.
@@ -72,9 +72,10 @@ impl Masks {
         state: &State,
         subjects: BTreeSet<String>,
         hidden: &[String],
+        details: (Vec<String>, Approval),
     ) -> Arc<Family> {
         let hidden: BTreeSet<_> = hidden.iter().map(|tag| tag.to_ascii_lowercase()).collect();
-        let key: Key = (subjects.into_iter().collect(), hidden.into_iter().collect());
+        let key: Key = (subjects.into_iter().collect(), hidden.into_iter().collect(), details);
         let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = lock().used(&key);
         known.filter(|family| family.is_current(state)).unwrap_or_else(|| {
@@ -194,7 +195,19 @@ impl Family {
     }
 
     fn find(&self, state: &State) -> Result<Found, String> {
-        let hidden = Hidden(&self.key.1);
+        let (_, hidden, (pseudonyms, approval)) = &self.key;
+        let Found { tagging, versions } = self.find_tags(state, Hidden(hidden))?;
+        let without = pseudonyms.iter().map(|tag| {
+            let others =
+                Vec::from_iter(hidden.iter().filter(|it| !it.eq_ignore_ascii_case(tag)).cloned());
+            self.find_tags(state, Hidden(&others)).map(|found| found.tagging)
+        });
+        let tagging = tagging.refined(approval.clone(), without.collect::<Result<_, _>>()?);
+        self.bytes.fetch_add(tagging.bytes(), Ordering::Relaxed);
+        Ok(Found { tagging, versions })
+    }
+
+    fn find_tags(&self, state: &State, hidden: Hidden<'_>) -> Result<Found, String> {
         let all: Vec<_> = self.versions().collect();
         if all.len() > VERSIONS_MAX {
             return Err(format!(
@@ -227,7 +240,6 @@ impl Family {
         }
         let tagging = Tagging::new(hidden, &sources, &paths)
             .map_err(|error| format!("the tags of its subject are unknown: {error}"))?;
-        self.bytes.fetch_add(tagging.bytes(), Ordering::Relaxed);
         Ok(Found { tagging, versions })
     }
 

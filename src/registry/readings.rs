@@ -24,7 +24,7 @@ const NEXT_IDS_MAX: i32 = 100;
 /// The cluster from which a mirror has brought a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Origin<'a> {
-    /// The cluster's id.
+    /// The cluster's id; or, with a dot in front, the context that has its schemas.
     pub cluster: &'a str,
     /// How far its schemas have followed.
     pub progress: Progress,
@@ -68,6 +68,14 @@ impl<'a> Side<'a> {
         if self.is_key { self.topic.key_strategy } else { self.topic.value_strategy }
     }
 
+    /// The context in which the ids of the records count, unless an alias says otherwise.
+    pub(super) fn context(&self) -> &'a str {
+        self.origin
+            .map(|origin| origin.cluster)
+            .filter(|it| it.starts_with('.'))
+            .unwrap_or(names::DEFAULT)
+    }
+
     pub(super) fn own_subject(&self) -> String {
         format!("{}-{}", self.topic.name, self.name())
     }
@@ -99,6 +107,7 @@ impl<'a> Side<'a> {
     ) -> Result<(Vec<u8>, &'a Arc<Version>), Unknown> {
         let mut validator =
             Validator::new(self.state, self.topic.name, self.is_key, self.strategy());
+        validator.context = self.context();
         let mut found = validator.check_frame(frame, self.name());
         if !validator.unparsed.is_empty() {
             validator.unparsed.parse(self.state);
@@ -122,6 +131,7 @@ impl<'a> Side<'a> {
                 }
             };
             ![version.context(), names::TAGS].contains(&context)
+                && context.starts_with(self.context())
                 && (bare == names::split(&version.subject).1 || is_of_topic())
         };
         let others = self.state.with_id(version.id).iter().map(|other| &**other);
@@ -141,10 +151,19 @@ impl<'a> Side<'a> {
                 );
             }
         }
-        let added = subjects.iter().map(|it| names::join(names::TAGS, names::split(it).1));
+        let of_source = format!("{}{}", self.context(), names::TAGS);
+        let added = subjects.iter().flat_map(|it| {
+            [names::TAGS, &of_source].map(|tags| names::join(tags, names::split(it).1))
+        });
         let added: Vec<_> = added.filter(|it| self.state.has_subject(it, true)).collect();
         subjects.extend(added);
-        self.masks.family(self.state, subjects, self.topic.hidden)
+        let details = self.topic.details.map(|it| {
+            (
+                it.pseudonyms.iter().map(|(tag, _)| tag.clone()).collect(),
+                if self.is_key { &it.keys } else { &it.values }.clone(),
+            )
+        });
+        self.masks.family(self.state, subjects, self.topic.hidden, details.unwrap_or_default())
     }
 
     /// The plans for data that name `version` by `id`.

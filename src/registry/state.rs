@@ -206,13 +206,19 @@ impl State {
         }
     }
 
-    fn take_id(&mut self, context: &str, id: i32) {
+    pub(super) fn take_id(&mut self, context: &str, id: i32) {
         if id > self.highest_id(context) {
             self.highest_ids.insert(context.to_owned(), id);
         }
     }
 
-    fn insert(&mut self, version: Version) {
+    /// Makes `name` an alias of `subject`, in a state that no topic backs.
+    pub(super) fn insert_alias(&mut self, name: String, subject: String) {
+        let fields = Object::from_iter([("alias".to_owned(), subject.into())]);
+        self.settings.insert(name, Arc::new(Settings::of_record(fields)));
+    }
+
+    pub(super) fn insert(&mut self, version: Version) {
         self.forget(&version.subject, version.number);
         let version = Arc::new(version);
         add_to(&mut self.subjects, version.subject.clone(), &version);

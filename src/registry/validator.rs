@@ -52,6 +52,8 @@ pub struct Validator<'a> {
     topic: &'a str,
     is_key: bool,
     strategy: Strategy,
+    /// The context of the subjects that have no alias.
+    pub(super) context: &'a str,
     /// The last schema id that was accepted regardless of the bytes after it. Most batches have only one id.
     last: Option<[u8; 5]>,
     /// The leading bytes (schema id, and any Protobuf indexes) of the data accepted so far.
@@ -66,7 +68,17 @@ impl<'a> Validator<'a> {
     /// A check of keys or of values that are written to `topic`.
     pub fn new(state: &'a State, topic: &'a str, is_key: bool, strategy: Strategy) -> Self {
         let (accepted, unparsed) = Default::default();
-        Self { state, topic, is_key, strategy, last: None, accepted, has_missed: false, unparsed }
+        Self {
+            state,
+            topic,
+            is_key,
+            strategy,
+            context: names::DEFAULT,
+            last: None,
+            accepted,
+            has_missed: false,
+            unparsed,
+        }
     }
 
     /// The name of the record header that may carry the schema id.
@@ -118,7 +130,7 @@ impl<'a> Validator<'a> {
         let (subject, named) = if self.strategy == Strategy::Topic {
             (format!("{topic}-{side}"), None)
         } else {
-            let holder = holders.iter().find(|one| one.context() == names::DEFAULT);
+            let holder = holders.iter().find(|one| one.context() == self.context);
             let Some(version) = holder.or(holders.first()) else {
                 return Err(self.miss(frame.id, "is not registered".to_owned()));
             };
@@ -128,7 +140,10 @@ impl<'a> Validator<'a> {
                 Some(version),
             )
         };
-        let subject = state.unaliased(subject);
+        let subject = match state.unaliased(subject.clone()) {
+            same if same == subject => names::join(self.context, &same),
+            other => other,
+        };
         match holders.binary_search_by(|version| (*version.subject).cmp(&subject)) {
             // An alias may lead into a context where the id means a different schema than the one that supplied the
             // record name.

@@ -2,7 +2,7 @@
 
 use crate::masker::MaskedTopic;
 use crate::masks::{Masks, Unusable};
-use crate::names;
+
 use crate::parsing::parse_stored;
 use crate::readings::{Origin, Progress, Side};
 use crate::scope::Scope;
@@ -35,6 +35,7 @@ impl ValueSchemas<'_> {
             let topic = MaskedTopic {
                 name: self.topic,
                 hidden: &[],
+                details: None,
                 key_strategy: strategy,
                 value_strategy: strategy,
             };
@@ -45,7 +46,7 @@ impl ValueSchemas<'_> {
             let named = [Strategy::TopicRecord, Strategy::Record]
                 .into_iter()
                 .find_map(|it| side(it).version(frame).ok());
-            let any = own.holders(frame).iter().find(|it| it.context() == names::DEFAULT);
+            let any = own.holders(frame).iter().find(|it| it.context() == own.context());
             named.map(|(_, version)| version).or(any.filter(|_| !self.is_guarded))
         };
         let may_come = origin.is_some_and(|it| it.progress != Progress::Stopped)

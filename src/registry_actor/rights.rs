@@ -14,6 +14,7 @@ use crate::effort::{CLIENT_ID, Effort, LIGHT_WEIGHT_MAX, WEIGHT_MAX};
 use crate::{Asked, Caller};
 use vltava_controller::names;
 use vltava_metadata::configs::ConfigMap;
+use vltava_metadata::mirrors;
 use vltava_metadata::{Image, masks};
 use vltava_network::http::Job;
 use vltava_observers::audit::Event;
@@ -94,7 +95,17 @@ impl<'a> Acls<'a> {
             self.decide(authorizer, Action { operation, resource_type: ResourceType::Topic, name })
         };
         let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"));
-        let topic = topic.filter(|topic| names::validate(topic).is_ok());
+        // The readers of a renamed mirror need its subjects in the context of its link.
+        let mirrored = topic.and_then(|it| it.strip_prefix(':')?.split_once(':')).filter(
+            |(context, topic)| {
+                let mirror =
+                    self.image.topics.id(topic).and_then(|id| mirrors::mirror_of(&self.image, id));
+                operation == Operation::Describe
+                    && mirror.is_some_and(|it| it.registry() == *context)
+            },
+        );
+        let topic =
+            mirrored.map(|it| it.1).or(topic).filter(|topic| names::validate(topic).is_ok());
         if let Some(topic) = topic.filter(|_| self.asker.is_some()) {
             return of_topic(topic);
         }

@@ -99,5 +99,6 @@ mod tests;
 
 pub use counts::Counts;
 pub use run::{
-    Finding, Plan, find_planted, run, run_disaster, run_mirrors, run_switches, run_tables, run_undo,
+    Finding, Plan, find_planted, run, run_disaster, run_hub, run_mirrors, run_switches, run_tables,
+    run_undo,
 };

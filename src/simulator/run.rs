@@ -9,6 +9,7 @@ use crate::course::Course;
 use crate::disasters::Disaster;
 use crate::event_log::EventLog;
 use crate::regions::Regions;
+use crate::regions::story::Story;
 use crate::world::World;
 use vltava_protocol::random;
 use vltava_runtime::faults;
@@ -89,7 +90,7 @@ pub fn run_disaster(plan: Plan) -> Result<Counts, Finding> {
 /// The violated invariants.
 pub fn run_mirrors(plan: Plan) -> Result<Counts, Finding> {
     watch(plan, async move |event_log: EventLog| {
-        Regions::new(plan.seed, Some(plan.steps), event_log).live().await;
+        Regions::new(plan.seed, plan.steps, None, event_log).live().await;
     })
 }
 
@@ -99,7 +100,21 @@ pub fn run_mirrors(plan: Plan) -> Result<Counts, Finding> {
 /// The violated invariants.
 pub fn run_switches(plan: Plan) -> Result<Counts, Finding> {
     watch(plan, async move |event_log: EventLog| {
-        Box::pin(Regions::new(plan.seed, None, event_log).live_through_switches()).await;
+        Box::pin(
+            Regions::new(plan.seed, 0, Some(Story::SWITCHES), event_log).live_through_switches(),
+        )
+        .await;
+    })
+}
+
+/// Like `run`, for a hub that renames and tiers the topic of another cluster.
+///
+/// # Errors
+/// The violated invariants.
+pub fn run_hub(plan: Plan) -> Result<Counts, Finding> {
+    watch(plan, async move |event_log: EventLog| {
+        Box::pin(Regions::new(plan.seed, plan.steps, Some(Story::HUB), event_log).live_as_hub())
+            .await;
     })
 }
 
@@ -108,6 +123,7 @@ pub fn run_switches(plan: Plan) -> Result<Counts, Finding> {
 pub fn find_planted(plan: Plan, mut seeds: impl Iterator<Item = u64>) -> Option<Finding> {
     let run = match plan.planted.and_then(|name| name.split('-').next()) {
         Some("mirror") => run_mirrors,
+        Some("hub") => run_hub,
         Some("switch") => run_switches,
         Some("disaster") => run_disaster,
         Some("table") => run_tables,

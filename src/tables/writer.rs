@@ -280,7 +280,7 @@ impl Writer {
                 Some(link) if link.is_on(SCHEMAS) => Progress::Syncing,
                 _ => Progress::Unsynced,
             };
-            (mirror.source_cluster, progress)
+            (mirror.registry(), progress)
         });
         let stop =
             |number| mirrors::stored(image, topic.id, number).stop.map_or(0, |it| it.at.offset);

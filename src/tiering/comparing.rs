@@ -9,6 +9,7 @@ use vltava_log::Log;
 use vltava_log::epochs::{self, EpochEntry};
 use vltava_log::segment::Segment;
 use vltava_log::view::PartitionView;
+use vltava_metadata::mirrors;
 use vltava_objects::archive::{Error as StoreError, IndexKind};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{LeaderEpoch, Offset};
@@ -92,7 +93,8 @@ impl Tiering {
     ) -> Option<(Arc<Segment>, Offset)> {
         let (segments, settings) = (view.segments(), replica.settings().clone());
         let first = segments.partition_point(|one| one.base_offset() <= copied).saturating_sub(1);
-        let is_copying = settings.log.tier.is_some_and(|tier| tier.is_copying);
+        let is_copying = settings.log.tier.is_some_and(|tier| tier.is_copying)
+            && !(settings.is_mirrored && mirrors::may_be_cut(&self.node.image.load(), replica.id));
         let pairs = segments[first..].windows(2).filter(|_| is_copying);
         let closed: Vec<_> = pairs
             .map(|pair| Closed {

@@ -118,6 +118,7 @@ impl Tiering {
         segment: &Arc<Segment>,
         end: Offset,
     ) -> Result<bool, Failure> {
+        let leader_epoch = replica.leader_epoch();
         let is_there = view.segments().iter().any(|one| Arc::ptr_eq(one, segment));
         if !is_there || !replica.leads() {
             return Ok(false);
@@ -146,6 +147,8 @@ impl Tiering {
         // A former leader's log may have been truncated while its file was read.
         let is_valid = replica.leads()
             && replica.is_tiered()
+            // A mirror may have other records under the same epochs after a cut, which raises its leader epoch.
+&& (replica.leader_epoch() == leader_epoch || !replica.settings().is_mirrored)
             && copy.agrees_until(start, &view.epochs()) >= end;
         if (uploaded.is_err() && !faults::is_planted("failed-copy-finished")) || !is_valid {
             self.progress_table.change(&replica.id, |progress| progress.given_up.insert(copy.id));

@@ -41,6 +41,7 @@ pub(crate) fn corpus() -> Vec<Vec<u8>> {
 fn mask(value: &[u8]) -> (Masked, Vec<u8>) {
     let ((state, masks), hidden, mut out) = (&*REGISTRY, ["PII".to_owned()], Vec::new());
     let topic = MaskedTopic {
+        details: None,
         name: "t",
         hidden: &hidden,
         key_strategy: Strategy::Topic,

@@ -6,7 +6,7 @@ pub mod switch;
 
 use std::collections::BTreeMap;
 
-use crate::admin::settings::{Scope, alter_request, describe_request};
+use crate::admin::settings::{Scope, alter_request, describe_request, operation};
 use crate::{ClientError, Cluster};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
@@ -15,7 +15,7 @@ use vltava_protocol::mirrors::link::Link;
 use vltava_protocol::mirrors::link_sync::{Outcome, Part, SyncStatus};
 use vltava_protocol::mirrors::state::{Described, Loss, Mirror, Status};
 use vltava_protocol::mirrors::switch::FENCE;
-use vltava_protocol::mirrors::{SOURCE_USER, TRUNCATE, resource_with};
+use vltava_protocol::mirrors::{SOURCE_NAME, SOURCE_USER, TRUNCATE, resource_with};
 use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResponse,
@@ -113,6 +113,18 @@ pub async fn start(
     send(cluster, start_of(link, topic, options)).await
 }
 
+/// Starts mirroring the source's topic `source` into a new topic with another name than the link would choose.
+pub async fn start_as(
+    cluster: &mut Cluster,
+    link: &str,
+    [source, topic]: [&str; 2],
+    options: Start,
+) -> Result<(), ClientError> {
+    let mut start = start_of(link, topic, options);
+    start.configs.push(operation(SOURCE_NAME, Some(source.to_owned()), false));
+    send(cluster, start).await
+}
+
 fn start_of(link: &str, topic: &str, options: Start) -> AlterConfigsResource {
     let factor = options.replication_factor.unwrap_or(-1).to_string();
     let entries = [
@@ -177,7 +189,9 @@ pub async fn copier_status(cluster: &mut Cluster, link: &str) -> Result<SyncStat
     for (name, text) in all {
         let part = Part::ALL.into_iter().find(|part| part.name() == name);
         if let Some((part, outcome)) = part.zip(Outcome::decode(&text)) {
-            if status.parts.get(&part).is_none_or(|known| known.at < outcome.at) {
+            // Each broker makes its own offers, so the success of one must not hide the failure of another.
+            let rank = |it: &Outcome| (part == Part::Offers && it.problem.is_some(), it.at);
+            if status.parts.get(&part).is_none_or(|known| rank(known) < rank(&outcome)) {
                 status.parts.insert(part, outcome);
             }
         } else if name == "owner" {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::{ClientError, Cluster, Connection};
+use vltava_network::transport::Stream;
 use vltava_protocol::extensions::mirror_resource::SWITCH;
 use vltava_protocol::extensions::tag;
 use vltava_protocol::json::{decode, encode};
@@ -70,4 +71,15 @@ pub async fn side(cluster: &mut Cluster) -> Result<Side, ClientError> {
         true => Err(errors.pop().unwrap_or_else(super::empty)),
         false => Ok(answer.side),
     }
+}
+
+/// Opens a connection to the broker at `to`, and makes it a [`Question::Offer`]. That broker is then the client.
+pub async fn offer(
+    settings: &crate::Settings,
+    to: &str,
+    offer: &Question,
+) -> Result<Stream, ClientError> {
+    let (stream, response) =
+        settings.route.open_with(to, &settings.client_id, (&request(offer), 4)).await?;
+    answer_in(response).map(|_| stream)
 }

@@ -143,6 +143,8 @@ pub static OWN: &[Key] = keys! {
          every address. Empty: disabled.";
     "metrics.series.max": Int = "-1", AtLeast(-1), Low, ReadOnly,
         "A metric with more series than this is left out of scrapes, such as one for each partition or group. -1: no limit.";
+    "mirror.aws.hosts": List = "", List, Low, ReadOnly,
+        "The brokers of Amazon MSK at which links may log in with this node's identity. An entry may begin with *.";
     "opa.authorizer.allow.on.error": Boolean = "false", Any, Medium, ReadOnly,
         "Whether a request is allowed if Open Policy Agent cannot be reached and no answer is cached.";
     "opa.authorizer.cache.expire.after.seconds": Int = "3600", AtLeast(0), Medium, ReadOnly,

@@ -72,6 +72,9 @@ pub static TOPIC: &[Key] = keys! {
         "Bytes of a partition that stay local with remote storage. -2 means retention.bytes.";
     "local.retention.ms": Long = "-2", AtLeast(-2), Medium, ClusterWide,
         "How long records stay local with remote storage. -2 means retention.ms.";
+    "masked.except": List = "", Any, Internal, ClusterWide, [Own],
+        "All that readers without the permission for masked.tags get, such as key, value.amount and header.trace. \
+         Empty: all that has no tag. Vltava's own.";
     "masked.tags": List = "", Any, Internal, ClusterWide, [Own, Mirrored],
         "Tags of schemas. Readers without Read on /tags/TAG/TOPIC get the fields with such a tag blank. Vltava's own.";
     "max.compaction.lag.ms": Long = "9223372036854775807", AtLeast(1), Medium, ClusterWide, [Mirrored],
@@ -94,6 +97,14 @@ pub static TOPIC: &[Key] = keys! {
         "Minimum number of in-sync replicas for a write with acks=all to succeed.";
     "preallocate": Boolean = "false", Any, Medium, ClusterWide,
         "Whether the file of a new segment gets its full size at once.";
+    "pseudonym.key.tag": String = "", Any, Internal, ClusterWide, [Own],
+        "The one of pseudonym.tags that applies to keys without a schema. Vltava's own.";
+    "pseudonym.key.type": String = "text", OneOf(&["text", "long"]), Internal, ClusterWide, [Own],
+        "Whether such keys are texts or bytes, or numbers of 8 bytes. Vltava's own.";
+    "pseudonym.secret": String = "", Any, Internal, ClusterWide, [Own, Guard],
+        "The master key from which pseudonyms are made. Setting it needs Read on /tags/TAG/TOPIC. Vltava's own.";
+    "pseudonym.tags": List = "", Any, Internal, ClusterWide, [Own],
+        "Those of masked.tags whose fields become a keyed hash in the place of a blank. Vltava's own.";
     "redpanda.key.schema.id.validation": Boolean = "false", Any, Internal, ClusterWide, [Own, Guard],
         "Redpanda's name for confluent.key.schema.validation.";
     "redpanda.key.subject.name.strategy": String = "TopicNameStrategy", OneOf(NAME_STRATEGIES), Internal, ClusterWide, [Own],

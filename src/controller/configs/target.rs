@@ -108,7 +108,10 @@ impl<'a> Target<'a> {
             configs.iter().map(|change| (change.name.as_str(), change.value.clone())).collect_map();
         let gone = self.current.keys().filter(|key| !named.contains_key(key.as_str()));
         let safeguards = [MASKED_TAGS, WINDOW, ORDERS, safety::PAUSED];
-        let gone = gone.filter(|key| !safeguards.contains(&key.as_str()));
+        let gone = gone.filter(|key| {
+            !safeguards.contains(&key.as_str())
+                && !vltava_metadata::masks::DETAILS.contains(&key.as_str())
+        });
         let gone: Vec<_> = gone.map(|key| (key.clone(), None)).collect();
         named.into_iter().map(|(key, value)| (key.to_owned(), value)).chain(gone).collect()
     }

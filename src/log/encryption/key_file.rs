@@ -23,6 +23,7 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use base64::{Engine, alphabet};
 use parking_lot::{Mutex, RwLock};
 use ring::aead::{Aad, NONCE_LEN, Nonce};
+use ring::hmac;
 
 use super::data_key::cipher;
 use super::provider::{KEY_BYTES, KeyError, KeyProvider};
@@ -184,6 +185,12 @@ impl KeyProvider for KeyFile {
         let nonce = Nonce::assume_unique_for_key(*nonce);
         let key = cipher.open_in_place(nonce, Aad::from(context), &mut rest).map_err(|_| bad())?;
         Key::try_from(&*key).map_err(|_| bad())
+    }
+
+    fn derive(&self, master: &str, purpose: &str) -> Result<Key, KeyError> {
+        let digest =
+            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.key(master)?), purpose.as_bytes());
+        Ok(digest.as_ref().try_into().expect("a digest of SHA-256 is as long as a key"))
     }
 
     fn changes(&self) -> u64 {

@@ -45,6 +45,9 @@ pub trait KeyProvider: Send + Sync + fmt::Debug {
         wrapped: &[u8],
     ) -> Result<[u8; KEY_BYTES], KeyError>;
 
+    /// A key for another purpose, which tells nothing about the master key: HMAC-SHA-256 of `purpose`.
+    fn derive(&self, master: &str, purpose: &str) -> Result<[u8; KEY_BYTES], KeyError>;
+
     /// Counts the changes of the master keys. A data key that was unwrapped before the last one may not be used any
     /// more.
     fn changes(&self) -> u64;
@@ -99,6 +102,11 @@ impl MasterKeys {
         wrapped: &[u8],
     ) -> Result<[u8; KEY_BYTES], KeyError> {
         self.provider().map_err(KeyError::Lost)?.unwrap(master, context, wrapped)
+    }
+
+    /// See [`KeyProvider::derive`].
+    pub fn derive(&self, master: &str, purpose: &str) -> Result<[u8; KEY_BYTES], String> {
+        self.provider()?.derive(master, purpose).map_err(|error| error.to_string())
     }
 
     /// Wraps a data key with another master key.

@@ -56,6 +56,7 @@ thread_local! {
 
 pub(super) fn settings() -> LogSettings {
     let tier = TierSettings {
+        keeps_last_batch: false,
         is_copying: true,
         local_retention_ms: 50_000_000,
         local_retention_bytes: 1_500,

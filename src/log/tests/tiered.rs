@@ -9,7 +9,12 @@ use crate::settings::TierSettings;
 const LATER: Millis = NOW + 1_000;
 
 fn tiered(local_retention_ms: Millis) -> LogSettings {
-    let tier = TierSettings { is_copying: true, local_retention_ms, local_retention_bytes: -1 };
+    let tier = TierSettings {
+        keeps_last_batch: false,
+        is_copying: true,
+        local_retention_ms,
+        local_retention_bytes: -1,
+    };
     LogSettings { tier: Some(tier), ..small() }
 }
 

@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::coordinators::{self, Listed, Offsets, Wanted};
 use super::fence::{Fence, is_current};
 use super::machine::{self, Arrived, Ceiling, Written};
-use super::{BATCH, Ended, Mirrored, Round, RoundReason, at_source, in_this_cluster};
+use super::{
+    BATCH, Ended, Mirrored, Round, RoundReason, at_source, in_this_cluster, name_at_source,
+};
 use crate::leading;
 use vltava_client::{Cluster, offsets};
 use vltava_metadata::topics::TopicImage;
@@ -185,6 +187,8 @@ async fn arrived(
 
 /// The data that all groups share during one round of the offset sync.
 struct Scope<'a> {
+    /// The name of each topic here, by that at the source.
+    renamed: BTreeMap<String, &'a str>,
     topics: BTreeMap<&'a str, &'a Mirrored>,
     arrived: BTreeMap<TopicPartition, Arrived>,
     /// Whether the topics are this cluster's own.
@@ -232,7 +236,8 @@ pub(super) async fn copy(round: &mut Round<'_>, all: &[Mirrored], written: &mut 
     {
         let (arrived, origin) =
             (arrived(round, topics, is_back).await?, coordinators::origin(&source, is_back));
-        let scope = Scope { topics: by_name(topics), arrived, is_back, origin };
+        let renamed = topics.iter().map(|one| (name_at_source(one), &*one.0.name)).collect_map();
+        let scope = Scope { renamed, topics: by_name(topics), arrived, is_back, origin };
         let names: BTreeSet<_> = topics.iter().map(|(topic, _)| topic.name.to_string()).collect();
         let except = Some(coordinators::origin(&round.context.cluster_id, !is_back));
         for (kind, groups) in listed.clone() {
@@ -262,6 +267,8 @@ fn changes_of(
 ) -> Offsets {
     let mut changes = Offsets::new();
     for (place, one) in theirs {
+        let Some(name) = scope.renamed.get(&place.topic) else { continue };
+        let place = TopicPartition::new(*name, place.partition);
         let Some(arrived) = scope.arrived.get(&place) else { continue };
         let ours = ours.get(&place).map(|it| it.offset);
         let generation = generation(&scope.topics, &place);
@@ -286,8 +293,11 @@ async fn copy_some(
     (names, wanted): (&[String], Wanted<'_>),
     written: &mut Written,
 ) -> Ended {
-    let (found, mut theirs) =
-        (coordinators::read(&mut round.source, names, wanted).await, BTreeMap::new());
+    let topics = &scope.renamed.keys().cloned().collect();
+    let (found, mut theirs) = (
+        coordinators::read(&mut round.source, names, Wanted { topics, ..wanted }).await,
+        BTreeMap::new(),
+    );
     for (group, offsets) in found.map_err(at_source)? {
         match offsets {
             Ok(offsets) if offsets.is_empty() => {}

@@ -1,6 +1,6 @@
 //! The sync's work for masked topics: schemas for readers that wait, and the consent to a stop that loses fields.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::schemas::{self, Reading};
 use super::{Ended, Round, RoundReason, at_source, in_this_cluster};
@@ -41,17 +41,24 @@ pub(super) async fn settle(
     doubts: Vec<Doubt>,
 ) -> Ended {
     let (context, image) = (round.context, round.context.image());
-    let ours = schemas::copy(round, reading).await?;
+    let [source, ours] = schemas::copy(round, reading).await?;
     let ids: BTreeSet<_> = doubts.iter().map(|(id, _)| id.topic_id).collect();
-    let is_of_source = |id: &_| {
-        mirrors::mirror_of(&image, *id).is_some_and(|it| it.source_cluster == reading.cluster)
-    };
-    let names = ids.iter().filter(|id| is_of_source(id)).filter_map(|id| image.topics.name(*id));
-    let names: Vec<_> = names.map(ToString::to_string).collect();
+    let here = BTreeMap::from_iter(ids.into_iter().filter_map(|id| {
+        let mirror =
+            mirrors::mirror_of(&image, id).filter(|it| it.source_cluster == reading.cluster)?;
+        // The schemas of a renamed topic come only while it is mirrored.
+        let name = image
+            .topics
+            .name(id)
+            .filter(|it| mirror.source_name.is_none() || mirrors::is_mirrored(&image, it))?;
+        Some((mirror.name_at_source(name).to_owned(), name.to_string()))
+    }));
+    let names = Vec::from_iter(here.keys().cloned());
     let answer = topic_settings::ask(&mut round.source, &names).await.map_err(at_source)?;
     let (rules, mut complete, mut ended) =
         (Rules::new(&context.config.load(), round.link), BTreeSet::new(), Ok(()));
     for (name, theirs) in answer.topics {
+        let name = here.get(&name).cloned().unwrap_or(name);
         let Some(own) = masks::settings_of(&image, &name) else { continue };
         let checking = async {
             let theirs = theirs.map_err(at_source)?;
@@ -70,7 +77,7 @@ pub(super) async fn settle(
                 let change = settings::change(TOPIC, &name, changes);
                 return settings::alter(&mut round.here, change).await.map_err(in_this_cluster);
             }
-            let needed = reading.state.fingerprints(&|it| masks::depends_on(&name, own, it));
+            let needed = source.fingerprints(&|it| masks::depends_on(&name, own, it));
             if let Some(line) = ours.lacking(needed).into_values().flatten().next() {
                 return Err(format!("This cluster lacks {line}."));
             }

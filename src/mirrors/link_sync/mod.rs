@@ -123,7 +123,7 @@ impl Round<'_> {
     async fn confirmed(&mut self, topics: &[Mirrored]) -> Result<Vec<Mirrored>, String> {
         let mut confirmed = Vec::new();
         for some in topics.chunks(BATCH) {
-            let names: Vec<_> = some.iter().map(|(topic, _)| topic.name.to_string()).collect();
+            let names: Vec<_> = some.iter().map(name_at_source).collect();
             let metadata = self.source.metadata(Some(&names), false).await;
             let metadata = metadata.map_err(|error| at_source(self.source.with_cause(error)))?;
             for (topic, mirror) in some {
@@ -139,6 +139,10 @@ impl Round<'_> {
     }
 }
 
+fn name_at_source((topic, mirror): &Mirrored) -> String {
+    mirror.name_at_source(&topic.name).to_owned()
+}
+
 fn is_running((_, mirror): &Mirrored) -> bool {
     mirror.phase != Phase::Paused
 }
@@ -151,7 +155,7 @@ fn is_on(link: &Link, part: Part) -> bool {
         Part::Acls => !link.filter("acls").is_empty(),
         Part::Quotas => link.is_on(QUOTAS),
         Part::Topics => !link.filter("topics").is_empty(),
-        Part::Fence => false,
+        Part::Fence | Part::Offers => false,
     }
 }
 
@@ -160,7 +164,10 @@ pub(super) fn entries(context: &Context, link: &Link) -> Vec<(String, Option<Str
     let mut entries = vec![("owner".to_owned(), Some(owner::of(link).principal.as_str().into()))];
     entries.extend(source::user(link).map(|user| (SOURCE_USER.to_owned(), Some(user))));
     let all = Mirrors::of(context).copied.lock();
-    for part in Part::ALL.into_iter().filter(|part| *part == Part::Fence || is_on(link, *part)) {
+    for part in Part::ALL
+        .into_iter()
+        .filter(|part| matches!(part, Part::Fence | Part::Offers) || is_on(link, *part))
+    {
         if let Some((outcome, _)) = all.get(&(link.name.clone(), part)).filter(|it| it.0.at != 0) {
             entries.push((part.name().to_owned(), Some(outcome.encode())));
         }
@@ -410,11 +417,11 @@ impl<'a> LinkSync<'a> {
             Part::Acls => access::copy_acls(round).await,
             Part::Quotas => access::copy_quotas(round).await,
             Part::Topics => topics::start_new(round).await,
-            Part::Fence => Ok(()),
+            Part::Fence | Part::Offers => Ok(()),
         }
     }
 
-    fn note(&self, part: Part, mut outcome: Outcome) {
+    pub(super) fn note(&self, part: Part, mut outcome: Outcome) {
         outcome.problem = outcome.problem.as_deref().map(plain_reason);
         outcome.at = self.context.clock.now();
         let (links, name) = (mirrors::links(&self.context.image()), &self.link.name);

@@ -1,6 +1,6 @@
 //! Reads the topic of the source's schema registry, and has this cluster's registry store the versions that it lacks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,14 +8,17 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Round, at_source, owner};
+use crate::starting::live_names;
 use vltava_client::consumer::Chunk;
+use vltava_client::mirrors::questions;
 use vltava_client::offsets::{EARLIEST, list_offset};
 use vltava_client::partition::{Target, no_leader};
 use vltava_client::{ClientError, Cluster, fetch};
+use vltava_metadata::mirrors;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::mirrors::link::{Link, SCHEMAS_TOPIC};
-use vltava_protocol::mirrors::link_sync::Part;
-use vltava_protocol::mirrors::questions::fingerprint;
+use vltava_protocol::mirrors::link::{Link, SCHEMAS, SCHEMAS_TOPIC, context_of};
+use vltava_protocol::mirrors::link_sync::{Outcome, Part};
+use vltava_protocol::mirrors::questions::{Question, fingerprint};
 use vltava_protocol::types::{Offset, TopicId, TopicPartition};
 use vltava_registry::State;
 use vltava_registry_actor::Registry;
@@ -34,7 +37,7 @@ const UNREADABLE: &str = "This broker cannot read its own schemas.";
 pub(super) struct Reading {
     topic: TopicId,
     next: Offset,
-    pub(super) state: State,
+    state: State,
     /// The id of the source's cluster.
     pub(super) cluster: String,
     unreadable: u64,
@@ -54,6 +57,51 @@ impl Reading {
             return Err(ClientError::Protocol(why));
         }
         Ok(())
+    }
+
+    /// The source's schemas under the names that they have here. A link with a prefix has only those of its topics:
+    /// the present ones, and those in `new`.
+    async fn read(
+        &mut self,
+        context: &Context,
+        link: &Link,
+        source: &mut Cluster,
+        new: Names,
+    ) -> Result<State, ClientError> {
+        let caught_up = self.catch_up(source, topic_of(link)).await;
+        if link.prefix().is_none() {
+            return caught_up.map(|()| self.state.clone());
+        }
+        let all = match caught_up {
+            // A source that runs Vltava then tells just the subjects that the link's user may read.
+            Err(denial)
+                if denial.code() == Some(ErrorCode::TopicAuthorizationFailed)
+                    && link.get(SCHEMAS_TOPIC).is_none() =>
+            {
+                let answer = match Box::pin(questions::ask(source, &Question::Schemas)).await {
+                    Err(ClientError::Unsupported(_)) => return Err(denial),
+                    answer => answer?,
+                };
+                (self.cluster, self.key_bytes) = (answer.side.id, answer.schemas.len());
+                self.check_size(Instant::now())?;
+                State::of_listing(&answer.schemas).map_err(ClientError::Protocol)?
+            }
+            caught_up => caught_up.map(|()| self.state.clone())?,
+        };
+        let (image, filter) = (context.image(), link.filter("schemas"));
+        // Another cluster may have taken the source's address, and its ids mean other schemas.
+        let mut own = mirrors::mirrors(&image)
+            .map(|it| it.1)
+            .filter(|it| it.link == link.name && it.source_name.is_some());
+        if let Some(mirror) = own.find(|it| it.source_cluster != self.cluster) {
+            let why = format!(
+                "The link's schemas are those of the cluster {}: use a link with another name.",
+                mirror.source_cluster
+            );
+            return Err(ClientError::Unsupported(why));
+        }
+        let topics = live_names(&image, &link.name).into_iter().chain(new).collect();
+        Ok(all.renamed(&context_of(&link.name), &topics, &|subject| filter.matches(subject)))
     }
 
     async fn catch_up(&mut self, source: &mut Cluster, name: &str) -> Result<(), ClientError> {
@@ -94,73 +142,112 @@ impl Reading {
     }
 }
 
-/// The subjects of the source that have not arrived completely, with all that they refer to.
-pub(crate) async fn incomplete_subjects(
+/// The names of topics here, by those at the source.
+type Names = BTreeMap<String, String>;
+
+/// The subjects of the source that this cluster lacks, also in part or in their references.
+#[derive(Default)]
+pub(crate) struct Lacking {
+    pub(crate) incomplete: BTreeSet<String>,
+    /// Those of them that cannot be copied.
+    pub(crate) conflicts: BTreeSet<String>,
+}
+
+/// Compares the registries before topics begin. A link with a prefix first brings the schemas of the `new` ones.
+pub(crate) async fn before_start(
     context: &Arc<Context>,
     link: &Link,
     source: &mut Cluster,
-) -> Result<BTreeSet<String>, String> {
-    let (name, mut reading) = (topic_of(link), Reading::default());
-    match reading.catch_up(source, name).await {
-        Err(error) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => {
-            return Err(format!("'{name}': {}", at_source(error)));
+    new: Names,
+) -> Result<Lacking, String> {
+    let theirs = match Reading::default().read(context, link, source, new).await {
+        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+            return Ok(Lacking::default());
         }
-        _ => {}
-    }
-    let ours = Registry::of(context.clone()).state().await.ok_or(UNREADABLE)?;
-    Ok(reading.state.incomplete_in(&ours))
+        theirs => theirs.map_err(|error| format!("'{}': {}", topic_of(link), at_source(error)))?,
+    };
+    let ours = match link.prefix().is_some() && link.is_on(SCHEMAS) {
+        true => {
+            store(context, link, (&theirs, &context_of(&link.name)), None, &mut Outcome::default())
+                .await?
+        }
+        false => Registry::of(context.clone()).state().await.ok_or(UNREADABLE)?,
+    };
+    Ok(Lacking { incomplete: theirs.incomplete_in(&ours), conflicts: theirs.conflicts_in(&ours) })
 }
 
 fn topic_of(link: &Link) -> &str {
     link.get(SCHEMAS_TOPIC).unwrap_or("_schemas").trim()
 }
 
-/// Returns this cluster's registry as it is afterwards.
-pub(super) async fn copy(round: &mut Round<'_>, reading: &mut Reading) -> Result<State, String> {
-    let name = topic_of(round.link);
-    let caught_up = reading.catch_up(&mut round.source, name).await;
-    caught_up.map_err(|error| format!("'{name}': {}", at_source(error)))?;
-    let (registry, owner) = (Registry::of(round.context.clone()), owner::of(round.link));
-    let ours = registry.state().await.ok_or(UNREADABLE)?;
+/// Returns the source's registry, and this cluster's as it is afterwards.
+pub(super) async fn copy(
+    round: &mut Round<'_>,
+    reading: &mut Reading,
+) -> Result<[State; 2], String> {
+    let (context, link) = (round.context, round.link);
+    let theirs = reading.read(context, link, &mut round.source, Names::new()).await;
+    let theirs = theirs.map_err(|error| format!("'{}': {}", topic_of(link), at_source(error)))?;
     round.outcome.skipped = reading.unreadable;
-    let steps = Vec::from_iter(reading.state.copies_for(&ours));
-    let lacking = BTreeSet::from_iter(
-        steps.iter().filter_map(|(_, step)| Some(fingerprint(&step.as_ref().ok()?.as_ref()?.body))),
-    );
-    let [missing, _] = match lacking.is_empty() {
-        true => [lacking, BTreeSet::new()],
-        false => round.trace(Part::Schemas, &lacking, &BTreeSet::new()).await?,
-    };
-    for (subject, step) in steps {
-        round.outcome.seen += 1;
+    let (mut name, mut only) = (context_of(&link.name), None);
+    if link.prefix().is_none() {
+        let ours = Registry::of(context.clone()).state().await.ok_or(UNREADABLE)?;
+        let lacking =
+            theirs.copies_for(&ours).filter_map(|(_, step)| Some(fingerprint(&step.ok()??.body)));
+        let mut missing = BTreeSet::from_iter(lacking);
+        if !missing.is_empty() {
+            [missing, _] = round.trace(Part::Schemas, &missing, &BTreeSet::new()).await?;
+        }
+        (name, only) = (reading.cluster.clone(), Some(missing));
+    }
+    let ours = store(context, link, (&theirs, &name), only, &mut round.outcome).await?;
+    Ok([theirs, ours])
+}
+
+/// Stores the missing versions of the registry `name`, or `only` those with some fingerprints, and then the comparison.
+async fn store(
+    context: &Arc<Context>,
+    link: &Link,
+    (theirs, name): (&State, &str),
+    only: Option<BTreeSet<String>>,
+    outcome: &mut Outcome,
+) -> Result<State, String> {
+    let (registry, owner) = (Registry::of(context.clone()), owner::of(link));
+    let ours = registry.state().await.ok_or(UNREADABLE)?;
+    let mut fail =
+        |name: &str, why: String| _ = outcome.problem.get_or_insert(format!("'{name}': {why}"));
+    for (subject, step) in theirs.copies_for(&ours) {
+        outcome.seen += 1;
         match step {
-            Ok(Some(request)) if !missing.contains(&fingerprint(&request.body)) => {
-                round.outcome.skipped += 1
+            Ok(Some(request))
+                if only.as_ref().is_some_and(|it| !it.contains(&fingerprint(&request.body))) =>
+            {
+                outcome.skipped += 1
             }
             Ok(None) => {}
             Ok(Some(request)) => {
                 let answer = registry.call(&owner, request).await;
                 let why = || format!("In this cluster: {}", String::from_utf8_lossy(&answer.body));
                 match answer.status {
-                    200 => round.outcome.copied += 1,
+                    200 => outcome.copied += 1,
                     500.. => return Err(why()),
-                    _ => round.fail(subject, why()),
+                    _ => fail(subject, why()),
                 }
             }
             Err(conflict) => {
-                round.outcome.skipped += 1;
-                round.fail(subject, conflict);
+                outcome.skipped += 1;
+                fail(subject, conflict);
             }
         }
     }
     let ours = registry.state().await.ok_or(UNREADABLE)?;
-    let Some(request) = reading.state.comparison_for(&ours, &reading.cluster) else {
+    let Some(request) = theirs.comparison_for(&ours, name) else {
         return Ok(ours);
     };
     let answer = registry.call(&owner, request).await;
     // The registry of an earlier release stores no comparison. Readers then wait for the source's answer each time.
     if !matches!(answer.status, 200 | 404) {
-        round.fail(name, format!("In this cluster: {}", String::from_utf8_lossy(&answer.body)));
+        fail(topic_of(link), format!("In this cluster: {}", String::from_utf8_lossy(&answer.body)));
     }
     Ok(ours)
 }

@@ -1,37 +1,52 @@
 //! Starts the mirrors of the source's new topics, and copies the settings of mirrored ones.
 
 use super::fence::is_current;
-use super::{BATCH, Ended, Mirrored, Round, RoundReason, at_source, in_this_cluster, masks};
+use super::{
+    BATCH, Ended, Mirrored, Round, RoundReason, at_source, in_this_cluster, masks, name_at_source,
+};
+use crate::starting::live_names;
 use crate::topic_settings::{self, Extent, Rules};
 use vltava_client::admin::settings::{TOPIC, alter_request, change};
 use vltava_client::mirrors::{Start, many};
 use vltava_metadata::{Image, mirrors};
 use vltava_protocol::mirrors::questions::Question;
 use vltava_protocol::mirrors::state::Phase;
+use vltava_protocol::types::TopicId;
 
 /// The most mirrors that one round starts, so that the sync of group offsets is not delayed for long.
 const STARTS_MAX: u64 = 500;
 
-/// Starts mirroring the topics that match the filter and are missing here. Existing topics are skipped: they would
-/// become read-only.
+/// Starts mirroring the topics that match the filter and are missing here. Another topic of the same name is
+/// reported, and left as it is: it would become read-only.
 pub(super) async fn start_new(round: &mut Round<'_>) -> Ended {
     let filter = round.link.filter("topics");
     let topics = round.source.metadata(None, false).await.map_err(at_source)?.topics;
-    let names = topics.into_iter().filter(|it| it.error_code == 0).filter_map(|it| it.name);
+    let names = topics
+        .into_iter()
+        .filter(|it| it.error_code == 0)
+        .filter_map(|it| Some((it.name?, it.topic_id)));
     // Topics that begin with `_` hold the state of a cluster, or of its schema registry.
-    let mut names: Vec<_> = names.filter(|it| !it.starts_with('_') && filter.matches(it)).collect();
+    let mut names: Vec<_> =
+        names.filter(|(it, _)| !it.starts_with('_') && filter.matches(it)).collect();
     // A topic that was deleted here must not return from its mirror.
     let own =
         round.ask_source(Question::Mirrored(round.context.cluster_id.clone())).await?.mirrored;
-    names.retain(|name| !own.contains_key(name));
+    names.retain(|(name, _)| !own.contains_key(name));
+    let renamed = live_names(&round.context.image(), &round.link.name);
     for some in names.chunks(BATCH) {
         let (image, mut missing) = (round.context.image(), Vec::new());
-        for name in some {
+        for (theirs, their_id) in some {
             round.outcome.seen += 1;
-            if let Some(id) = image.topics.id(name) {
-                round.outcome.skipped += u64::from(mirrors::mirror_of(&image, id).is_none());
+            let name = renamed.get(theirs).cloned().unwrap_or_else(|| round.link.name_here(theirs));
+            if let Some(id) = image.topics.id(&name) {
+                let rival = rival(&image, &round.link.name, id, *their_id);
+                round.outcome.skipped +=
+                    u64::from(rival.is_some() || mirrors::mirror_of(&image, id).is_none());
+                if let Some(rival) = rival {
+                    round.fail(theirs, format!("It is not mirrored, because '{name}' is {rival}. See docs/hub.md, or name it in mirror.topics.exclude."));
+                }
             } else if round.outcome.copied < STARTS_MAX {
-                missing.push(name.clone());
+                missing.push(name);
             }
         }
         let starting = many::start(&mut round.here, &round.link.name, &missing, Start::default());
@@ -43,6 +58,18 @@ pub(super) async fn start_new(round: &mut Round<'_>) -> Ended {
         }
     }
     Ok(())
+}
+
+/// What the topic `ours` is, unless it has the records of the source's topic `theirs`, or once had.
+fn rival(image: &Image, link: &str, ours: TopicId, theirs: TopicId) -> Option<String> {
+    match mirrors::mirror_of(image, ours) {
+        _ if ours == theirs => None,
+        None => Some("this cluster's own topic".to_owned()),
+        Some(it) if it.source_topic == theirs && (it.link == link || !theirs.is_zero()) => None,
+        Some(it) if it.link != link => Some(format!("a topic of the cluster mirror '{}'", it.link)),
+        Some(it) if it.source_topic.is_zero() || it.phase != Phase::Stopped => None,
+        Some(_) => Some("the copy of an earlier topic".to_owned()),
+    }
 }
 
 /// How far a topic's settings follow the source now. A shorter retention must not delete the records that a pause, a
@@ -59,7 +86,7 @@ fn extent(image: &Image, (topic, mirror): &Mirrored, occasion: RoundReason) -> E
 
 pub(super) async fn copy_settings(round: &mut Round<'_>, topics: &[Mirrored]) -> Ended {
     let confirmed = round.confirmed(topics).await?;
-    let names: Vec<_> = confirmed.iter().map(|(topic, _)| topic.name.to_string()).collect();
+    let names: Vec<_> = confirmed.iter().map(name_at_source).collect();
     let mut answer = topic_settings::ask(&mut round.source, &names).await.map_err(at_source)?;
     let (context, rules) = (round.context, Rules::new(&round.context.config.load(), round.link));
     for some in confirmed.chunks(BATCH) {
@@ -68,14 +95,17 @@ pub(super) async fn copy_settings(round: &mut Round<'_>, topics: &[Mirrored]) ->
         for one in some.iter().filter(|one| is_current(context, one)) {
             let name = &*one.0.name;
             round.outcome.seen += 1;
-            let theirs = answer.topics.remove(name).map(|told| told.map_err(at_source));
+            let theirs = answer
+                .topics
+                .remove(one.1.name_at_source(name))
+                .map(|told| told.map_err(at_source));
             let theirs =
                 theirs.unwrap_or_else(|| Err("The source returned no settings.".to_owned()));
             let Ok(theirs) = theirs.map_err(|why| round.fail(name, why)) else { continue };
             if let Some(why) = rules.refused(&theirs) {
                 round.fail(name, format!("This cluster rejects a setting of the source: {why}"));
             }
-            Box::pin(masks::check_consent(round, name, &theirs)).await;
+            Box::pin(masks::check_consent(round, one.1.name_at_source(name), &theirs)).await;
             let ours = image.configs.topic(name).map(|ours| &**ours);
             let extent = extent(&image, one, round.occasion);
             let mut changes = rules.changes(&theirs, ours, extent);

@@ -11,7 +11,10 @@ pub(super) mod peers;
 mod producers;
 
 use crate::link_sync::{self, origins};
+use crate::offering;
 use crate::requests::invalid;
+use crate::source::{Opened, unanswered};
+use vltava_client::admin;
 use vltava_metadata::{Image, mirrors, switches};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::mirrors::link_sync::Part;
@@ -33,7 +36,9 @@ pub(super) async fn authorize(call: &Call) -> Result<(), ErrorCode> {
 /// A link's user may ask about what it may read anyway.
 async fn authorize_question(call: &Call, question: &Question) -> Result<(), ErrorCode> {
     match question {
-        Question::Mirrored(_) => Ok(()),
+        // These check each topic, each subject, or the principal of the link.
+        Question::Mirrored(_) | Question::Schemas | Question::Offer { .. } => Ok(()),
+        Question::Topics(_) => call.check_cluster(&permissions::INCREMENT_CONFIGS).await,
         Question::Origins(Part::Acls) => call.check_cluster(&permissions::DESCRIBE_ACLS).await,
         Question::Origins(Part::Schemas) => {
             let config = call.context.config.load_full();
@@ -87,23 +92,47 @@ pub(super) async fn answer(call: &Call, question: Question) -> Result<Answer, Ap
         }
         Question::Registry(id, stage) => set_registry(call, &id, stage).await?,
         Question::Origins(part) => answer.origins = origins::all(&image, part),
-        Question::Mirrored(cluster) => {
-            for (topic, mirror) in mirrors::mirrors(&image) {
-                let is_live = mirror.source_cluster == cluster && mirror.phase != Phase::Stopped;
-                if is_live && call.check(&permissions::METADATA_OF_ALL, &topic.name).await.is_ok() {
-                    let is_same = mirrors::cut(&image, topic.id, 0).is_none()
-                        && mirrors::all_stored(&image, topic)
-                            .iter()
-                            .all(|(_, it)| it.keep.is_none() && it.failure.is_none());
-                    answer.mirrored.insert(
-                        topic.name.to_string(),
-                        is_same.then(|| mirror.source_topic.to_string()),
-                    );
-                }
-            }
+        Question::Mirrored(cluster) => add_mirrored(call, &image, &cluster, &mut answer).await,
+        Question::Schemas => {
+            answer.schemas =
+                ask_registry(call, "GET", "/copies", "").await.map_err(|why| invalid(&why))?
         }
+        Question::Topics(link) => {
+            let mut source = Opened::new(context, &image, &link, &[]).await?.source;
+            answer.topics = admin::topics::names(&mut source).await.map_err(unanswered)?;
+        }
+        Question::Offer { link, address } => offering::accept(call, &link, address)?,
     }
     Ok(answer)
+}
+
+async fn add_mirrored(call: &Call, image: &Image, cluster: &str, answer: &mut Answer) {
+    for (topic, mirror) in mirrors::mirrors(image) {
+        let is_live = mirror.source_cluster == cluster && mirror.phase != Phase::Stopped;
+        if is_live && call.check(&permissions::METADATA_OF_ALL, &topic.name).await.is_ok() {
+            let is_same = mirrors::cut(image, topic.id, 0).is_none()
+                && mirrors::all_stored(image, topic)
+                    .iter()
+                    .all(|(_, it)| it.keep.is_none() && it.failure.is_none());
+            answer
+                .mirrored
+                .insert(topic.name.to_string(), is_same.then(|| mirror.source_topic.to_string()));
+        }
+    }
+}
+
+/// The body of the answer that the caller gets from the registry, once that has caught up.
+async fn ask_registry(call: &Call, method: &str, path: &str, body: &str) -> Result<String, String> {
+    let registry = Registry::of(call.context.clone());
+    registry.state().await.ok_or("This broker cannot catch up with the schemas topic.")?;
+    let caller = Caller {
+        principal: call.session.authentication.with_groups(),
+        address: call.session.peer.ip(),
+    };
+    let answer =
+        registry.call(&caller, vltava_registry::Request::new(method, path, body.into())).await;
+    let text = String::from_utf8_lossy(&answer.body).into_owned();
+    if answer.status == 200 { Ok(text) } else { Err(text) }
 }
 
 fn side(context: &Context, image: &Image) -> Side {
@@ -127,6 +156,7 @@ fn topics<'a>(
     image.topics.iter().filter_map(move |topic| {
         let name = &*topic.name;
         let is_own = name.starts_with("__")
+            || name == vltava_protocol::types::APPLIED_TOPIC
             || name == config.schema_registry_topic()
             || name == config.audit_log_topic();
         let (is_mirrored, fence) =
@@ -142,19 +172,8 @@ async fn set_registry(call: &Call, id: &SwitchId, stage: Stage) -> Result<(), Ap
     switches::in_stage(&call.context.image(), id, &[stage])
         .ok_or_else(|| invalid("The switch is in another stage."))?;
     let mode = if stage == Stage::Leaving { "READONLY" } else { "READWRITE" };
-    let request = vltava_registry::Request::new(
-        "PUT",
-        "/mode",
-        format!(r#"{{"mode":"{mode}"}}"#).into_bytes(),
-    );
-    let caller =
-        Caller { principal: call.session.principal().clone(), address: call.session.peer.ip() };
-    let answer = Registry::of(call.context.clone()).call(&caller, request).await;
-    match answer.status {
-        200 => Ok(()),
-        _ => Err(invalid(&format!(
-            "The schema registry does not become {mode}: {}",
-            String::from_utf8_lossy(&answer.body)
-        ))),
-    }
+    let answer = ask_registry(call, "PUT", "/mode", &format!(r#"{{"mode":"{mode}"}}"#)).await;
+    answer
+        .map(drop)
+        .map_err(|why| invalid(&format!("The schema registry does not become {mode}: {why}")))
 }

@@ -31,7 +31,10 @@ pub(super) async fn all(
     context: &Context,
     image: &Image,
 ) -> BTreeMap<String, Result<String, String>> {
-    let links = mirrors::links(image);
+    let links = mirrors::links(image)
+        .into_iter()
+        .filter(|link| !link.is_offer() && link.prefix().is_none())
+        .collect::<Vec<_>>();
     let ids = together(links.iter().map(async |link| {
         let settings = source::settings(context, link).await?;
         let asking = async {

@@ -10,7 +10,7 @@ use vltava_config::describe::{ConfigSource, describe_topic};
 use vltava_config::keys::{self, Mark};
 use vltava_config::{Config, validate_topic_values};
 use vltava_metadata::configs::ConfigMap;
-use vltava_metadata::masks::{self, MASKED_TAGS};
+use vltava_metadata::masks::{self, EXCEPT, KEY_TAG, KEY_TYPE, MASKED_TAGS, PSEUDONYM_TAGS};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::mirrors::link::{Filter, Link};
 use vltava_protocol::types::list_items;
@@ -96,6 +96,8 @@ pub(crate) struct Rules {
     defaults: ConfigMap,
     filter: Filter,
     has_authorizer: bool,
+    /// The settings that the link gives its new topics.
+    given: Changes,
 }
 
 impl Rules {
@@ -106,6 +108,10 @@ impl Rules {
             defaults,
             filter: link.filter("topic.properties"),
             has_authorizer: config.has_authorizer(),
+            given: link
+                .topic_settings()
+                .map(|(key, value)| (key.to_owned(), Some(value.to_owned())))
+                .collect(),
         }
     }
 
@@ -156,6 +162,9 @@ impl Rules {
                 changes.push((key.clone(), wanted));
             }
         }
+        if self.copies_masks(theirs) && self.has_authorizer {
+            changes.extend(mask_details(theirs, ours.unwrap_or(&ConfigMap::new())));
+        }
         // Under a mask this change needs the right to the tags, and its refusal would hold up all others.
         if self.copies_masks(theirs) && ours.is_none_or(|it| masks::tags_in(it).next().is_none()) {
             changes.extend(self.strategies(theirs, ours));
@@ -191,8 +200,49 @@ impl Rules {
             };
             first.extend((value != *default).then(|| (key.to_owned(), Some(value))));
         }
+        // A compacted topic cannot be tiered.
+        let is_compacted =
+            theirs.get("cleanup.policy").is_some_and(|it| it.value.contains("compact"))
+                && self.filter.matches("cleanup.policy");
+        let given =
+            self.given.iter().filter(|(key, _)| !is_compacted || key != "remote.storage.enable");
+        first.retain(|(key, _)| self.given.iter().all(|(own, _)| own != key));
+        first.extend(given.cloned());
         first
     }
+}
+
+/// The changes with which a topic hides as much as its source. The secret of its pseudonyms is left to the operator.
+fn mask_details(theirs: &Theirs, ours: &ConfigMap) -> Changes {
+    let there =
+        |key| theirs.get(key).map(|it| it.value.as_str()).filter(|it| !it.trim().is_empty());
+    let (shown, lacks_key) = (masks::listed(ours, EXCEPT), masks::listed(ours, KEY_TAG).is_empty());
+    let fewer = there(EXCEPT).and_then(|theirs| {
+        let both = Vec::from_iter(
+            shown.iter().copied().filter(|it| list_items(theirs).any(|one| one == *it)),
+        );
+        match &shown[..] {
+            [] => Some(theirs.to_owned()),
+            ["none"] => None,
+            _ if both.is_empty() => Some("none".to_owned()),
+            _ => (both != shown).then(|| both.join(",")),
+        }
+    });
+    let key_tag = there(KEY_TAG).filter(|_| lacks_key);
+    let all = [
+        (EXCEPT, fewer),
+        (
+            PSEUDONYM_TAGS,
+            there(PSEUDONYM_TAGS)
+                .and_then(|it| with_more_tags(&masks::listed(ours, PSEUDONYM_TAGS).join(","), it)),
+        ),
+        (KEY_TAG, key_tag.map(str::to_owned)),
+        (KEY_TYPE, key_tag.and(there(KEY_TYPE)).map(str::to_owned)),
+    ];
+    all.into_iter()
+        .filter(|(_, value)| value.is_some())
+        .map(|(key, value)| (key.to_owned(), value))
+        .collect()
 }
 
 /// The masked tags of both clusters, if the source has some that are missing here. A sync never uncovers a field.

@@ -13,6 +13,7 @@ use vltava_client::admin::settings::{self, Scope};
 use vltava_client::{ClientError, Cluster};
 use vltava_config::keys::{Mark, TOPIC, marked};
 use vltava_metadata::configs::ConfigMap;
+use vltava_metadata::masks;
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::mirrors::link::REMOTE_SWITCHES;
@@ -38,7 +39,8 @@ fn request<'a>(names: impl IntoIterator<Item = &'a String>) -> DescribeConfigsRe
     let others = marked(TOPIC, Mark::Mirrored).filter(|key| !RETAINING.contains(key));
     // These say which subjects a masked topic needs.
     let strategies = marked(TOPIC, Mark::Own).filter(|key| key.ends_with(".subject.name.strategy"));
-    let keys = RETAINING.into_iter().chain(others).chain(switches).chain(strategies);
+    let keys =
+        RETAINING.into_iter().chain(others).chain(switches).chain(strategies).chain(masks::DETAILS);
     let keys: Vec<_> = keys.chain([TIMESTAMP_DIFFERENCE, ENCRYPTION_KEY]).collect();
     settings::describe_request(settings::TOPIC, names, Scope::Keys(&keys))
 }

@@ -1,5 +1,7 @@
 //! The client's side of SASL, for a tool or for a node that connects to another node.
 
+use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use sasl::client::Mechanism as _;
@@ -27,10 +29,25 @@ enum Proof {
         is_token: bool,
     },
     OAuth(Box<Tokens>),
+    Tokens(TokenSource),
     Kerberos(Arc<kerberos::Login>),
 }
 
+/// Makes a token of OAUTHBEARER for the broker with a host name.
+pub type TokenSource = Box<
+    dyn Fn(String) -> Pin<Box<dyn Future<Output = Result<String, String>> + Send>> + Send + Sync,
+>;
+
+/// The options of the login modules in a value of `sasl.jaas.config`.
+pub fn module_options(text: &str) -> Result<BTreeMap<String, String>, String> {
+    Ok(jaas::parse(text)?.into_iter().flat_map(|module| module.options).collect())
+}
+
 impl Login {
+    /// A login by OAUTHBEARER, with a new token from `source` for each connection.
+    pub fn with_tokens(source: TokenSource) -> Self {
+        Self { mechanism: Mechanism::OAuthBearer, proof: Proof::Tokens(source) }
+    }
     /// Reads and checks the settings of `mechanism`. Settings with a listener are those of a node, whose own login is
     /// in the same section of a JAAS file as its users.
     pub fn load(mechanism: Mechanism, settings: Lookup<'_>) -> Result<Self, String> {
@@ -66,6 +83,9 @@ impl Login {
         let state = match &self.proof {
             Proof::Kerberos(login) => {
                 State::Kerberos(Box::new(login.begin(host, Clock::System.now()).await?))
+            }
+            Proof::Tokens(source) => {
+                State::OAuth(super::oauth::first_message(&source(host.to_owned()).await?, &[]))
             }
             Proof::OAuth(tokens) => State::OAuth(tokens.first_message().await?),
             Proof::Password { user, password, is_token } => match self.mechanism.scram() {

@@ -25,7 +25,7 @@ mod tests;
 use std::sync::Arc;
 
 pub use change::check_change;
-pub use login::{ClientExchange, Login};
+pub use login::{ClientExchange, Login, TokenSource, module_options};
 pub use oauth::{KeyWait, oidc};
 
 use crate::kerberos;

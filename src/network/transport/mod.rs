@@ -5,6 +5,7 @@
 
 mod buffered;
 pub mod memory;
+mod offers;
 mod secure;
 
 use std::io;
@@ -20,6 +21,7 @@ use tokio::net::TcpStream;
 
 pub use crate::dial::Buffers;
 use crate::dial::{self, Attempt};
+pub use offers::{OFFER_LIFETIME, Offers};
 pub use secure::TlsStream;
 
 /// A node's network: the system's TCP, or a simulated one.
@@ -30,6 +32,8 @@ pub enum Transport {
     Tcp,
     /// A simulated network, from one of its hosts.
     Memory(memory::Host),
+    /// The connections that the other side has opened.
+    Offered(Arc<Offers>),
 }
 
 impl Transport {
@@ -42,6 +46,7 @@ impl Transport {
                     dial::connect(dial::addresses(address).await?, buffers).await?;
                 Ok((Stream::Tcp(stream), attempt))
             }
+            Self::Offered(offers) => Ok((offers.take(address).await?, Attempt::default())),
             Self::Memory(host) => {
                 Ok((Stream::Memory(host.connect(address).await?), Attempt::default()))
             }
@@ -89,6 +94,12 @@ impl Stream {
             Self::Memory(_) => return Handle(None),
         };
         Handle(SockRef::from(socket).try_clone().ok())
+    }
+
+    /// The address of the other end; an unspecified one if it is not known.
+    pub fn peer(&self) -> SocketAddr {
+        let known = self.handle().0.and_then(|socket| socket.peer_addr().ok()?.as_socket());
+        known.unwrap_or(([0; 4], 0).into())
     }
 
     /// Splits the connection into its read half and its write half, for separate tasks.

@@ -1,6 +1,6 @@
 //! Finds a node's conditions ([`vltava_protocol::problems`]) without anybody asking, and tells when they begin and end.
 //!
-//! Several looks run side by side, each at its own pace: `disks`, `security`, `groups`, and `walk` over all partitions.
+//! Several looks run side by side, each at its own pace: `disks`, `security`, `groups`, `tenants`, and `walk`.
 //! What lies ahead goes to the board from which requests answer (`api::outlook`). All findings go to `machine::ledger`,
 //! and from there to the log, the history and the metric.
 //!
@@ -12,6 +12,7 @@ mod disks;
 mod groups;
 mod machine;
 mod security;
+mod tenants;
 mod walk;
 
 use std::sync::Arc;
@@ -54,7 +55,13 @@ async fn run(parts: Arc<NodeParts>) {
         note(&parts, present);
         (ahead, TICK)
     });
-    tokio::join!(ticks, security::watch(&parts), groups::watch(&parts), walk::watch(&parts));
+    tokio::join!(
+        ticks,
+        security::watch(&parts),
+        groups::watch(&parts),
+        walk::watch(&parts),
+        tenants::watch(&parts)
+    );
 }
 
 /// Whether the node runs on a real machine.
@@ -106,5 +113,11 @@ fn tell(parts: &NodeParts, Change { problem, lasted_ms }: &Change) {
 pub(crate) fn families(parts: &NodeParts) -> Vec<Family> {
     let ledger = parts.features.conditions.ledger.lock();
     let samples = Code::ALL.map(|code| Sample::of("code", code.name(), ledger.count(code) as f64));
-    vec![Family::gauges("vltava_conditions", "The conditions that this node has raised.", samples)]
+    let mut all = vec![Family::gauges(
+        "vltava_conditions",
+        "The conditions that this node has raised.",
+        samples,
+    )];
+    all.extend(tenants::families(parts));
+    all
 }

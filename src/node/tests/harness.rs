@@ -252,6 +252,7 @@ pub(super) fn session(kind: ListenerKind, principal: &str) -> Arc<Session> {
         watched: Default::default(),
         usage: Default::default(),
         search: Default::default(),
+        offer: Default::default(),
     })
 }
 

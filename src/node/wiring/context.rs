@@ -46,16 +46,15 @@ pub(crate) fn build(
     let current = Arc::new(ArcSwap::new(config.clone()));
     let (image, quorum) = (Arc::<ArcSwap<Image>>::default(), Quorum::default());
     let metrics = metrics(config);
-    let tier = remote.map(|remote| remote.tier(cluster_id, &current, clock, &metrics));
-    let partitions = Arc::new(PartitionTable::new(tier, Deletions::new(current.clone())));
+    let partitions = partition_table(remote, cluster_id, &current, (clock, &metrics));
     let share_coordinator = share::coordinator(&current, clock, &metrics);
     Arc::new_cyclic(|context| {
         let peers = || connections::to_brokers(&current, &image, routes);
-        let cluster = (config.node_id(), &image);
-        let share_persister = share::persister(cluster, &share_coordinator, context, peers);
-        let (sources, keeper) = ((&current, &image), &share_persister);
+        let (cluster, sources) = ((config.node_id(), &image), (&current, &image));
+        let keeper = share::persister(cluster, &share_coordinator, context, peers);
+
         let share_partitions =
-            share::partitions(context, &partitions, sources, keeper, (clock, &metrics), peers());
+            share::partitions(context, &partitions, sources, &keeper, (clock, &metrics), peers());
         Context {
             node_id: config.node_id(),
             cluster_id: cluster_id.to_owned(),
@@ -80,11 +79,13 @@ pub(crate) fn build(
             groups: Shards::default(),
             transactions: Shards::default(),
             share_partitions,
-            share_persister,
+            share_persister: keeper,
             share_coordinator,
             producer_ids: ProducerIds::new(logs),
             refused_batches: Default::default(),
             lost_topics: Default::default(),
+            tenants: Default::default(),
+            serving: Default::default(),
             notices: Mutex::default(),
             outlook: Default::default(),
             metrics,
@@ -105,6 +106,16 @@ pub(crate) fn build(
             quorum,
         }
     })
+}
+
+fn partition_table(
+    remote: Option<&Opened>,
+    cluster_id: &str,
+    config: &Arc<ArcSwap<Config>>,
+    (clock, metrics): (&Clock, &Arc<Metrics>),
+) -> Arc<PartitionTable> {
+    let tier = remote.map(|remote| remote.tier(cluster_id, config, clock, metrics));
+    Arc::new(PartitionTable::new(tier, Deletions::new(config.clone())))
 }
 
 fn history(config: &Config, cluster_id: &str, clock: &Clock) -> Arc<History> {

@@ -31,6 +31,20 @@ pub const SCHEMAS_TOPIC: &str = "mirror.schemas.topic";
 /// The address and principal of the user whose rights the metadata sync uses. Brokers set it, and never list it.
 pub const OWNER: &str = "mirror.owner";
 
+/// The text that the names of the link's topics get in front. It never changes.
+pub const PREFIX: &str = "mirror.topic.prefix";
+/// The beginning of the settings that the link's new topics get in the place of their source's.
+pub const TOPIC_CONFIG: &str = "mirror.topic.config.";
+/// At the destination: the principal whose connections the link uses, because it opens none itself.
+pub const OPENED_BY: &str = "mirror.opened.by";
+/// At the source: the listener that serves the destination over the connections that this link opens.
+pub const OFFER_LISTENER: &str = "mirror.offer.listener";
+/// At the source: the only principal that is served over them.
+pub const OFFER_USER: &str = "mirror.offer.user";
+/// The address that stands for any broker which has opened a connection.
+pub const ANY_BROKER: &str = "source:0";
+const SUBJECTS: &str = "mirror.schemas.include";
+
 /// The topics that may be mirrored although the source has their records in object storage.
 pub const REMOTE_TOPICS: &str = "mirror.remote.topics.include";
 /// The topic settings, also of other vendors, that put records in object storage, each with the name for that kind of
@@ -46,7 +60,8 @@ pub const REMOTE_SWITCHES: [(&str, &str); 4] = [
 const NUMBERS: [(&str, i64, i64); 3] =
     [(THROTTLE, 1, i64::MAX), (REFRESH_MS, 100, 30_000), (SYNC_MS, 100, 30_000)];
 /// The settings that are lists of regular expressions.
-const FILTERS: [&str; 8] = [
+const FILTERS: [&str; 9] = [
+    SUBJECTS,
     REMOTE_TOPICS,
     "mirror.topic.properties.exclude",
     "mirror.topics.include",
@@ -67,8 +82,9 @@ const CREDENTIALS: [&str; 3] = [
     "sasl.oauthbearer.client.credentials.client.secret",
 ];
 /// The prefixes of the settings that decide where and how the credentials are sent.
-const WAY: [&str; 6] = [
+const WAY: [&str; 7] = [
     BOOTSTRAP,
+    OPENED_BY,
     PROTOCOL,
     "sasl.mechanism",
     "sasl.oauthbearer.token.endpoint.url",
@@ -111,6 +127,11 @@ pub fn is_secret(key: &str) -> bool {
 pub fn remote_kind<'a>(setting: impl Fn(&str) -> Option<&'a str>) -> Option<&'static str> {
     let is_on = |key: &str| setting(key).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
     REMOTE_SWITCHES.into_iter().find(|(key, _)| is_on(key)).map(|(_, kind)| kind)
+}
+
+/// The registry's context for the schemas of a link that renames topics.
+pub fn context_of(link: &str) -> String {
+    format!(".{link}")
 }
 
 /// The regular expressions of a list. A comma within any brackets, or in a quotation, is part of its expression.
@@ -174,7 +195,7 @@ impl Filter {
 }
 
 impl Link {
-    /// The filter of `topics`, `remote.topics`, `topic.properties`, `groups` or `acls`.
+    /// The filter of `topics`, `remote.topics`, `topic.properties`, `groups`, `schemas` or `acls`.
     pub fn filter(&self, kind: &str) -> Filter {
         let patterns = |end: &str, default: &str| -> Vec<re2::Pattern> {
             let list = self.get(&format!("mirror.{kind}.{end}")).unwrap_or(default);
@@ -184,8 +205,48 @@ impl Link {
                 list_items(list).filter_map(|item| re2::compile(item).ok()).collect()
             })
         };
-        let included = if matches!(kind, "topics" | "remote.topics" | "acls") { "" } else { ".*" };
-        Filter { include: patterns("include", included), exclude: patterns("exclude", "") }
+        let is_all = kind == "topic.properties" || kind == "groups" && self.prefix().is_none();
+        let mut exclude = patterns("exclude", "");
+        for (key, _) in self.topic_settings().filter(|_| kind == "topic.properties") {
+            // Otherwise the source's other limit would empty an archive.
+            let is_archive = key.starts_with("retention.") || key == "remote.storage.enable";
+            exclude.extend(re2::compile(if is_archive { "retention.*" } else { key }));
+        }
+        Filter { include: patterns("include", if is_all { ".*" } else { "" }), exclude }
+    }
+
+    /// The settings of [`TOPIC_CONFIG`], by their names for topics.
+    pub fn topic_settings(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.settings
+            .iter()
+            .filter_map(|(key, value)| Some((key.strip_prefix(TOPIC_CONFIG)?, value.trim())))
+    }
+
+    /// The value of [`PREFIX`].
+    pub fn prefix(&self) -> Option<&str> {
+        self.get(PREFIX).map(str::trim)
+    }
+
+    /// The name that the source's topic gets in this cluster.
+    pub fn name_here(&self, topic: &str) -> String {
+        format!("{}{topic}", self.prefix().unwrap_or_default())
+    }
+
+    /// The addresses with which a client of the other cluster begins.
+    pub fn bootstrap(&self) -> &str {
+        self.get(BOOTSTRAP).or(self.get(OPENED_BY).map(|_| ANY_BROKER)).unwrap_or_default()
+    }
+
+    /// Whether this is the source's end of a link, which only opens connections.
+    pub fn is_offer(&self) -> bool {
+        self.get(OFFER_LISTENER).is_some()
+    }
+
+    /// Whether a release up to 0.3.0 would misunderstand the link.
+    pub fn is_of_platforms(&self) -> bool {
+        self.is_offer()
+            || self.prefix().or(self.get(OPENED_BY)).is_some()
+            || self.topic_settings().next().is_some()
     }
 
     /// Whether a switch such as [`QUOTAS`] is on.
@@ -221,7 +282,7 @@ impl Link {
                 "The settings of a cluster mirror may have at most {LINK_BYTES_MAX} bytes in total."
             ));
         }
-        let servers = self.get(BOOTSTRAP).unwrap_or_default();
+        let servers = self.bootstrap();
         let is_address = |item: &str| Address::parse(item).is_ok_and(|it| !it.host.is_empty());
         if list_items(servers).next().is_none() || !list_items(servers).all(is_address) {
             return Err(format!("{BOOTSTRAP} must be a list of host:port."));
@@ -229,12 +290,73 @@ impl Link {
         if !PROTOCOLS.contains(&self.protocol().as_str()) {
             return Err(format!("{PROTOCOL} must be one of {}.", PROTOCOLS.join(", ")));
         }
-        self.settings.iter().try_for_each(|(key, value)| self.check_one(key, value))
+        self.settings.iter().try_for_each(|(key, value)| self.check_one(key, value))?;
+        self.check_prefix().and_then(|()| self.check_opening())
+    }
+
+    fn check_prefix(&self) -> Result<(), String> {
+        let is_legal = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
+        Err(match self.prefix() {
+            None if self.get(SUBJECTS).is_some() => {
+                format!("{SUBJECTS} has no effect without {PREFIX}.")
+            }
+            Some(it) if it.is_empty() || it.starts_with('_') || !it.chars().all(is_legal) => {
+                format!("{PREFIX} must be the beginning of a topic's name, without a leading _.")
+            }
+            Some(_) if !self.filter("acls").is_empty() => {
+                format!("With {PREFIX} no ACLs are copied: they would apply to other topics here.")
+            }
+            Some(_) if self.name == "tags" || self.name.starts_with('_') => {
+                format!(
+                    "The schema registry needs the context .{} itself: choose another name.",
+                    self.name
+                )
+            }
+            _ => return Ok(()),
+        })
+    }
+
+    fn check_opening(&self) -> Result<(), String> {
+        let is_principal =
+            |it: &str| it.contains(':') && !matches!(it.trim(), "User:*" | "User:ANONYMOUS");
+        if let Some(key) =
+            [OPENED_BY, OFFER_USER].iter().find(|key| !self.get(key).is_none_or(is_principal))
+        {
+            return Err(format!("{key} must be one principal that logs in, such as User:link."));
+        }
+        if self.is_offer() != self.get(OFFER_USER).is_some() {
+            return Err(format!("{OFFER_LISTENER} and {OFFER_USER} go together."));
+        }
+        let is_opened = self.get(OPENED_BY).is_some();
+        if is_opened && !self.protocol().starts_with("SASL") {
+            return Err(format!(
+                "With {OPENED_BY} the link must log in at its source: set {PROTOCOL}=SASL_SSL."
+            ));
+        }
+        for key in self.settings.keys().map(String::as_str) {
+            if is_opened && key.starts_with("ssl.") {
+                return Err(format!(
+                    "{key} has no effect with {OPENED_BY}: the source begins TLS."
+                ));
+            }
+            if self.is_offer()
+                && key.starts_with("mirror.")
+                && ![OFFER_LISTENER, OFFER_USER, OWNER].contains(&key)
+            {
+                return Err(format!(
+                    "{key} has no effect with {OFFER_LISTENER}: set it at the destination."
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Checks a change from `before` by a request with the settings `given`. Changing how the source is reached
     /// requires the credentials again: otherwise the brokers could be made to send them to any server.
     pub fn check_change(&self, before: &Self, given: &[&str]) -> Result<(), String> {
+        if self.prefix() != before.prefix() || self.is_offer() != before.is_offer() {
+            return Err("The prefix and the direction of a cluster mirror cannot change: create another one.".to_owned());
+        }
         let is_of_way = |key: &str| WAY.iter().any(|start| key.starts_with(start));
         let changed = given.iter().find(|key| is_of_way(key) && self.get(key) != before.get(key));
         let kept = CREDENTIALS.iter().find(|key| self.get(key).is_some() && !given.contains(*key));
@@ -266,7 +388,17 @@ impl Link {
         if is_of_security(key) && self.get(PROTOCOL).is_none() {
             return Err(format!("{key} has no effect without {PROTOCOL}."));
         }
-        match is_of_security(key) || [BOOTSTRAP, PROTOCOL, SCHEMAS_TOPIC, OWNER].contains(&key) {
+        let others = [
+            BOOTSTRAP,
+            PROTOCOL,
+            SCHEMAS_TOPIC,
+            OWNER,
+            PREFIX,
+            OPENED_BY,
+            OFFER_LISTENER,
+            OFFER_USER,
+        ];
+        match is_of_security(key) || key.starts_with(TOPIC_CONFIG) || others.contains(&key) {
             true => Ok(()),
             false => Err(format!("A cluster mirror has no setting {key}.")),
         }

@@ -25,11 +25,13 @@ pub enum Part {
     Topics,
     /// The fencing of the source after a failover. No round does it.
     Fence,
+    /// The connections that a source opens to its destination. No round does it.
+    Offers,
 }
 
 impl Part {
     /// All kinds of metadata, in the order in which they are synced: the most urgent first.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Groups,
         Self::Schemas,
         Self::Settings,
@@ -37,11 +39,13 @@ impl Part {
         Self::Quotas,
         Self::Topics,
         Self::Fence,
+        Self::Offers,
     ];
 
     /// The name used in responses and metrics.
     pub const fn name(self) -> &'static str {
-        ["groups", "schemas", "settings", "acls", "quotas", "topics", "fence"][self as usize]
+        ["groups", "schemas", "settings", "acls", "quotas", "topics", "fence", "offers"]
+            [self as usize]
     }
 }
 
@@ -99,7 +103,12 @@ impl fmt::Display for SyncStatus {
             let (name, second) = (part.name(), at.div_euclid(1_000).rem_euclid(86_400));
             let (hour, minute, second) = (second / 3_600, second / 60 % 60, second % 60);
             write!(f, "{name:<8}  {hour:02}:{minute:02}:{second:02} UTC  ")?;
-            write!(f, "{seen} compared, {copied} copied, {skipped} skipped")?;
+            match part {
+                Part::Offers => {
+                    write!(f, "{copied} of the destination's {seen} brokers take connections")?
+                }
+                _ => write!(f, "{seen} compared, {copied} copied, {skipped} skipped")?,
+            }
             match problem {
                 Some(problem) => writeln!(f, "  FAILED: {problem}")?,
                 None => writeln!(f)?,

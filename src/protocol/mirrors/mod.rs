@@ -17,6 +17,8 @@ use crate::wire::messages::incremental_alter_configs::{AlterConfigsResource, Alt
 pub const ACTION: &str = "action";
 /// The config entry by which a mirror request allows records to be truncated.
 pub const TRUNCATE: &str = "truncate";
+/// The entry of a start that names the source's topic, if the link's prefix alone does not lead to it.
+pub const SOURCE_NAME: &str = "source.name";
 /// The entry of a sync status that holds the link's user name at the source.
 pub const SOURCE_USER: &str = "source.user";
 

@@ -36,6 +36,17 @@ pub enum Question {
     Origins(Part),
     /// `mirrored`: the topics that are mirrored from the cluster with this id.
     Mirrored(String),
+    /// `schemas`: all that the asker may read in the registry.
+    Schemas,
+    /// `topics`: those that the user of this link sees at its source.
+    Topics(String),
+    /// Hands the connection to a link, for its requests to the source's broker with this address.
+    Offer {
+        /// The link's name.
+        link: String,
+        /// The advertised address of the broker that sends the offer.
+        address: String,
+    },
 }
 
 /// A broker's answer.
@@ -62,6 +73,10 @@ pub struct Answer {
     pub origins: BTreeMap<String, String>,
     /// The id that each topic has in the asking cluster; none while the offsets of groups do not hold there.
     pub mirrored: BTreeMap<String, Option<String>>,
+    /// Records of the schema registry's topic, as a list of keys and values in JSON.
+    pub schemas: String,
+    /// Names of topics.
+    pub topics: Vec<String>,
     /// Sentences for the operator.
     pub remarks: Vec<String>,
 }

@@ -113,9 +113,23 @@ pub struct Mirror {
     pub is_in_order: bool,
     /// None after a stop that leaves the source alone.
     pub handover: Option<Handover>,
+    /// The topic's name at the source, if its link renames topics.
+    pub source_name: Option<String>,
 }
 
 impl Mirror {
+    /// The name at the source of the topic that has the name `here` in this cluster.
+    pub fn name_at_source<'a>(&'a self, here: &'a str) -> &'a str {
+        self.source_name.as_deref().unwrap_or(here)
+    }
+
+    /// The name under which the registry knows the source's schemas: the link's context, or else the source's id.
+    pub fn registry(&self) -> String {
+        match self.source_name {
+            Some(_) => super::link::context_of(&self.link),
+            None => self.source_cluster.clone(),
+        }
+    }
     /// The clusters in which the topic takes writes, in words.
     pub const fn writers(&self) -> &'static str {
         match (self.phase, self.handover) {
@@ -139,6 +153,7 @@ impl Mirror {
         put(&mut text, "may.cut", Some(self.may_cut));
         put(&mut text, "in.order", Some(self.is_in_order));
         put(&mut text, "handover", self.handover.map(Handover::name));
+        put(&mut text, "source.name", self.source_name.as_ref());
         text
     }
 
@@ -153,6 +168,7 @@ impl Mirror {
             may_cut: field(text, "may.cut")?,
             is_in_order: field(text, "in.order")?,
             handover: field::<String>(text, "handover").as_deref().and_then(Handover::of),
+            source_name: field(text, "source.name"),
         })
     }
 }
@@ -471,7 +487,7 @@ impl Status {
 /// A mirrored topic with its partitions, in their order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Described {
-    /// The topic's name, which is the same in both clusters.
+    /// The topic's name in this cluster.
     pub topic: String,
     /// The topic's mirror state.
     pub mirror: Mirror,

@@ -80,6 +80,18 @@ impl State {
     /// The subjects with versions that `other` lacks or has with another meaning, and all that refer to them or are
     /// their aliases: any version of a referenced subject can add a tag.
     pub fn incomplete_in(&self, other: &Self) -> BTreeSet<String> {
+        let lacking = self.copies_for(other).filter(|(_, step)| !matches!(step, Ok(None)));
+        self.with_users(lacking.map(|(subject, _)| subject.to_owned()).collect())
+    }
+
+    /// Like [`Self::incomplete_in`], for the versions that `other` cannot take.
+    pub fn conflicts_in(&self, other: &Self) -> BTreeSet<String> {
+        self.with_users(
+            self.copies_for(other).filter(|it| it.1.is_err()).map(|it| it.0.to_owned()).collect(),
+        )
+    }
+
+    fn with_users(&self, mut open: Vec<String>) -> BTreeSet<String> {
         let mut referrers: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for version in self.all() {
             for reference in &version.content.references {
@@ -90,8 +102,6 @@ impl State {
         for (name, to) in self.aliases() {
             referrers.entry(to).or_default().push(name.to_owned());
         }
-        let lacking = self.copies_for(other).filter(|(_, step)| !matches!(step, Ok(None)));
-        let mut open: Vec<String> = lacking.map(|(subject, _)| subject.to_owned()).collect();
         let mut found = BTreeSet::new();
         while let Some(subject) = open.pop() {
             open.extend(referrers.remove(&subject).unwrap_or_default());
@@ -114,6 +124,26 @@ impl State {
         }
         Ok(Some(Request::new("PUT", "/copies", version_value(version).to_string().into_bytes())))
     }
+}
+
+/// The records that give another registry all versions and aliases that the sender may read.
+pub(super) fn list(call: &Call<'_>) -> Value {
+    let is_seen = |subject: &str| match names::split(subject) {
+        (names::TAGS, bare) => call.rights.sees(bare),
+        _ => call.rights.sees(subject),
+    };
+    let versions = call.state.subjects().filter(|it| is_seen(it.0)).flat_map(|it| it.1);
+    let versions =
+        versions.map(|it| (Key::Schema(it.subject.clone(), it.number), version_value(it)));
+    let aliases =
+        call.state.aliases().filter(|(name, to)| is_seen(name) && is_seen(to)).map(|(name, to)| {
+            let (context, bare) = names::split(&to);
+            (Key::Config(name.to_owned()), json!({"alias": format!(":{context}:{bare}")}))
+        });
+    let record = |(key, value): (Key, Value)| {
+        json!([String::from_utf8_lossy(&key.spelled()), value.to_string()])
+    };
+    versions.chain(aliases).map(record).collect()
 }
 
 fn store_alias(call: &mut Call<'_>, name: String, alias: &str) -> Result<Value, Fault> {

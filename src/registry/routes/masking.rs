@@ -130,6 +130,7 @@ impl Report {
             let topic = MaskedTopic {
                 name,
                 hidden: std::slice::from_ref(tag),
+                details: None,
                 key_strategy,
                 value_strategy,
             };

@@ -165,6 +165,7 @@ fn route(call: &mut Call<'_>) -> Result<Answer, Fault> {
         ("GET" | "PUT" | "DELETE", [kind @ ("config" | "mode"), name @ ..]) if name.len() < 2 => {
             configuring::route(call, kind, name.first().copied().unwrap_or_default())?
         }
+        ("GET", ["copies"]) => copying::list(call),
         ("PUT", ["copies"]) => copying::store(call)?,
         ("GET" | "PUT" | "DELETE", ["copies", cluster]) => copying::comparison(call, cluster)?,
         ("GET", ["masks", topic]) => masking::list(call, topic)?,

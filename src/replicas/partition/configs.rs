@@ -8,6 +8,7 @@ use super::replica::Replica;
 use super::settings::ReplicaSettings;
 use vltava_config::Config;
 use vltava_log::settings::LogSettings;
+use vltava_log::settings::TierSettings;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::{Image, healer_journal, mirrors, own_settings, switches};
 use vltava_protocol::extensions::setting::{TABLE, UNDO};
@@ -25,13 +26,16 @@ impl PartitionManager {
         {
             self.settings.warn_of_missing_tier(topic);
         }
+        let is_mirrored = mirrors::is_mirrored(image, topic);
+        let tier =
+            settings.log.tier.map(|tier| TierSettings { keeps_last_batch: is_mirrored, ..tier });
         let log = match self.undo_settings(image, topic) {
-            None => settings.log.clone(),
-            undo => Arc::new(LogSettings { undo, ..(*settings.log).clone() }),
+            None if tier == settings.log.tier => settings.log.clone(),
+            undo => Arc::new(LogSettings { undo, tier, ..(*settings.log).clone() }),
         };
         let mirrored_ends = mirrors::mirrored_ends(image, topic).map(Arc::new);
         ReplicaSettings {
-            is_mirrored: mirrors::is_mirrored(image, topic),
+            is_mirrored,
             is_fenced: switches::is_fenced(image, topic),
             is_switched: mirrored_ends.is_some() && mirrors::is_switched(image, topic),
             mirrored_ends,

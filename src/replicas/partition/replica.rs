@@ -85,6 +85,8 @@ pub struct Replica {
     /// The number of callers that wait for the next fetches of followers ([`Replica::still_leads`],
     /// [`Replica::until_deleted`]).
     pub(super) leadership_checks: AtomicUsize,
+    /// Whether the topic's tenant has no disk space left on a broker with a replica.
+    pub is_over_quota: AtomicBool,
 }
 
 impl Replica {
@@ -122,6 +124,7 @@ impl Replica {
             takes_stray: AtomicBool::new(false),
             history: Mutex::default(),
             fitness: Fitness::default(),
+            is_over_quota: AtomicBool::new(false),
             leadership_checks: AtomicUsize::new(0),
         }
     }

@@ -201,7 +201,12 @@ fn log_settings(config: &LogConfig, broker: &Config) -> LogSettings {
     let (local_retention_ms, local_retention_bytes) = config.local_retention();
     // A broker's default may make a tiered topic compacted. Its remote segments stay readable.
     let is_copying = !config.remote.copy_disable && !config.compact;
-    let tier = TierSettings { is_copying, local_retention_ms, local_retention_bytes };
+    let tier = TierSettings {
+        is_copying,
+        local_retention_ms,
+        local_retention_bytes,
+        keeps_last_batch: false,
+    };
     LogSettings {
         segment_bytes: unsigned(config.segment_bytes),
         segment_ms: config.segment_ms,

@@ -76,6 +76,7 @@ use vltava_share::coordinator::service::ShareCoordinator;
 use vltava_share::partition::registry::SharePartitions;
 use vltava_transactions::machine::TransactionMachine;
 
+use vltava_network::transport::Offers;
 use vltava_protocol::wire::api_key::{ApiKey, ListenerKind};
 
 /// One connection.
@@ -126,6 +127,8 @@ pub struct Session {
     pub usage: OnceLock<Connected>,
     /// The client's search for a coordinator, in a cluster that has taken part in a switch.
     pub search: Mutex<super::moved::Search>,
+    /// The link that takes the connection over after the current response, and the address of the peer's broker.
+    pub offer: OnceLock<Box<(Arc<Offers>, String)>>,
 }
 
 /// Longer client ids are not kept between requests, in bytes.
@@ -385,6 +388,10 @@ pub struct Context {
     pub refused_batches: RefusedBatches,
     /// The topics that open transactions may have lost.
     pub lost_topics: LostTopics,
+    /// What the tenants use on this broker.
+    pub tenants: super::tenants::Tenants,
+    /// The `ListenerSpec` of each listener that serves now, by name, for the connections that a link opens.
+    pub serving: Mutex<BTreeMap<String, Weak<dyn Any + Send + Sync>>>,
     /// Lines for `cluster status` about clocks, settings without effect and paused deletions.
     pub notices: Mutex<Vec<String>>,
     /// The conditions that the node finds by looking ahead.

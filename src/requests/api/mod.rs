@@ -71,6 +71,7 @@ pub mod outlook;
 pub mod problems;
 mod table;
 pub mod tables;
+pub mod tenants;
 pub mod unread;
 
 pub mod auto_create;

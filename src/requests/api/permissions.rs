@@ -162,6 +162,9 @@ permissions! {
     TOPIC_CONFIG_EVENTS:     DescribeLogDirs,            DescribeConfigs, Topic,           Hidden,            Probe;
     GROUP_EVENTS:            DescribeLogDirs,            Describe,        Group,           Hidden,            Probe;
     GROUP_CONFIG_EVENTS:     DescribeLogDirs,            DescribeConfigs, Group,           Hidden,            Probe;
+    TENANT:                  DescribeLogDirs,            Describe,        Topic,           Hidden,            Probe;
+    ALL_TENANTS:             DescribeLogDirs,            Describe,        Cluster,         Hidden,            Probe;
+    TENANTS_FOR_BROKER:      DescribeLogDirs,            ClusterAction,   Cluster,         Hidden,            Probe;
     COMPARE_REPLICAS:        DescribeLogDirs,            Alter,           Cluster,         ClusterDenied,     Decisive;
     DIGEST_REPLICA:          DescribeLogDirs,            ClusterAction,   Cluster,         ClusterDenied,     Decisive;
     UNDO_LIST:               DescribeLogDirs,            Alter,           Cluster,         ClusterDenied,     Decisive;

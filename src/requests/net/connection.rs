@@ -115,6 +115,8 @@ pub(crate) struct Connection {
     slot: Option<ApiSlot>,
     heavy_until: Option<Instant>,
     turn: Turn,
+    /// The only principal that is served, on a connection that a link has opened.
+    pub(super) only_user: Option<Arc<str>>,
 }
 
 impl Connection {
@@ -150,6 +152,7 @@ impl Connection {
             slot: None,
             heavy_until: None,
             turn: Turn::default(),
+            only_user: None,
         }
     }
 
@@ -171,6 +174,10 @@ impl Connection {
             self.poll_deadline(timer.as_mut(), cx)
         })
         .await;
+        if let (Closed::Asked, Some(offer)) = (&closed, self.session.offer.get()) {
+            offer.0.add(offer.1.clone(), self.stream);
+            return Closed::ByPeer;
+        }
         let drain_max = match closed {
             Closed::Refused(_) | Closed::Frame(_) | Closed::Asked => closing::DRAIN_MAX,
             Closed::ShuttingDown => Duration::ZERO,
@@ -361,7 +368,8 @@ impl Connection {
     }
 
     fn give(&mut self, answer: Answer, slot: ApiSlot, moment: &mut Moment) -> Result<(), Closed> {
-        let is_last = matches!(answer, Answer::Last(_) | Answer::Close);
+        let is_last =
+            matches!(answer, Answer::Last(_) | Answer::Close) || self.session.offer.get().is_some();
         if let Answer::Frame(outgoing) | Answer::Last(outgoing) = answer {
             let before = self.output.queued_bytes();
             self.output.push(outgoing);
@@ -406,6 +414,13 @@ impl Connection {
                 && let Some(memory) = self.authenticated_memory.take()
             {
                 self.share = Share::new(memory);
+            }
+            if self
+                .only_user
+                .as_deref()
+                .is_some_and(|it| before_login.is_none() && it != self.session.principal().as_str())
+            {
+                return Err(Closed::Io(std::io::ErrorKind::PermissionDenied.into()));
             }
             let bytes_max = before_login.unwrap_or(usize::MAX).min(self.settings.request_bytes_max);
             let Some(frame) = self.input.take(bytes_max).map_err(Closed::Frame)? else {

@@ -25,6 +25,7 @@ use super::connection::{Connection, ConnectionSettings};
 use super::handshake::{CurrentSecurity, Ungreeted, greet};
 use super::limits::{ConnectionLimits, Counted};
 use super::proxy;
+use crate::api::authentication::Authentication;
 use crate::api::context::{Context as ApiContext, Mute, Session};
 use crate::api::{Refusal, authorize, share_end};
 use vltava_network::tls::PeerChain;
@@ -141,6 +142,8 @@ async fn accept(
     if !may(&spec, Admission::Serve, &mut stopping).await {
         return drained(&spec.socket, alive).await;
     }
+    let serving: Arc<dyn std::any::Any + Send + Sync> = Arc::new(spec.clone());
+    spec.context.serving.lock().insert(spec.name.to_string(), Arc::downgrade(&serving));
     let door = Rc::new(Door {
         spec: spec.clone(),
         shutdown,
@@ -318,8 +321,30 @@ async fn serve(
             return;
         }
     };
-    let session = Arc::new(Session {
-        listener: spec.name,
+    let watched = watched.as_ref().map(Arc::downgrade).unwrap_or_default();
+    let session = Arc::new(Session { watched, ..session(&spec, peer, authentication) });
+    let settings =
+        ConnectionSettings { request_bytes_max: spec.request_bytes_max, idle_max: spec.idle_max };
+    let context = spec.context.clone();
+    let revoked = PeerChain::of(stream.peer_certificates())
+        .until_revoked(|chain| spec.security.load().tls.as_ref()?.revocation(chain));
+    let has_directory = spec.security.load().directory.is_some();
+    let connection = Connection::new(stream, spec.context, session.clone(), settings, &spec.limits);
+    tokio::select! {
+        biased;
+        why = revoked => tracing::info!(listener = %session.listener, %peer, why, "connection closed"),
+        () = session.authentication.until_lease_is_over(), if has_directory => {
+            let why = "the directory's answer about the user has changed or expired";
+            tracing::info!(listener = %session.listener, %peer, why, "connection closed");
+        }
+        closed = connection.serve(shutdown) => log_close(&session, &closed),
+    }
+    share_end::disconnected(&context, &session);
+}
+
+fn session(spec: &ListenerSpec, peer: SocketAddr, authentication: Authentication) -> Session {
+    Session {
+        listener: spec.name.clone(),
         kind: spec.kind,
         peer,
         host: authorize::host_of(peer.ip()),
@@ -339,25 +364,39 @@ async fn serve(
         is_on_behalf: false,
         usage: OnceLock::new(),
         search: Default::default(),
-        watched: watched.as_ref().map(Arc::downgrade).unwrap_or_default(),
-    });
-    let settings =
-        ConnectionSettings { request_bytes_max: spec.request_bytes_max, idle_max: spec.idle_max };
-    let context = spec.context.clone();
-    let revoked = PeerChain::of(stream.peer_certificates())
-        .until_revoked(|chain| spec.security.load().tls.as_ref()?.revocation(chain));
+        offer: OnceLock::new(),
+        watched: Default::default(),
+    }
+}
+
+/// Serves a connection that this broker has opened to another cluster, as the listener would after its TLS handshake.
+/// The peer must log in as `user`; the error is the principal with which it has logged in instead.
+pub async fn serve_opened(
+    spec: ListenerSpec,
+    stream: Stream,
+    user: &str,
+    idle_max: Duration,
+) -> Result<(), String> {
+    let session =
+        Arc::new(session(&spec, stream.peer(), Authentication::by_login(spec.security.clone())));
+    let settings = ConnectionSettings { request_bytes_max: spec.request_bytes_max, idle_max };
+    let mut connection =
+        Connection::new(stream, spec.context.clone(), session.clone(), settings, &spec.limits);
+    connection.only_user = Some(user.into());
+    let (_running, shutdown) = watch::channel(false);
     let has_directory = spec.security.load().directory.is_some();
-    let connection = Connection::new(stream, spec.context, session.clone(), settings, &spec.limits);
     tokio::select! {
         biased;
-        why = revoked => tracing::info!(listener = %session.listener, %peer, why, "connection closed"),
-        () = session.authentication.until_lease_is_over(), if has_directory => {
-            let why = "the directory's answer about the user has changed or expired";
-            tracing::info!(listener = %session.listener, %peer, why, "connection closed");
-        }
+        () = session.authentication.until_lease_is_over(), if has_directory => {}
         closed = connection.serve(shutdown) => log_close(&session, &closed),
     }
-    share_end::disconnected(&context, &session);
+    share_end::disconnected(&spec.context, &session);
+    match session.principal().as_str() {
+        other if other != user && session.authentication.frame_bytes_max().is_none() => {
+            Err(other.to_owned())
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Sets the options of an accepted socket, and takes it off this thread.

@@ -16,7 +16,7 @@ pub use points::{Held, hold, pass, plant};
 /// those with `disaster-` a run with a disaster, those with `table-` one with tables, and those with `group-` one
 /// with consumer groups.
 #[cfg(any(debug_assertions, feature = "faults"))]
-pub const PLANTED: [&str; 56] = [
+pub const PLANTED: [&str; 57] = [
     "acknowledged-before-replicated",
     "no-deduplication-after-election",
     "high-watermark-ahead",
@@ -73,6 +73,7 @@ pub const PLANTED: [&str; 56] = [
     "mirror-outlasts-tombstones",
     "switch-lifts-fence-early",
     "switch-ignores-ends",
+    "hub-cuts-uploads",
 ];
 
 /// Empty: a released binary has no deliberate bugs.

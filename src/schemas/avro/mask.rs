@@ -7,7 +7,8 @@ use crate::SchemaError;
 use crate::framing::{read_zigzag, write_zigzag};
 use crate::limits::{DEPTH_MAX, VALUE_DEPTH_MAX};
 use crate::masking::lineage::{Field, Outline, Place, Record};
-use crate::masking::{CUT_OFF, Hidden, Misfit, Outcome, Output, TOO_DEEP, Work};
+use crate::masking::numbered::Numbered;
+use crate::masking::{Approval, CUT_OFF, Hidden, Misfit, Outcome, Output, TOO_DEEP, Work};
 
 /// The value for `uuid`, whose readers refuse an empty string.
 const NIL_UUID: &[u8] = b"\x4800000000-0000-0000-0000-000000000000";
@@ -27,10 +28,12 @@ struct Member {
     id: Id,
     /// The bytes that replace the value, if the field is hidden.
     blank: Option<Box<[u8]>>,
+    /// The tag whose pseudonyms replace it instead.
+    pseudonym: Option<usize>,
 }
 
 pub(crate) struct AvroPlan {
-    /// The step of each type. The last one is a record whose only field is the whole value.
+    /// The step of each type under each approval. The last one is a record whose only field is the whole value.
     steps: Vec<Step>,
     has_hidden: bool,
     is_bare_bytes: bool,
@@ -76,20 +79,31 @@ impl AvroSchema {
     pub(crate) fn plan(
         &self,
         hidden: &HashSet<Place>,
+        without: &[&HashSet<Place>],
+        approval: &Approval,
         work: &mut Work,
     ) -> Result<AvroPlan, SchemaError> {
-        let (mut steps, mut bytes) = (Vec::new(), 64 * self.types.len());
-        let mut member = |place: Place, id: Id| {
-            let mut blank = Vec::new();
-            let is_hidden = hidden.contains(&place);
+        let (mut steps, mut bytes, mut states) = (Vec::new(), 0, Numbered::new(Vec::new()));
+        let mut member = |states: &mut Numbered<_>, place: Place, id: Id, approval: Approval| {
+            work.spend(16 + approval.cost())?;
+            let is_approved =
+                approval.is_listed() || !approval.is_empty() && self.holds_only_records(id);
+            let (is_hidden, mut blank) = (!is_approved || hidden.contains(&place), Vec::new());
             if is_hidden && !self.put_empty(id, &mut Vec::new(), &mut blank, work)? {
                 return Err(SchemaError::invalid("the type of a hidden field has no empty value"));
             }
-            bytes += size_of::<Member>() + blank.len();
-            Ok(Member { id, blank: is_hidden.then(|| blank.into()) })
+            bytes += 64 + size_of::<Member>() + blank.len();
+            let pseudonym = without.iter().position(|hidden| !hidden.contains(&place));
+            Ok(Member {
+                id: states.number((id, if is_hidden { Approval::All } else { approval })),
+                blank: is_hidden.then(|| blank.into()),
+                pseudonym: pseudonym.filter(|_| is_hidden && is_approved && self.can_be_hashed(id)),
+            })
         };
-        for (id, this) in self.types.iter().enumerate() {
-            steps.push(match &this.kind {
+        let whole = member(&mut states, (self.types.len(), 0), self.root, approval.clone())?;
+        while let Some((id, approval)) = states.values.get(steps.len()).cloned() {
+            let mut inner = |id: &Id| states.number((*id, approval.clone()));
+            steps.push(match &self.types[id].kind {
                 Kind::Primitive(Primitive::Null) => Step::Fixed(0),
                 Kind::Primitive(Primitive::Boolean) => Step::Fixed(1),
                 Kind::Primitive(Primitive::Float) => Step::Fixed(4),
@@ -97,19 +111,45 @@ impl AvroSchema {
                 Kind::Primitive(Primitive::Int | Primitive::Long) | Kind::Enum(_) => Step::Number,
                 Kind::Primitive(Primitive::Bytes | Primitive::String) => Step::Bytes,
                 Kind::Fixed(size) => Step::Fixed(*size),
-                Kind::Array(items) => Step::Array(*items),
-                Kind::Map(values) => Step::Map(*values),
-                Kind::Union(branches) => Step::Union(branches.as_slice().into()),
+                Kind::Array(items) => Step::Array(inner(items)),
+                Kind::Map(values) => Step::Map(inner(values)),
+                Kind::Union(branches) => Step::Union(branches.iter().map(inner).collect()),
                 Kind::Record(record) => {
                     let fields = record.fields.iter().enumerate();
-                    let members = fields.map(|(index, field)| member((id, index), field.id));
+                    let members = fields.map(|(index, field)| {
+                        member(&mut states, (id, index), field.id, approval.of(&field.name))
+                    });
                     Step::Record(members.collect::<Result<_, _>>()?)
                 }
             });
         }
-        steps.push(Step::Record([member((self.types.len(), 0), self.root)?].into()));
+        steps.push(Step::Record([whole].into()));
         let has_hidden = reaches_hidden(&steps);
         Ok(AvroPlan { steps, has_hidden, is_bare_bytes: self.is_bare_bytes(), bytes })
+    }
+
+    /// Whether all data of a type lie in fields of records.
+    fn holds_only_records(&self, id: Id) -> bool {
+        match &self.types[id].kind {
+            Kind::Record(_) | Kind::Primitive(Primitive::Null) => true,
+            Kind::Array(items) => self.holds_only_records(*items),
+            Kind::Union(all) => all.iter().all(|one| self.holds_only_records(*one)),
+            _ => false,
+        }
+    }
+
+    /// Whether each value of a type can be replaced by pseudonyms. Smaller numbers would collide.
+    fn can_be_hashed(&self, id: Id) -> bool {
+        let this = &self.types[id];
+        match &this.kind {
+            Kind::Primitive(Primitive::Null | Primitive::String) => true,
+            Kind::Primitive(Primitive::Bytes | Primitive::Long) => {
+                this.properties.iter().all(|it| it.0 != "logicalType")
+            }
+            Kind::Array(items) => self.can_be_hashed(*items),
+            Kind::Union(all) => all.iter().all(|one| self.can_be_hashed(*one)),
+            _ => false,
+        }
     }
 
     /// Appends the empty value of a type. False if it would contain one of the records in `open` again.
@@ -190,17 +230,24 @@ impl AvroPlan {
     pub(crate) fn run(&self, payload: &[u8], out: Output<'_>) -> Result<Outcome, Misfit> {
         let has_hidden = self.has_hidden;
         if self.is_bare_bytes {
-            return Ok(Outcome { is_changed: has_hidden, has_hidden });
+            return Ok(Outcome { is_changed: has_hidden, has_hidden, has_lost: has_hidden });
         }
         let values_left = 16 * payload.len() + 1_024;
-        let mut run = Run { steps: &self.steps, rest: payload, pending: payload, out, values_left };
+        let mut run = Run {
+            steps: &self.steps,
+            rest: payload,
+            pending: payload,
+            out,
+            values_left,
+            has_lost: false,
+        };
         run.value::<true>(self.steps.len() - 1, 0)?;
         // Avro has no names in its data. If another schema has written them, any field may have a hidden value.
         if !run.rest.is_empty() {
             return Err("it is longer than its schema says");
         }
         run.flush();
-        Ok(Outcome { is_changed: has_hidden, has_hidden })
+        Ok(Outcome { is_changed: has_hidden, has_hidden, has_lost: run.has_lost })
     }
 }
 
@@ -212,6 +259,7 @@ struct Run<'a, 'o> {
     out: Output<'o>,
     /// A few bytes can announce a billion empty values.
     values_left: usize,
+    has_lost: bool,
 }
 
 impl Run<'_, '_> {
@@ -245,6 +293,10 @@ impl Run<'_, '_> {
             }
             Step::Record(members) => members.iter().try_for_each(|member| match &member.blank {
                 Some(blank) if SHOWN => {
+                    if let Some(tag) = member.pseudonym {
+                        return self.hash(member.id, tag);
+                    }
+                    self.has_lost = true;
                     self.flush();
                     self.value::<false>(member.id, depth)?;
                     self.pending = self.rest;
@@ -266,6 +318,38 @@ impl Run<'_, '_> {
             },
             Step::Fixed(_) | Step::Number | Step::Bytes => self.value::<SHOWN>(id, depth),
         }
+    }
+
+    /// Replaces the texts and numbers in a value by their pseudonyms.
+    fn hash(&mut self, id: Id, tag: usize) -> Result<(), Misfit> {
+        self.values_left = self.values_left.checked_sub(1).ok_or("it has too many empty values")?;
+        self.flush();
+        match &self.steps[id] {
+            Step::Union(branches) => {
+                let index = usize::try_from(self.number()?).map_err(|_| CUT_OFF)?;
+                return self.hash(*branches.get(index).ok_or(CUT_OFF)?, tag);
+            }
+            Step::Array(items) => loop {
+                match self.block::<true>()? {
+                    0 => return Ok(()),
+                    count => (0..count).try_for_each(|_| self.hash(*items, tag))?,
+                }
+            },
+            Step::Number => {
+                let value = self.number()?;
+                write_zigzag(self.out.pseudonyms[tag].number(value.into()), self.out.bytes);
+            }
+            Step::Bytes => {
+                let length = usize::try_from(self.number()?).map_err(|_| CUT_OFF)?;
+                let text =
+                    self.out.pseudonyms[tag].text(self.rest.split_off(..length).ok_or(CUT_OFF)?);
+                write_zigzag(text.len() as i64, self.out.bytes);
+                self.out.put_blank(&text)?;
+            }
+            Step::Fixed(_) | Step::Map(_) | Step::Record(_) => {}
+        }
+        self.pending = self.rest;
+        Ok(())
     }
 
     /// Reads the number of elements in the next block. The block's size in bytes is left out: it would be wrong, and

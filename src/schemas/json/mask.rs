@@ -1,6 +1,7 @@
 //! Masks JSON in one pass: copies the properties that the schema names and that are not hidden. `tags` compiles the
 //! plan.
 
+use std::io::Write;
 use std::sync::Arc;
 
 use super::pattern::{PatternId, Patterns};
@@ -29,6 +30,8 @@ pub(super) struct Matchers {
 pub(super) struct State {
     pub(super) kinds: u8,
     pub(super) is_hidden: bool,
+    /// The tags with pseudonyms without which the schemas would not hide this value.
+    pub(super) pseudonyms: Vec<usize>,
     /// The text that replaces a hidden value which cannot be left out.
     pub(super) blank: Vec<u8>,
     /// Whether the schema accepts that text.
@@ -58,12 +61,16 @@ pub(crate) struct JsonPlan {
     pub(super) root: usize,
     pub(super) has_tags: bool,
     pub(super) matchers: Arc<Matchers>,
+    /// For each tag with pseudonyms, the paths of all other tags.
+    pub(super) without: Vec<Arc<Matchers>>,
     pub(crate) bytes: usize,
 }
 
 /// Buffers that are used again for each record.
 #[derive(Default)]
-pub struct Scratch {
+pub(crate) struct Buffers {
+    /// The path of the current property, if there are both paths and pseudonyms.
+    path: Vec<u8>,
     /// The name of a property without its escapes.
     name: Vec<u8>,
     /// The states of the paths: one for the record, and one for each property that is open.
@@ -74,19 +81,24 @@ impl JsonPlan {
     pub(crate) fn run(
         &self,
         payload: &[u8],
-        scratch: &mut Scratch,
+        scratch: &mut Buffers,
         out: Output<'_>,
     ) -> Result<Outcome, Misfit> {
         let paths = &self.matchers.paths;
         scratch.paths.clear();
+        scratch.path.clear();
+        scratch.path.push(b'$');
         scratch.paths.extend(paths.start());
         paths.advance(&mut scratch.paths, b"$");
         let rest = payload.strip_prefix("\u{feff}".as_bytes()).unwrap_or(payload);
         let (steps_left, outcome) = (64 * payload.len() + 10_000, Outcome::default());
         let mut run = Run { plan: self, rest, out, scratch, steps_left, outcome };
-        if self.states[self.root].is_hidden {
+        let root = &self.states[self.root];
+        if let Some(tag) = run.pseudonym(root, false).filter(|_| root.is_hidden) {
+            run.hash(tag, root)?;
+        } else if root.is_hidden {
             run.pass(0)?;
-            run.out.put_blank(&self.states[self.root].blank)?;
+            run.out.put_blank(&root.blank)?;
         } else {
             run.value(self.root, 0)?;
         }
@@ -94,6 +106,7 @@ impl JsonPlan {
         Ok(Outcome {
             is_changed: may_hide || run.outcome.is_changed || run.peek().is_some(),
             has_hidden: self.has_tags || run.outcome.has_hidden,
+            has_lost: run.outcome.has_lost || run.peek().is_some(),
         })
     }
 }
@@ -102,7 +115,7 @@ struct Run<'a, 'o> {
     plan: &'a JsonPlan,
     rest: &'a [u8],
     out: Output<'o>,
-    scratch: &'a mut Scratch,
+    scratch: &'a mut Buffers,
     /// The work that patterns may still take.
     steps_left: usize,
     outcome: Outcome,
@@ -156,8 +169,39 @@ impl<'a> Run<'a, '_> {
         self.rest.split_off(..length).ok_or(NOT_JSON)
     }
 
+    /// The tag whose pseudonym replaces the next value, which is hidden.
+    fn pseudonym(&mut self, state: &State, is_on_path: bool) -> Option<usize> {
+        let is_free = |tag: &usize| {
+            let paths = &self.plan.without[*tag].paths;
+            !is_on_path || !paths.advance(&mut paths.start().to_vec(), &self.scratch.path)
+        };
+        let tag = state.pseudonyms.iter().copied().find(is_free)?;
+        (!matches!(self.peek(), Some(b'{' | b'['))).then_some(tag)
+    }
+
+    /// Replaces a text or a whole number by its pseudonym, and any other scalar but null by a blank.
+    fn hash(&mut self, tag: usize, state: &State) -> Result<(), Misfit> {
+        let (value, pseudonyms) = (self.scalar()?, &mut self.out.pseudonyms[tag]);
+        if let [b'"', text @ .., b'"'] = value {
+            let hashed = match text.contains(&b'\\') {
+                true => unescape(text, &mut self.scratch.name)
+                    .map(|()| pseudonyms.text(&self.scratch.name)),
+                false => Some(pseudonyms.text(text)),
+            };
+            self.out.bytes.push(b'"');
+            self.out.bytes.extend(hashed.ok_or(NOT_JSON)?);
+            self.out.put_blank(b"\"")
+        } else if let Some(number) = str::from_utf8(value).ok().and_then(|text| text.parse().ok()) {
+            write!(self.out.bytes, "{}", pseudonyms.number(number)).map_err(|_| NOT_JSON)
+        } else {
+            self.outcome.has_lost |= value != b"null";
+            self.out.put_blank(if value == b"null" { value } else { &state.blank })
+        }
+    }
+
     /// Reads over a value without copying it.
     fn pass(&mut self, depth: usize) -> Result<(), Misfit> {
+        self.outcome.has_lost = true;
         let start = self.out.bytes.len();
         match self.peek() {
             Some(b'{' | b'[') => self.value(UNDESCRIBED, depth)?,
@@ -195,7 +239,14 @@ impl<'a> Run<'a, '_> {
             if kind == OBJECT {
                 self.property(state, depth + 1)?;
             } else if plan.states[state.items].is_hidden {
-                self.pass(depth + 1)?;
+                let items = &plan.states[state.items];
+                match self.pseudonym(items, false) {
+                    Some(tag) => {
+                        self.hash(tag, items)?;
+                        self.out.bytes.push(b',');
+                    }
+                    None => self.pass(depth + 1)?,
+                }
             } else {
                 self.value(state.items, depth + 1)?;
                 self.out.bytes.push(b',');
@@ -217,25 +268,36 @@ impl<'a> Run<'a, '_> {
         if !self.takes(b':') {
             return Err(NOT_JSON);
         }
-        let Scratch { name: unescaped, paths: open } = &mut *self.scratch;
+        let Buffers { name: unescaped, paths: open, path } = &mut *self.scratch;
         let mut name = &quoted[1..quoted.len() - 1];
         if has_escape {
             unescape(name, unescaped).ok_or(NOT_JSON)?;
             name = unescaped.as_slice();
         }
         let (paths, outer) = (&plan.matchers.paths, open.len());
+        let outer_path = path.len();
         let is_on_path = paths.words() > 0 && {
+            if !plan.without.is_empty() {
+                path.extend(b".".iter().chain(name));
+            }
             open.extend_from_within(outer - paths.words()..);
             paths.advance(&mut open[outer..], b".");
             paths.advance(&mut open[outer..], name)
         };
         self.outcome.has_hidden |= is_on_path;
         let found = plan.find(owner, name, &mut self.steps_left)?;
-        match found.map(|(id, is_required)| (id, &plan.states[id], is_required)) {
-            Some((id, state, is_required)) if is_required || !(is_on_path || state.is_hidden) => {
+        let found = found.map(|(id, is_required)| (id, &plan.states[id], is_required));
+        let hidden = found.filter(|(_, state, _)| is_on_path || state.is_hidden);
+        let pseudonym = hidden.and_then(|(_, state, _)| self.pseudonym(state, is_on_path));
+        match found {
+            Some((id, state, is_required))
+                if is_required || hidden.is_none() || pseudonym.is_some() =>
+            {
                 self.out.bytes.extend_from_slice(quoted);
                 self.out.bytes.push(b':');
-                if is_on_path || state.is_hidden {
+                if let Some(tag) = pseudonym {
+                    self.hash(tag, state)?;
+                } else if hidden.is_some() {
                     self.pass(depth)?;
                     self.out.put_blank(&state.blank)?;
                 } else {
@@ -249,6 +311,7 @@ impl<'a> Run<'a, '_> {
             }
         }
         self.scratch.paths.truncate(outer);
+        self.scratch.path.truncate(outer_path);
         Ok(())
     }
 }

@@ -14,8 +14,9 @@ use super::pattern::{PatternId, Patterns};
 use super::refs::{Draft, Index, REF_KEYWORDS, address, meta_schema};
 use crate::SchemaError;
 use crate::document::{Comments, Fractions, Json, read_schema};
+use crate::masking::numbered::Numbered;
 use crate::masking::paths::Paths;
-use crate::masking::{Hidden, Source, Work};
+use crate::masking::{Approval, Hidden, Source, Work};
 
 /// The keywords whose schemas describe no part that could be left out. A tag in them hides the whole value.
 const OPAQUE: [&str; 3] = ["contentSchema", "propertyNames", "not"];
@@ -350,23 +351,30 @@ impl Graph {
         Ok(set)
     }
 
-    pub(crate) fn plan(&self, version: usize, work: &mut Work) -> Result<JsonPlan, SchemaError> {
+    pub(crate) fn plan(
+        &self,
+        version: usize,
+        without: &[&Self],
+        approval: &Approval,
+        work: &mut Work,
+    ) -> Result<JsonPlan, SchemaError> {
         let own = self.versions.get(&version).cloned();
         let own = own.ok_or_else(|| SchemaError::invalid("the schema cannot be read"))?;
         let root = own.start;
         let mut compiler =
-            Compiler { graph: self, own, work, sets: Vec::new(), ids: HashMap::new() };
+            Compiler { graph: self, own, work, without, states: Numbered::new(Vec::new()) };
         // The first state describes nothing.
-        compiler.state_of(Vec::new())?;
-        let root = compiler.state_of(vec![root])?;
+        compiler.state_of(Vec::new(), Approval::All)?;
+        let root = compiler.state_of(vec![root], approval.clone())?;
         let (mut states, mut bytes) = (Vec::new(), 0);
-        while let Some(set) = compiler.sets.get(states.len()).cloned() {
-            let state = compiler.state(&set)?;
+        while let Some((set, approval)) = compiler.states.values.get(states.len()).cloned() {
+            let state = compiler.state(&set, &approval)?;
             bytes += size_of::<State>() + state.blank.len() + 96 * state.properties.len();
             states.push(state);
         }
         let has_tags = states.iter().any(|state| state.is_hidden || !state.hiding.is_empty());
-        Ok(JsonPlan { states, root, has_tags, matchers: self.matchers.clone(), bytes })
+        let without = without.iter().map(|graph| graph.matchers.clone()).collect();
+        Ok(JsonPlan { states, without, root, has_tags, matchers: self.matchers.clone(), bytes })
     }
 }
 
@@ -374,18 +382,15 @@ struct Compiler<'a> {
     graph: &'a Graph,
     own: Range<Id>,
     work: &'a mut Work,
-    sets: Vec<Arc<Set>>,
-    ids: HashMap<Arc<Set>, usize>,
+    without: &'a [&'a Graph],
+    states: Numbered<(Arc<Set>, Approval)>,
 }
 
 impl<'a> Compiler<'a> {
-    fn state_of(&mut self, starts: Vec<Id>) -> Result<usize, SchemaError> {
-        self.work.spend(64)?;
+    fn state_of(&mut self, starts: Vec<Id>, approval: Approval) -> Result<usize, SchemaError> {
+        self.work.spend(64 + approval.cost())?;
         let set = Arc::new(self.graph.applying(starts, &self.own, self.work)?);
-        Ok(*self.ids.entry(set.clone()).or_insert_with(|| {
-            self.sets.push(set);
-            self.sets.len() - 1
-        }))
+        Ok(self.states.number((set, approval)))
     }
 
     fn own_nodes(&self, set: &Set) -> Vec<&'a Node> {
@@ -397,11 +402,18 @@ impl<'a> Compiler<'a> {
         ids.iter().any(|id| self.own.contains(id))
     }
 
-    fn state(&mut self, set: &Set) -> Result<State, SchemaError> {
+    fn state(&mut self, set: &Set, approval: &Approval) -> Result<State, SchemaError> {
         let (graph, own) = (self.graph, self.own_nodes(set));
         let kinds = own.iter().fold(0, |all, node| all | node.kinds);
         let kinds = if kinds == 0 { SCALAR | ARRAY | OBJECT } else { kinds };
-        let mut state = State { kinds, is_hidden: graph.is_tagged(set), ..State::default() };
+        let kinds = if approval.is_listed() { kinds } else { kinds & !SCALAR };
+        let is_hidden = graph.is_tagged(set) || approval.is_empty() || kinds == 0;
+        let mut state = State { kinds, is_hidden, ..State::default() };
+        if approval.is_listed() && kinds == SCALAR {
+            state
+                .pseudonyms
+                .extend((0..self.without.len()).filter(|tag| !self.without[*tag].is_tagged(set)));
+        }
         if state.is_hidden || graph.matchers.paths.words() > 0 {
             state.is_blank_valid = self.put_empty(set, 0, &mut state.blank)?;
         }
@@ -410,18 +422,23 @@ impl<'a> Compiler<'a> {
             return Ok(state);
         }
         let nodes = || set.iter().map(|id| (*id, &graph.nodes[*id]));
-        state.items = self.state_of(nodes().flat_map(|(_, it)| &it.items).copied().collect())?;
+        state.items = self
+            .state_of(nodes().flat_map(|(_, it)| &it.items).copied().collect(), approval.clone())?;
         let required: BTreeSet<_> = own.iter().flat_map(|node| &node.required).collect();
         let names = nodes().flat_map(|(_, node)| node.properties.keys());
         for name in names.chain(required.iter().copied()).collect::<BTreeSet<_>>() {
             let (starts, is_required) =
                 (graph.of_property(set, name, self.work)?, required.contains(name));
             let is_named = is_required || self.has_own(&starts);
-            let state_id = if is_named { Some(self.state_of(starts)?) } else { None };
+            let state_id =
+                if is_named { Some(self.state_of(starts, approval.of(name))?) } else { None };
             let name = name.as_bytes().into();
             state.properties.push(Property { name, state: state_id, is_required });
         }
         state.properties.sort_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
+        if *approval != Approval::All {
+            return Ok(state);
+        }
         // All other properties share one state. A pattern with a hidden tag counts only for the names that it finds.
         let rest = nodes().flat_map(|(_, it)| it.additional.into_iter().chain(it.unevaluated));
         let mut rest: Vec<_> = rest.collect();
@@ -438,7 +455,7 @@ impl<'a> Compiler<'a> {
         }
         state.hiding.sort_unstable();
         state.hiding.dedup();
-        state.rest = self.state_of(rest)?;
+        state.rest = self.state_of(rest, Approval::All)?;
         Ok(state)
     }
 

@@ -2,7 +2,8 @@
 //!
 //! A [`Tagging`] is made from all versions of a subject, and gives a [`Plan`] for each. `paths` matches the paths of
 //! `metadata.tags`. `lineage` follows the types and fields of Avro and Protobuf through the versions. Each format's
-//! `mask` runs its plans, and `listing` explains them.
+//! `mask` runs its plans, and `listing` explains them. A plan also hides what `approval` does not list, and writes
+//! `pseudonyms` where the tag that hides a field has them.
 //!
 //! Invariants:
 //! * A plan copies a value only if no version reaches a tag when it reads these bytes: Avro by names and aliases,
@@ -11,24 +12,28 @@
 //! * Whether a record counts as changed never depends on the value of a hidden field, nor on its absence.
 //! * No error has bytes of a record, and running a plan allocates nothing once its buffers have grown.
 
+mod approval;
 pub(crate) mod lineage;
 mod listing;
+pub(crate) mod numbered;
 pub(crate) mod paths;
+mod pseudonyms;
 
 use std::collections::{BTreeSet, HashSet};
 
 use crate::avro::mask::AvroPlan;
 use crate::document::Json;
 use crate::framing::Frame;
-use crate::json::mask::JsonPlan;
-pub use crate::json::mask::Scratch;
+use crate::json::mask::{Buffers, JsonPlan};
 use crate::json::tags::Graph;
 use crate::protobuf::mask::ProtobufPlan;
 use crate::protobuf::readings::{Catalog, Readings, declared};
 use crate::{Format, Parsed, Reference, Schema, SchemaError, Strictness};
+pub use approval::Approval;
 use lineage::{Outline, Traced};
 pub use listing::Listing;
 use paths::Paths;
+pub use pseudonyms::Pseudonyms;
 
 /// The size limit of all versions of a subject together, each with its references.
 const TEXTS_BYTES_MAX: usize = 32 << 20;
@@ -112,6 +117,10 @@ pub struct Tagging {
     graph: Graph,
     has_hidden: bool,
     bytes: usize,
+    /// For each tag with pseudonyms, the fields that all other tags hide. A field that is hidden, but not there, gets
+    /// the pseudonyms of that tag.
+    without: Vec<Self>,
+    approval: Approval,
 }
 
 impl Tagging {
@@ -175,7 +184,16 @@ impl Tagging {
             outlines,
             traced,
             graph,
+            without: Vec::new(),
+            approval: Approval::All,
         })
+    }
+
+    /// Also hides what `approval` does not list. `without` has, for each tag with pseudonyms, the tagging of the same
+    /// sources by all other hidden tags.
+    pub fn refined(self, approval: Approval, without: Vec<Self>) -> Self {
+        let bytes = self.bytes + without.iter().map(Self::bytes).sum::<usize>();
+        Self { bytes, without, approval, ..self }
     }
 
     fn readings(&self, version: usize) -> Readings<'_> {
@@ -206,12 +224,25 @@ impl Tagging {
     /// Compiles the plan for `source`, which was at `index` among the sources.
     pub fn plan(&self, index: usize, source: &Source<'_>) -> Result<Plan, SchemaError> {
         let (places, mut work) = (&self.traced.places[index], Work::new());
+        let (approval, without) = (&self.approval, self.without.iter());
         let compiled = match source.parse()? {
-            Parsed::Avro(schema) => Compiled::Avro(schema.plan(places, &mut work)?),
-            Parsed::Protobuf(schema) => {
-                Compiled::Protobuf(schema.plan(&self.readings(index), &mut work)?)
+            Parsed::Avro(schema) => {
+                let without = Vec::from_iter(without.map(|it| &it.traced.places[index]));
+                Compiled::Avro(schema.plan(places, &without, approval, &mut work)?)
             }
-            Parsed::Json(_) => Compiled::Json(self.graph.plan(index, &mut work)?),
+            Parsed::Protobuf(schema) => {
+                let without = Vec::from_iter(without.map(|it| it.readings(index)));
+                Compiled::Protobuf(schema.plan(
+                    &self.readings(index),
+                    &without,
+                    approval,
+                    &mut work,
+                )?)
+            }
+            Parsed::Json(_) => {
+                let without = Vec::from_iter(without.map(|it| &it.graph));
+                Compiled::Json(self.graph.plan(index, &without, approval, &mut work)?)
+            }
         };
         Ok(Plan(compiled))
     }
@@ -244,6 +275,16 @@ pub struct Outcome {
     pub is_changed: bool,
     /// Whether the type of the record has a hidden field.
     pub has_hidden: bool,
+    /// Whether anything was blanked or left out, so that different records may have become equal.
+    pub has_lost: bool,
+}
+
+/// What is used again for each record.
+#[derive(Default)]
+pub struct Scratch {
+    json: Buffers,
+    /// The pseudonyms of each tag, in the order of [`Tagging::refined`].
+    pub pseudonyms: Vec<Pseudonyms>,
 }
 
 /// The reason why a record does not fit its schema.
@@ -256,6 +297,7 @@ pub(crate) const TOO_DEEP: Misfit = "it is nested too deeply";
 pub(crate) struct Output<'a> {
     pub(crate) bytes: &'a mut Vec<u8>,
     end_max: usize,
+    pub(crate) pseudonyms: &'a mut [Pseudonyms],
 }
 
 impl Output<'_> {
@@ -282,7 +324,12 @@ impl Plan {
         out: &mut Vec<u8>,
     ) -> Result<Outcome, &'static str> {
         let start = out.len();
-        let output = Output { bytes: out, end_max: start + 7 * data.len() + 64 };
+        let spare = if scratch.pseudonyms.is_empty() { 64 } else { 64 << 10 };
+        let output = Output {
+            bytes: out,
+            end_max: start + 7 * data.len() + spare,
+            pseudonyms: &mut scratch.pseudonyms,
+        };
         let mut put_prefix = |payload: &[u8]| {
             output.bytes.extend_from_slice(&data[..data.len() - payload.len()]);
         };
@@ -293,7 +340,7 @@ impl Plan {
             }
             Compiled::Json(plan) => {
                 put_prefix(frame.after_id());
-                plan.run(frame.after_id(), scratch, output)
+                plan.run(frame.after_id(), &mut scratch.json, output)
             }
             Compiled::Protobuf(plan) => {
                 let (message, payload) = plan.message_of(frame)?;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use super::tree::Scalar;
 use super::wire::{Input, Raw};
 use crate::framing::{Frame, write_varint};
 use crate::limits::VALUE_DEPTH_MAX;
@@ -21,6 +22,8 @@ pub(super) enum Action {
     },
     /// Masks a message by the layout with this index.
     Enter(usize),
+    /// Writes the pseudonym of the tag with this index.
+    Hash(usize, Scalar),
 }
 
 /// The plan for one message.
@@ -89,7 +92,11 @@ impl ProtobufPlan {
             run.message(layout, payload, 0)?;
         }
         let has_hidden = own.has_hidden || run.is_wary;
-        Ok(Outcome { is_changed: has_hidden || run.has_dropped, has_hidden })
+        Ok(Outcome {
+            is_changed: has_hidden || run.has_dropped,
+            has_hidden,
+            has_lost: run.has_dropped,
+        })
     }
 
     /// The action for the value of an `Any`, which is dropped unless the schema has its type.
@@ -142,6 +149,7 @@ impl Run<'_, '_> {
             pending = input.0;
             let tag = u64::from(number.unsigned_abs()) << 3 | raw.wire_type();
             match (action, raw) {
+                (Action::Hash(tag, kind), raw) => self.hash(number, (tag, kind), raw)?,
                 (Action::Enter(inner), Raw::Bytes(bytes)) => {
                     write_varint(tag, self.out.bytes);
                     self.with_length(inner, bytes, depth + 1)?;
@@ -163,6 +171,45 @@ impl Run<'_, '_> {
         }
         self.out.bytes.extend_from_slice(pending);
         if layout.blank.is_empty() { Ok(()) } else { self.out.put_blank(&layout.blank) }
+    }
+
+    /// Appends a field with the pseudonym of its value. Packed numbers become a field each, which readers accept too.
+    fn hash(
+        &mut self,
+        number: i32,
+        (tag, kind): (usize, Scalar),
+        raw: Raw<'_>,
+    ) -> Result<(), Misfit> {
+        let pseudonyms = &mut self.out.pseudonyms[tag];
+        let mut of = |value: i128| pseudonyms.number(value).cast_unsigned();
+        let text;
+        let hashed = match (kind, raw) {
+            (Scalar::String | Scalar::Bytes, Raw::Bytes(value)) => {
+                text = pseudonyms.text(value);
+                Raw::Bytes(&text)
+            }
+            (Scalar::Int64, Raw::Varint(bits)) => Raw::Varint(of(bits.cast_signed().into())),
+            (Scalar::Uint64, Raw::Varint(bits)) => Raw::Varint(of(bits.into())),
+            (Scalar::Sint64, Raw::Varint(bits)) => {
+                Raw::Varint(of(i128::from(bits >> 1) ^ -i128::from(bits & 1)) << 1)
+            }
+            (Scalar::Fixed64, Raw::Fixed64(bits)) => Raw::Fixed64(of(bits.into())),
+            (Scalar::Sfixed64, Raw::Fixed64(bits)) => Raw::Fixed64(of(bits.cast_signed().into())),
+            (_, Raw::Bytes(packed)) => {
+                let mut input = Input(packed);
+                while !input.0.is_empty() {
+                    self.hash(
+                        number,
+                        (tag, kind),
+                        input.bare(Raw::zero(kind).wire_type()).map_err(|_| CUT_OFF)?,
+                    )?;
+                }
+                return Ok(());
+            }
+            _ => return Err("a field has another wire type than its schema"),
+        };
+        hashed.put(number, self.out.bytes);
+        self.out.put_blank(&[])
     }
 
     /// Appends a message behind its length, in the shortest form: a longer one would tell the former length.

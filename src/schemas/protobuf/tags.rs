@@ -8,12 +8,13 @@ use super::mask::{Action, Layout, ProtobufPlan};
 use super::names::{Id, Kind, Scope};
 use super::readings::{ANY, Classes, Readings};
 use super::table::Column;
-use super::tree::{Literal, Message, Setting, Type};
+use super::tree::{Literal, Message, Scalar, Setting, Type};
 use super::wire::Raw;
 use crate::SchemaError;
 use crate::limits::DEPTH_MAX;
 use crate::masking::lineage::{Field, Outline, Record};
-use crate::masking::{Hidden, Work};
+use crate::masking::numbered::Numbered;
+use crate::masking::{Approval, Hidden, Work};
 
 /// Whether options such as `(confluent.field_meta).tags` or `(confluent.message_meta) = { tags: … }` have a hidden tag.
 fn is_tagged(options: &[Setting], hidden: Hidden<'_>) -> bool {
@@ -119,24 +120,8 @@ fn is_type_tagged(scope: Scope<'_>, hidden: Hidden<'_>) -> bool {
     all.any(|options| is_tagged(options, hidden))
 }
 
-/// Numbers values as they are met.
-struct Numbered<T> {
-    values: Vec<T>,
-    numbers: HashMap<T, usize>,
-}
-
-impl<T: Clone + Eq + std::hash::Hash> Numbered<T> {
-    fn new(values: Vec<T>) -> Self {
-        Self { numbers: values.iter().cloned().zip(0..).collect(), values }
-    }
-
-    fn number(&mut self, value: T) -> usize {
-        *self.numbers.entry(value).or_insert_with_key(|value| {
-            self.values.push(value.clone());
-            self.values.len() - 1
-        })
-    }
-}
+/// A message, the others that its bytes may be, and what is listed of it.
+type State = (usize, Classes, Approval);
 
 impl ProtobufSchema {
     /// The outline: the messages, each with a last field that holds its nested ones, and then the enums.
@@ -192,38 +177,37 @@ impl ProtobufSchema {
     pub(crate) fn plan(
         &self,
         readings: &Readings<'_>,
+        without: &[Readings<'_>],
+        approval: &Approval,
         work: &mut Work,
     ) -> Result<ProtobufPlan, SchemaError> {
         let mut all = Messages::of(self);
         all.outermost(self);
         let messages = all.visit_all();
-        let mut states =
-            Numbered::new((0..messages.len()).map(|at| (at, Classes::new())).collect());
+        let mut states = Numbered::new(
+            (0..messages.len()).map(|at| (at, Classes::new(), Approval::All)).collect(),
+        );
         let mut suspects = HashMap::<usize, BTreeSet<i32>>::new();
         let positions = readings.positions(work)?.into_iter().enumerate().map(|(at, it)| {
-            let layout = if at == 0 { 0 } else { states.number((it.message, it.rivals)) };
+            let layout =
+                if at == 0 { 0 } else { states.number((it.message, it.rivals, approval.clone())) };
             suspects.entry(layout).or_default().extend(it.suspects);
             (layout, it.nested)
         });
         let positions: Vec<_> = positions.collect();
         let (mut layouts, mut ambiguous, mut bytes) =
             (Vec::new(), BTreeSet::new(), 48 * positions.len());
-        while let Some((index, rivals)) = states.values.get(layouts.len()).cloned() {
+        while let Some(state) = states.values.get(layouts.len()).cloned() {
+            let (index, rivals, approval) = (state.0, &state.1, &state.2);
             let ((name, slots, _), scope) =
                 (&messages[index], all.root.at(all.nodes.values[index].0));
-            work.spend((128 + 16 * slots.len()) * (1 + rivals.len()))?;
+            work.spend((128 + 16 * slots.len()) * (1 + rivals.len() + approval.cost() / 16))?;
             // Fields that only a rival has are dropped as unknown. The mark must not tell whether they were set.
             let mut layout =
                 Layout { is_any: name == ANY, has_hidden: !rivals.is_empty(), ..Layout::default() };
             for (at, slot) in slots.iter().enumerate() {
-                let shown =
-                    readings.held(index, &rivals, slot.number).and_then(|held| match slot.holds {
-                        Some(inner) => Some(Action::Enter(
-                            states.number((inner, readings.rivals(inner, held))),
-                        )),
-                        None => copy(slot, !held.is_empty()),
-                    });
-                layout.has_hidden |= shown.is_none();
+                let shown = action((name, slot), &state, (readings, without), &mut states);
+                layout.has_hidden |= matches!(shown, None | Some(Action::Hash(..)));
                 if shown.is_none()
                     && !readings.traced.places[readings.version].contains(&(index, at))
                 {
@@ -245,9 +229,50 @@ impl ProtobufSchema {
             layouts.push(layout);
         }
         spread_hidden(&mut layouts);
-        let hides_any = readings.traced.places.iter().any(|places| !places.is_empty());
+        let hides_any = *approval != Approval::All
+            || readings.traced.places.iter().any(|places| !places.is_empty());
         let by_name = messages.into_iter().map(|(name, ..)| name.into_bytes()).zip(0..).collect();
         Ok(ProtobufPlan { layouts, positions, ambiguous, by_name, hides_any, bytes })
+    }
+}
+
+/// The action for a field of the message `owner`; none if it is blanked.
+fn action(
+    (owner, slot): (&str, &Slot<'_>),
+    (index, rivals, approval): &State,
+    (readings, without): (&Readings<'_>, &[Readings<'_>]),
+    states: &mut Numbered<State>,
+) -> Option<Action> {
+    // A timestamp, a wrapper and the entry of a map have no fields that a person would list.
+    let is_plain = owner.strip_prefix("google.protobuf.").is_some_and(|name| {
+        matches!(name, "Timestamp" | "Duration")
+            || name.ends_with("Value") && !matches!(name, "Value" | "ListValue")
+    });
+    let own =
+        if is_plain || slot.column.is_none() { approval.clone() } else { approval.of(slot.name) };
+    if own.is_empty()
+        || slot.holds.is_none() && !own.is_listed()
+        || owner == ANY && *approval != Approval::All
+    {
+        return None;
+    }
+    match (readings.held(*index, rivals, slot.number), slot.holds, slot.kind) {
+        (Some(held), Some(inner), _) => {
+            Some(Action::Enter(states.number((inner, readings.rivals(inner, held), own))))
+        }
+        (Some(held), None, _) => copy(slot, !held.is_empty()),
+        (None, None, Kind::Scalar(kind)) => {
+            use Scalar::{Bytes, Fixed64, Int64, Sfixed64, Sint64, Uint64};
+            let is_free = |it: &Readings<'_>| {
+                it.held(*index, rivals, slot.number).is_some_and(|held| held.is_empty())
+            };
+            let is_long = matches!(
+                kind,
+                Scalar::String | Bytes | Int64 | Uint64 | Sint64 | Fixed64 | Sfixed64
+            );
+            without.iter().position(is_free).filter(|_| is_long).map(|tag| Action::Hash(tag, kind))
+        }
+        (None, ..) => None,
     }
 }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::orders::LINK;
-use super::{PARTITIONS, Regions, TOPIC};
+use super::{PARTITIONS, Regions, TOPIC, topic_in};
 use crate::counts::Event;
 use crate::home::NODES;
 use crate::replicas::Committed;
@@ -24,7 +24,7 @@ const READ_BYTES: usize = 1 << 20;
 
 /// The open logs of a partition, each with its node.
 pub(super) fn views(world: &World, partition: PartitionId) -> Vec<(NodeId, Arc<PartitionView>)> {
-    let (place, mut found) = (TopicPartition::new(TOPIC, partition), Vec::new());
+    let (place, mut found) = (TopicPartition::new(topic_in(world), partition), Vec::new());
     for home in &world.homes {
         let Some(node) = &home.node else { continue };
         for replica in node.replicas().all().iter().filter(|replica| replica.name == place) {
@@ -162,7 +162,7 @@ impl Regions {
     }
 
     pub(super) fn topic_id(&self, world: &World) -> Option<TopicId> {
-        self.image(world)?.topics.id(TOPIC)
+        self.image(world)?.topics.id(topic_in(world))
     }
 
     /// The phase of the destination's mirror.

@@ -18,19 +18,20 @@
 //! * No producer of the new primary is taken for one of the old: it is neither fenced nor a duplicate.
 //! * Without faults, each start and stop completes. In the end all replicas of both clusters have the same bytes.
 //!
-//! `switching` is a run of its own, with planned switches.
+//! `switching` is a run of its own, with planned switches. So is `hub`, whose mirror is renamed and tiered.
 //!
 //! The functions here return `None` after a violated invariant, which ends the run.
 
 pub(super) mod book;
 mod checks;
 mod history;
+mod hub;
 mod losses;
 mod markers;
 mod orders;
 mod recovery;
 mod steps;
-mod story;
+pub(super) mod story;
 mod switching;
 mod verdict;
 
@@ -72,6 +73,11 @@ const STRETCHES_WITH_STORY: usize = 12;
 /// Longer than a request takes on the slowest link.
 const LATE: Duration = Duration::from_secs(2);
 
+/// The name of the mirrored topic in a cluster.
+fn topic_in(world: &World) -> &'static str {
+    if world.site.features.tiering { hub::TOPIC_AT_HUB } else { TOPIC }
+}
+
 /// The state of a run with two clusters.
 pub(super) struct Regions {
     event_log: EventLog,
@@ -109,14 +115,15 @@ pub(super) struct Regions {
 }
 
 impl Regions {
-    /// Creates both clusters, with their machines switched off. Without `steps` they are for `switching`.
-    pub(super) fn new(seed: u64, steps: Option<usize>, event_log: EventLog) -> Self {
+    /// Creates both clusters, with their machines switched off. Without a `story` the seed draws one.
+    pub(super) fn new(seed: u64, steps: usize, story: Option<Story>, event_log: EventLog) -> Self {
         let mut random = Random::new(seed);
-        let story = steps.map_or(Story::SWITCHES, |_| Story::draw(&mut random));
+        let story = story.unwrap_or_else(|| Story::draw(&mut random));
         event_log.note(format!("{story:?}"));
         let network = Network::new(random.next_u64());
         let [source, destination] = [(0, "east: "), (1, "west: ")].map(|(subnet, prefix)| {
-            let mut site = Site::new(&mut random, Features::default(), subnet);
+            let features = Features { tiering: story.is_hub && subnet == 1, ..Features::default() };
+            let mut site = Site::new(&mut random, features, subnet);
             story.adjust(subnet, &mut site.defaults);
             let own = Random::new(random.next_u64());
             World::at(site, network.clone(), own, event_log.with_prefix(prefix))
@@ -129,8 +136,7 @@ impl Regions {
             source,
             destination,
             images: [None, None],
-            stretch: steps.unwrap_or(0)
-                / if story.is_plain() { STRETCHES } else { STRETCHES_WITH_STORY },
+            stretch: steps / if story.is_plain() { STRETCHES } else { STRETCHES_WITH_STORY },
             writers: Vec::new(),
             writer_starts: 0,
             common_ends: Vec::new(),

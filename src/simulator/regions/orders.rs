@@ -1,7 +1,7 @@
 //! The operator's requests.
 
 use super::story::DAY_MS;
-use super::{PARTITIONS, Regions, TOPIC};
+use super::{PARTITIONS, Regions, TOPIC, hub, topic_in};
 use crate::clients::{Client, topics};
 use crate::world::World;
 use vltava_client::ClientError;
@@ -34,6 +34,8 @@ pub(super) enum Order {
     ShortenRetention,
     /// Triggers an unclean leader election in the source cluster.
     ElectUncleanly,
+    /// Deletes the source's topic.
+    DeleteSource,
 }
 
 /// A new client for the operator. The seed 0 gives it the normal timeout.
@@ -45,7 +47,16 @@ impl Regions {
     pub(super) async fn ask(&self, order: Order) -> Result<(), ClientError> {
         let (mut here, mut there) = (operator(&self.destination), operator(&self.source));
         let start = |truncate| Start { truncate, replication_factor: Some(3) };
+        let topic = topic_in(&self.destination);
         match order {
+            Order::DeleteSource => {
+                vltava_client::admin::topics::delete(
+                    &mut there.cluster,
+                    vec![TOPIC.to_owned()],
+                    5_000,
+                )
+                .await
+            }
             Order::SetUp => {
                 create_topic(&mut there, &self.story.topic_settings()).await?;
                 if let Some(settings) = self.story.standby_settings() {
@@ -56,21 +67,21 @@ impl Regions {
                 mirrors::create(&mut here.cluster, &self.link(&self.destination, &self.source))
                     .await
             }
-            Order::Start => mirrors::start(&mut here.cluster, LINK, TOPIC, start(true)).await,
+            Order::Start => mirrors::start(&mut here.cluster, LINK, topic, start(true)).await,
             Order::StartAfterPreview => {
-                let lost = mirrors::preview(&mut here.cluster, LINK, TOPIC).await?;
+                let lost = mirrors::preview(&mut here.cluster, LINK, topic).await?;
                 let truncate = lost.into_values().any(|loss| loss.total() > 0);
                 self.has_truncated.set(self.has_truncated.get() || truncate);
-                mirrors::start(&mut here.cluster, LINK, TOPIC, start(truncate)).await
+                mirrors::start(&mut here.cluster, LINK, topic, start(truncate)).await
             }
-            Order::Change(action) => mirrors::change(&mut here.cluster, TOPIC, action).await,
+            Order::Change(action) => mirrors::change(&mut here.cluster, topic, action).await,
             Order::Recover if self.stored().iter().all(|it| it.failure.is_none()) => Ok(()),
             Order::Recover => {
                 self.destination
                     .event_log
                     .note("the operator recovers the mirror, with truncation");
                 self.has_recovered.set(true);
-                mirrors::change(&mut here.cluster, TOPIC, Action::RecoverAndTruncate).await
+                mirrors::change(&mut here.cluster, topic, Action::RecoverAndTruncate).await
             }
             Order::FollowLosses => {
                 let changes = [(FOLLOW_LOSSES.to_owned(), Some("true".to_owned()))];
@@ -98,6 +109,8 @@ impl Regions {
         if self.story.excludes(here.site.subnet) {
             settings.push(("mirror.topic.properties.exclude".into(), r"retention\..*".into()));
         }
+        let of_hub = hub::LINK_SETTINGS.iter().filter(|_| here.site.features.tiering);
+        settings.extend(of_hub.map(|&(key, value)| (key.to_owned(), value.to_owned())));
         if self.story.history.is_some() {
             // A short interval, so that the mirror sync gets chances to change the retention.
             settings.push(("mirror.sync.interval.ms".into(), "5000".into()));

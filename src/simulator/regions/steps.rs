@@ -6,7 +6,7 @@ use tokio::time::{Instant, timeout};
 
 use super::book::{Batch, Book};
 use super::orders::{Order, operator};
-use super::{PARTITIONS, Regions, TOPIC};
+use super::{PARTITIONS, Regions, TOPIC, topic_in};
 use crate::clients::writers;
 use crate::counts::Event;
 use crate::course::Step;
@@ -79,8 +79,11 @@ impl Regions {
 
     async fn complain(&self, goal: &str, refusal: Option<ClientError>) {
         let mut client = operator(&self.destination);
-        let described =
-            timeout(ASKING_MAX, mirrors::describe(&mut client.cluster, Some(TOPIC))).await;
+        let described = timeout(
+            ASKING_MAX,
+            mirrors::describe(&mut client.cluster, Some(topic_in(&self.destination))),
+        )
+        .await;
         self.destination.event_log.note(format!("{described:?}"));
         self.note_ends();
         let refusal = refusal.map(|error| format!(": {error}")).unwrap_or_default();
@@ -208,7 +211,7 @@ impl Regions {
         for world in [&self.source, &self.destination] {
             let nodes = world.homes.iter().filter_map(|home| home.node.as_ref());
             for replica in nodes.flat_map(|node| node.replicas().all()) {
-                if replica.name.topic == TOPIC && replica.open_view().is_none() {
+                if replica.name.topic == topic_in(world) && replica.open_view().is_none() {
                     let _ = timeout(LOOK, replica.view()).await;
                 }
             }

@@ -18,7 +18,9 @@ pub(super) type Settings = Vec<(&'static str, &'static str)>;
 
 /// The operator's additional work in one seed.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Story {
+pub(crate) struct Story {
+    /// Whether the west is a hub, which renames the topic and tiers it.
+    pub(super) is_hub: bool,
     pub(super) history: Option<History>,
     /// Whether the topic is compacted. The mirror then misses a tombstone and the end of a transaction.
     pub(super) is_compacted: bool,
@@ -71,8 +73,9 @@ pub(super) enum Cause {
 }
 
 impl Story {
-    pub(super) const SWITCHES: Self =
-        Self { history: None, is_compacted: false, loss: None, is_planned: true };
+    pub(crate) const HUB: Self = Self { is_hub: true, is_planned: false, ..Self::SWITCHES };
+    pub(crate) const SWITCHES: Self =
+        Self { history: None, is_compacted: false, loss: None, is_planned: true, is_hub: false };
 
     pub(super) fn draw(random: &mut Random) -> Self {
         let history = History {
@@ -100,6 +103,7 @@ impl Story {
             is_compacted: kind == 2,
             loss: (random.below(3) == 0).then_some(loss),
             is_planned: false,
+            is_hub: false,
         }
     }
 

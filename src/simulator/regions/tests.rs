@@ -3,7 +3,7 @@
 use super::story::{Cause, Story};
 use crate::counts::Event;
 use crate::tests::text;
-use crate::{Plan, find_planted, run_mirrors, run_switches};
+use crate::{Plan, find_planted, run_hub, run_mirrors, run_switches};
 use vltava_protocol::random::Random;
 
 /// Plans for short runs of the seeds whose scenario satisfies `fits`.
@@ -86,4 +86,12 @@ fn planted_early_lifting_of_a_fence_is_found() {
         Plan { seed: 0, steps: 0, is_loud: false, planted: Some("switch-lifts-fence-early") };
     let found = find_planted(plan, 41..241).expect("the mistake is found");
     assert!(found.findings[0].contains("takes writes"), "{}", text(&found));
+}
+
+#[test]
+fn a_hub_keeps_its_archive_and_a_planted_cut_is_found() {
+    let plan = Plan { seed: 0, steps: 16, is_loud: false, planted: None };
+    let counts = run_hub(plan).unwrap_or_else(|finding| panic!("{}", text(&finding)));
+    assert!(counts.of(Event::LocalDeletion) > 0);
+    assert!(find_planted(Plan { planted: Some("hub-cuts-uploads"), ..plan }, 0..3).is_some());
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::checks::{bytes_of, views};
 use super::orders::operator;
-use super::{PARTITIONS, Regions, TOPIC};
+use super::{PARTITIONS, Regions, TOPIC, topic_in};
 use crate::clients::records;
 use crate::compaction::committed_records;
 use crate::counts::Event;
@@ -20,7 +20,7 @@ impl Regions {
         let mut client = operator(world);
         for (partition, required) in (0..).zip(self.required_starts(world)) {
             let starts = views(world, partition).into_iter().map(|it| it.1.log_start_offset());
-            let place = TopicPartition::new(TOPIC, partition);
+            let place = TopicPartition::new(topic_in(world), partition);
             let found = world.read_from(&mut client, &place, starts.max().unwrap_or(0), 0).await?;
             let book = self.book.borrow();
             if let Some(difference) = book.difference(partition, &found, required..Offset::MAX) {

@@ -46,11 +46,14 @@ const PAIRS: [&str; 4] =
     ["command-property", "consumer-property", "producer-property", "producer-props"];
 
 /// The tools, the options and the sub-commands that change nothing.
-const READING_TOOLS: [&str; 8] = [
+const READING_TOOLS: [&str; 11] = [
     "vltava broker-api-versions",
     "vltava cluster status",
     "vltava console-consumer",
     "vltava events",
+    "vltava export",
+    "vltava plan",
+    "vltava tenants",
     "vltava get-offsets",
     "vltava link",
     "vltava replica-verification",

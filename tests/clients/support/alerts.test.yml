@@ -252,6 +252,7 @@ tests:
       - {series: 'vltava_conditions{code="certificate-invalid"}', values: "1x40"}
       - {series: 'vltava_conditions{code="disk-fills"}', values: "1x40"}
       - {series: 'vltava_conditions{code="disk-full"}', values: "1x40"}
+      - {series: 'vltava_conditions{code="tenant-fills"}', values: "1x40"}
       - {series: 'vltava_conditions{code="group-stuck"}', values: "1x40"}
       - {series: 'vltava_conditions{code="object-store"}', values: "1x40"}
     promql_expr_test:
@@ -261,6 +262,7 @@ tests:
           - {labels: '{alertname="VltavaCertificateNeedsRenewal"}', value: 1}
           - {labels: '{alertname="VltavaNewConnectionsFail"}', value: 1}
           - {labels: '{alertname="VltavaNodeRunsOut"}', value: 1}
+          - {labels: '{alertname="VltavaTenantRunsOut"}', value: 1}
           - {labels: '{alertname="VltavaNodeFails"}', value: 1}
           - {labels: '{alertname="VltavaGroupNeedsHelp"}', value: 1}
           - {labels: '{alertname="VltavaNodeNeedsAttention"}', value: 1}

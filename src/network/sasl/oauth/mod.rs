@@ -208,7 +208,7 @@ fn is_extension(key: &str, value: &str) -> bool {
 }
 
 /// The client's first message.
-fn first_message(token: &str, extensions: &[(String, String)]) -> Vec<u8> {
+pub(super) fn first_message(token: &str, extensions: &[(String, String)]) -> Vec<u8> {
     let mut message = format!("n,,{SEPARATOR}auth=Bearer {token}{SEPARATOR}");
     for (key, value) in extensions {
         message.extend([key, "=", value]);

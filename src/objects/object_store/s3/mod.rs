@@ -10,6 +10,7 @@ mod link;
 mod machine_role;
 #[cfg(test)]
 mod machine_role_tests;
+pub mod msk;
 mod signature;
 #[cfg(test)]
 mod tests;

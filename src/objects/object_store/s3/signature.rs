@@ -6,7 +6,7 @@ use ring::digest::{SHA256, digest};
 use ring::hmac;
 
 use super::Keys;
-use crate::object_store::http::Headers;
+use crate::object_store::http::{Headers, encoded_word};
 use vltava_protocol::calendar;
 use vltava_protocol::encoding::hex;
 use vltava_protocol::types::Millis;
@@ -25,7 +25,7 @@ pub(super) struct Unsigned<'a> {
 /// The headers of the request, with its signature.
 pub(super) fn signed(request: Unsigned<'_>, keys: &Keys, region: &str, now: Millis) -> Headers {
     let Unsigned { method, path, query, mut headers, hash } = request;
-    let (time, content) = (calendar::iso(now / 1_000).replace(['-', ':'], "") + "Z", hex(hash));
+    let (time, content) = (stamp(now), hex(hash));
     headers.extend([("x-amz-content-sha256", content.clone()), ("x-amz-date", time.clone())]);
     headers.extend(keys.token.clone().map(|token| ("x-amz-security-token", token)));
     headers.sort();
@@ -36,16 +36,45 @@ pub(super) fn signed(request: Unsigned<'_>, keys: &Keys, region: &str, now: Mill
     let names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
     let canonical = format!("{method}\n{path}\n{query}\n{lines}\n{names}\n{content}");
     let scope = format!("{}/{region}/s3/aws4_request", &time[..8]);
-    let canonical = hex(digest(&SHA256, canonical.as_bytes()).as_ref());
-    let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{canonical}");
-    let secret = format!("AWS4{}", keys.secret).into_bytes();
-    let key = scope.split('/').fold(secret, |key, part| mac(&key, part));
-    let (id, signature) = (&keys.id, hex(&mac(&key, &text)));
+    let (id, signature) = (&keys.id, signature(&canonical, keys, &time, &scope));
     let authorization = format!(
         "AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}"
     );
     headers.push(("authorization", authorization));
     headers
+}
+
+/// The signed address that stands for a login at Amazon MSK, for 15 minutes.
+pub(super) fn kafka_address(keys: &Keys, region: &str, now: Millis) -> String {
+    let (time, host) = (stamp(now), format!("kafka.{region}.amazonaws.com"));
+    let scope = format!("{}/{region}/kafka-cluster/aws4_request", &time[..8]);
+    let credential = encoded_word(&format!("{}/{scope}", keys.id));
+    let token = keys
+        .token
+        .as_ref()
+        .map(|it| format!("&X-Amz-Security-Token={}", encoded_word(it)))
+        .unwrap_or_default();
+    let query = format!(
+        "Action=kafka-cluster%3AConnect&X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={credential}\
+         &X-Amz-Date={time}&X-Amz-Expires=900{token}&X-Amz-SignedHeaders=host"
+    );
+    let canonical =
+        format!("GET\n/\n{query}\nhost:{host}\n\nhost\n{}", hex(digest(&SHA256, b"").as_ref()));
+    format!(
+        "https://{host}/?{query}&X-Amz-Signature={}",
+        signature(&canonical, keys, &time, &scope)
+    )
+}
+
+fn stamp(now: Millis) -> String {
+    calendar::iso(now / 1_000).replace(['-', ':'], "") + "Z"
+}
+
+fn signature(canonical: &str, keys: &Keys, time: &str, scope: &str) -> String {
+    let canonical = hex(digest(&SHA256, canonical.as_bytes()).as_ref());
+    let secret = format!("AWS4{}", keys.secret).into_bytes();
+    let key = scope.split('/').fold(secret, |key, part| mac(&key, part));
+    hex(&mac(&key, &format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{canonical}")))
 }
 
 fn mac(key: &[u8], text: &str) -> Vec<u8> {

@@ -143,15 +143,15 @@ impl BatchBuilder {
         self.append_with(delta, record.timestamp, record.key, record.value, record.headers);
     }
 
-    /// Like [`Self::append_record`], with another value and other headers.
+    /// Like [`Self::append_record`], with another key, another value and other headers.
     pub fn append_changed(
         &mut self,
         record: &super::Record<'_>,
-        value: &[u8],
+        [key, value]: [Option<&[u8]>; 2],
         headers: &[RecordHeader<'_>],
     ) {
         let (delta, headers) = (self.delta_of(record), headers.iter().copied());
-        self.append_with(delta, record.timestamp, record.key, Some(value), headers);
+        self.append_with(delta, record.timestamp, key, value, headers);
     }
 
     fn delta_of(&self, record: &super::Record<'_>) -> i32 {

@@ -144,8 +144,13 @@ impl History {
         let (hidden, mut out) = (&["PII".to_owned()], Vec::new());
         let value_strategy =
             if self.names_records { Strategy::TopicRecord } else { Strategy::Topic };
-        let topic =
-            MaskedTopic { name: "t", hidden, key_strategy: Strategy::Topic, value_strategy };
+        let topic = MaskedTopic {
+            name: "t",
+            hidden,
+            details: None,
+            key_strategy: Strategy::Topic,
+            value_strategy,
+        };
         let mut masker = self.masks.masker(&self.registry.state, topic);
         if masker.value(header, data, &mut out) == Masked::Same { data.to_vec() } else { out }
     }

@@ -1,5 +1,6 @@
 //! Masked fields: the tags that count, and the bytes that remain.
 
+mod details;
 mod readings;
 
 use serde_json::{Value, json};
@@ -12,13 +13,14 @@ struct Rig {
     registry: Registry,
     masks: Masks,
     strategy: Strategy,
+    details: Option<crate::Details>,
 }
 
 impl Rig {
     fn new() -> Self {
         let mut registry = Registry::default();
         registry.with("PUT /config", &json!({"compatibility": "NONE"}));
-        Self { registry, masks: Masks::default(), strategy: Strategy::Topic }
+        Self { registry, masks: Masks::default(), strategy: Strategy::Topic, details: None }
     }
 
     fn add(&mut self, subject: &str, body: &Value) -> u8 {
@@ -27,10 +29,11 @@ impl Rig {
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut Masker<'_>) -> T) -> T {
-        let (hidden, strategy) = (["PII".to_owned()], self.strategy);
+        let (hidden, strategy) = (["PII", "OTHER"].map(str::to_owned), self.strategy);
         let topic = MaskedTopic {
             name: "t",
-            hidden: &hidden,
+            hidden: &hidden[..if self.details.is_some() { 2 } else { 1 }],
+            details: self.details.as_ref(),
             key_strategy: strategy,
             value_strategy: strategy,
         };

@@ -147,7 +147,7 @@ impl Authentication {
     }
 
     /// The peer's principal with the groups of its latest login, for a request that another node decides.
-    pub(crate) fn with_groups(&self) -> Principal {
+    pub fn with_groups(&self) -> Principal {
         self.principal().clone().in_groups(self.current.lock().groups.clone())
     }
 

@@ -12,6 +12,7 @@ use vltava_config::Config;
 use vltava_config::dynamic::Settings;
 use vltava_controller::topic_rules::check_replacement_rules;
 use vltava_metadata::configs::ResourceType;
+use vltava_metadata::masks::MASKED_TAGS;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ApiError;
 use vltava_protocol::wire::messages::alter_configs::{
@@ -58,7 +59,12 @@ pub(crate) async fn handle(call: Call, request: AlterConfigsRequest) -> AlterCon
 fn named(resource: &AlterConfigsResource) -> guards::Change<'_> {
     let keys = resource.configs.iter().map(|change| change.name.as_str()).collect();
     let (kind, name) = id(resource);
-    guards::Change { kind: ResourceType(kind), name, keys, replaces: true }
+    let tags = resource
+        .configs
+        .iter()
+        .find(|it| it.name == MASKED_TAGS)
+        .and_then(|it| it.value.as_deref());
+    guards::Change { kind: ResourceType(kind), name, tags, keys, replaces: true }
 }
 
 fn id(resource: &AlterConfigsResource) -> (i8, &str) {

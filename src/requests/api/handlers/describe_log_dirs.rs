@@ -58,6 +58,12 @@ pub(crate) async fn handle(
         response.unknown_tags.push(tag::EVENTS, encode(&answer).as_bytes());
         return Ok(response);
     }
+    if request.unknown_tags.get(tag::TENANTS).is_some() {
+        response
+            .unknown_tags
+            .push(tag::TENANTS, encode(&crate::api::tenants::visible(&call).await).as_bytes());
+        return Ok(response);
+    }
     call.check_cluster(&permissions::DESCRIBE_LOG_DIRS).await?;
     if let Some(json) = request.unknown_tags.get(tag::CLIENTS) {
         let question = decode(json).map_err(|_| ErrorCode::InvalidRequest)?;

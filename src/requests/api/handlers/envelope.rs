@@ -110,6 +110,7 @@ pub(in crate::api) fn session(
         watched: call.session.watched.clone(),
         usage: Default::default(),
         search: Default::default(),
+        offer: Default::default(),
     })
 }
 

@@ -16,6 +16,7 @@ use vltava_config::dynamic::Operation;
 use vltava_controller::topic_rules::check_incremental_rules;
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
+use vltava_metadata::masks::MASKED_TAGS;
 use vltava_protocol::error::ApiError;
 use vltava_protocol::events::Kind;
 use vltava_protocol::extensions::TABLE_RESOURCE;
@@ -84,7 +85,12 @@ pub(crate) async fn handle(
 fn named(resource: &AlterConfigsResource) -> guards::Change<'_> {
     let keys = resource.configs.iter().map(|change| change.name.as_str()).collect();
     let (kind, name) = id(resource);
-    guards::Change { kind: ResourceType(kind), name, keys, replaces: false }
+    let tags = resource
+        .configs
+        .iter()
+        .find(|it| it.name == MASKED_TAGS)
+        .and_then(|it| it.value.as_deref());
+    guards::Change { kind: ResourceType(kind), name, tags, keys, replaces: false }
 }
 
 fn id(resource: &AlterConfigsResource) -> (i8, &str) {

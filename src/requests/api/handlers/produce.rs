@@ -448,6 +448,10 @@ fn admit(
         let message = vltava_replicas::partition::append::MIRRORED.to_owned();
         return Err((None, Rejected { message, ..rejected }));
     }
+    if let Some(message) = call.context.tenants.refusal(&replica, records) {
+        let (_, rejected) = refused(None, ErrorCode::KafkaStorageError);
+        return Err((None, Rejected { message, ..rejected }));
+    }
     if terms.acks == -1 && !replica.has_enough_in_sync() {
         return Err(refused(Some(&replica), ErrorCode::NotEnoughReplicas));
     }

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::details::Parts;
 use super::{UNPACKED_BYTES_MAX, WITHHELD};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::header::MASKED;
@@ -16,6 +17,7 @@ use vltava_protocol::wire::records::{
 };
 use vltava_registry::{Masked, Masker, Origin};
 use vltava_schemas::framing::{KEY_HEADER, VALUE_HEADER};
+use vltava_schemas::masking::Approval;
 
 /// A larger value is emptied: masking may enlarge it several times.
 const VALUE_BYTES_MAX: usize = 64 << 20;
@@ -65,12 +67,14 @@ pub(super) fn offsets_in(header: &BatchHeader) -> usize {
 /// offset has come from.
 pub(super) fn rewrite<'m>(
     masker: &mut Masker<'m>,
+    parts: &Parts,
     stored: &[u8],
     bounds: Bounds,
     origin_of: impl Fn(Offset) -> Option<Origin<'m>>,
 ) -> Rewritten {
     let mut done = Rewritten { bytes: Vec::with_capacity(stored.len()), ..Rewritten::default() };
-    let mut work = Work { masker, value: Vec::new(), unpacked: 0, is_changed: false };
+    let mut work =
+        Work { masker, parts, key: Vec::new(), value: Vec::new(), unpacked: 0, is_changed: false };
     let mut offsets = 0;
     for batch in split(stored) {
         let masked = batch.map_err(corrupt).and_then(|batch| {
@@ -111,6 +115,9 @@ fn any_id(record: &Record<'_>, name: &str, mut objects: impl FnMut(&[u8]) -> boo
 
 struct Work<'a, 'm> {
     masker: &'a mut Masker<'m>,
+    parts: &'a Parts,
+    /// The current record's key with its pseudonyms.
+    key: Vec<u8>,
     /// The masked value of the current record.
     value: Vec<u8>,
     unpacked: usize,
@@ -154,7 +161,8 @@ impl Work<'_, '_> {
 
     /// The error at a record that the masker does not serve.
     fn refusal(&self) -> ApiError {
-        let why = "a key has a field with a hidden tag, and keys cannot be masked";
+        let why =
+            "a key has a field with a hidden tag, or is not in masked.except, and has no pseudonym";
         match self.masker.doubt() {
             Some(doubt) => ApiError::new(WITHHELD, format!("the reader is held back: {doubt}")),
             None => ApiError::new(ErrorCode::TopicAuthorizationFailed, why),
@@ -175,13 +183,7 @@ impl Work<'_, '_> {
                 has_earlier_ids |= std::mem::replace(&mut value_id, header.value).is_some();
             }
         }
-        if let Some(key) = record.key
-            && (self.masker.key_is_hidden(key_id, key)
-                || has_earlier_ids
-                    && any_id(record, KEY_HEADER, |id| self.masker.earlier_key_is_hidden(id, key)))
-        {
-            return Err(self.refusal());
-        }
+        let is_key_changed = self.key(record, key_id, has_earlier_ids)?;
         self.value.clear();
         let mut masked = match record.value {
             None => Masked::Same,
@@ -198,20 +200,62 @@ impl Work<'_, '_> {
                 masked = Masked::Emptied;
             }
         }
-        let (value, extent): (&[u8], &[u8]) = match masked {
-            Masked::Same => {
+        // The mark must not tell whether a record had an unlisted header.
+        let is_more = is_key_changed || self.parts.headers != Approval::All;
+        let (value, extent): (_, &[u8]) = match (masked, is_more) {
+            (Masked::Same, false) => {
                 builder.append_record(record);
                 return Ok(());
             }
-            Masked::Changed => (&self.value, b"fields"),
-            Masked::Emptied => (&[], b"value"),
-            Masked::Withheld => return Err(self.refusal()),
+            (Masked::Same, true) => (record.value, b"record"),
+            (Masked::Changed, false) => (Some(&self.value[..]), b"fields"),
+            (Masked::Changed, true) => (Some(&self.value[..]), b"record"),
+            (Masked::Emptied, false) => (Some(&[][..]), b"value"),
+            (Masked::Emptied, true) => (Some(&[][..]), b"record,value"),
+            (Masked::Withheld, _) => return Err(self.refusal()),
         };
         let mark = RecordHeader { key: MASKED.as_bytes(), value: Some(extent) };
-        let others = record.headers.filter(|header| header.key != mark.key);
+        let others = record
+            .headers
+            .filter(|it| it.key != mark.key && (!is_more || self.parts.shows_header(it.key)));
         let headers: SmallVec<[RecordHeader<'_>; 8]> = others.chain([mark]).collect();
-        builder.append_changed(record, value, &headers);
+        let key = if is_key_changed { Some(&self.key[..]) } else { record.key };
+        builder.append_changed(record, [key, value], &headers);
         self.is_changed = true;
         Ok(())
+    }
+
+    /// Whether the record's key is replaced by [`Self::key`]. `id` is the last header with its schema id.
+    fn key(
+        &mut self,
+        record: &Record<'_>,
+        id: Option<&[u8]>,
+        has_earlier_ids: bool,
+    ) -> Result<bool, ApiError> {
+        let Some(key) = record.key else { return Ok(false) };
+        self.key.clear();
+        if let Some(tag) = self.parts.key_tag {
+            let pseudonyms = self.masker.pseudonyms(tag);
+            match key
+                .try_into()
+                .ok()
+                .filter(|_| self.parts.are_keys_numbers)
+                .map(i64::from_be_bytes)
+            {
+                Some(number) => self.key.extend(pseudonyms.number(number.into()).to_be_bytes()),
+                None => self.key.extend(pseudonyms.text(key)),
+            }
+            return Ok(true);
+        }
+        let is_hidden =
+            self.masker.key_is_hidden(id, key) || self.parts.fields.keys != Approval::All;
+        let objects =
+            |other: &[u8]| Some(other) != id && self.masker.earlier_key_is_hidden(other, key);
+        if has_earlier_ids && any_id(record, KEY_HEADER, objects)
+            || is_hidden && !self.masker.key(id, key, &mut self.key)
+        {
+            return Err(self.refusal());
+        }
+        Ok(is_hidden)
     }
 }

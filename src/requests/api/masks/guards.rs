@@ -9,7 +9,10 @@ use vltava_metadata::configs::{ConfigMap, ResourceType};
 use vltava_metadata::{masks, own_settings, support, tables};
 use vltava_protocol::acl::tag_resource;
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::types::Millis;
+use vltava_protocol::types::{Millis, list_items};
+
+/// The most new tags whose permission is looked up for one change.
+const NEW_TAGS_MAX: usize = 64;
 
 /// A change of the settings of one resource.
 pub(in crate::api) struct Change<'a> {
@@ -17,6 +20,8 @@ pub(in crate::api) struct Change<'a> {
     pub(in crate::api) name: &'a str,
     /// The settings that it names.
     pub(in crate::api) keys: Vec<&'a str>,
+    /// Its value for `masked.tags`.
+    pub(in crate::api) tags: Option<&'a str>,
     /// Whether it deletes all others.
     pub(in crate::api) replaces: bool,
 }
@@ -31,13 +36,18 @@ pub(in crate::api) async fn visible_tags(call: &Call, changes: &[Change<'_>]) ->
         {
             visible.push(change.name.to_owned());
         }
-        let Some(settings) = masks::settings_of(&image, change.name) else { continue };
+        let none = ConfigMap::new();
+        let settings = image.configs.topic(change.name).map_or(&none, |it| &**it);
         let stored = settings.keys().map(String::as_str);
         let dropped = stored.filter(|key| change.replaces && *key != masks::MASKED_TAGS);
         if !change.keys.iter().copied().chain(dropped).any(masks::can_uncover) {
             continue;
         }
-        for tag in masks::tags_in(settings) {
+        // The pseudonyms of a new tag need the right to it.
+        let new = change.tags.filter(|_| change.keys.contains(&masks::PSEUDONYM_TAGS));
+        for tag in
+            masks::tags_in(settings).chain(list_items(new.unwrap_or_default()).take(NEW_TAGS_MAX))
+        {
             if call.may_see_tag(&permissions::LIFT_TAG, tag, change.name).await {
                 visible.push(tag_resource(tag, change.name));
             }

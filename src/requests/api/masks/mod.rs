@@ -6,7 +6,8 @@
 //! ```
 //!
 //! `vltava_registry` masks one value. `origins` says which records have the schema ids of a mirror's source. `guards`
-//! has the checks of requests that could uncover fields. `waits` shows where readers get nothing.
+//! has the checks of requests that could uncover fields. `waits` shows where readers get nothing. `details` has
+//! the secret of pseudonyms, and the list of what may be shown.
 //!
 //! # Invariants
 //!
@@ -16,6 +17,7 @@
 //!   a running mirror only after its source was asked too.
 
 mod batches;
+mod details;
 pub(super) mod guards;
 mod origins;
 mod waits;
@@ -29,6 +31,7 @@ use tokio::time::Instant;
 
 pub(super) use self::batches::Bounds;
 use self::batches::Rewritten;
+use self::details::Parts;
 pub use self::origins::{Doubt, Doubts};
 use self::origins::{Ends, Source};
 pub use self::waits::Waits;
@@ -43,7 +46,7 @@ use vltava_metadata::configs::ConfigMap;
 use vltava_metadata::tables::unmasked_in;
 use vltava_metadata::{Image, masks};
 use vltava_protocol::acl::tag_resource;
-use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{TopicId, TopicIdPartition, TopicPartition};
 use vltava_registry::{MaskedTopic, Masks, Strategy};
 use vltava_runtime::blocking::spawn_blocking;
@@ -67,6 +70,8 @@ pub(super) struct Mask {
     /// For keys and for values.
     strategies: [Strategy; 2],
     source: Option<Source>,
+    /// The topic's settings, if it has pseudonyms or lists what readers get.
+    details: Option<ConfigMap>,
 }
 
 /// Masked batches.
@@ -153,7 +158,8 @@ impl Mask {
         hidden: Vec<String>,
     ) -> Arc<Self> {
         let (strategies, source) = (strategies(settings), Source::of(image, id));
-        Arc::new(Self { topic: topic.to_owned(), hidden, strategies, source })
+        let details = masks::has_details(settings).then(|| settings.clone());
+        Arc::new(Self { topic: topic.to_owned(), details, hidden, strategies, source })
     }
 
     /// Masks the first batches of `slices`, which must be decrypted: at least one, and more within `bounds`.
@@ -168,14 +174,29 @@ impl Mask {
         bounds: Bounds,
     ) -> Result<Served, ErrorCode> {
         let (store, slices) = (&context.schemas, Arc::new(slices));
+        let parts = Arc::new(match &self.details {
+            Some(settings) => match Box::pin(Parts::of(context, settings, &self.hidden)).await {
+                Ok(parts) => parts,
+                Err(why) => {
+                    let stop = Some(ApiError::new(WITHHELD, why));
+                    return self.finish(
+                        context,
+                        id,
+                        Rewritten { stop, stop_offset: -1, ..Rewritten::default() },
+                    );
+                }
+            },
+            None => Parts::default(),
+        });
         // Before the state is taken, so that it has the schemas which have settled these offsets.
         let ends = self.source.as_ref().map(|source| source.ends(context, id)).unwrap_or_default();
         let attempt = async |loaded: Arc<Loaded>| {
             let slot = store.mask_slots.clone().acquire_owned().await;
             let (mask, plans, slices) = (self.clone(), store.masks.clone(), slices.clone());
+            let parts = parts.clone();
             let working = spawn_blocking(move || {
                 let (_slot, began) = (slot, Instant::now());
-                (mask.rewrite(&plans, &loaded, &slices, bounds, ends), began.elapsed())
+                (mask.rewrite((&plans, &parts), &loaded, &slices, bounds, ends), began.elapsed())
             });
             let (done, spent): (_, Duration) =
                 working.await.map_err(|_| ErrorCode::UnknownServerError)?;
@@ -207,20 +228,30 @@ impl Mask {
     /// Waits for the disk, and may parse schemas.
     fn rewrite(
         &self,
-        plans: &Masks,
+        (plans, parts): (&Masks, &Parts),
         loaded: &Loaded,
         slices: &[RecordsSlice],
         bounds: Bounds,
         ends: Ends,
     ) -> Result<Rewritten, Error> {
         let [key_strategy, value_strategy] = self.strategies;
-        let topic =
-            MaskedTopic { name: &self.topic, hidden: &self.hidden, key_strategy, value_strategy };
+        let details = self.details.as_ref().map(|_| &parts.fields);
+        let topic = MaskedTopic {
+            name: &self.topic,
+            details,
+            hidden: &self.hidden,
+            key_strategy,
+            value_strategy,
+        };
         keep_freed_buffers();
         let stored = load(slices, bounds)?;
-        Ok(batches::rewrite(&mut plans.masker(&loaded.state, topic), &stored, bounds, |offset| {
-            self.source.as_ref()?.origin(ends, offset)
-        }))
+        Ok(batches::rewrite(
+            &mut plans.masker(&loaded.state, topic),
+            parts,
+            &stored,
+            bounds,
+            |offset| self.source.as_ref()?.origin(ends, offset),
+        ))
     }
 
     fn finish(

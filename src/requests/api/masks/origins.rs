@@ -68,7 +68,7 @@ impl Source {
         let mirror = mirrors::mirror_of(image, id)?;
         let is_synced = mirrors::link(image, &mirror.link).is_some_and(|link| link.is_on(SCHEMAS));
         Some(Self {
-            cluster: mirror.source_cluster,
+            cluster: mirror.registry(),
             is_stopped: mirror.phase == Phase::Stopped,
             is_synced,
         })

@@ -31,6 +31,7 @@ use vltava_client::{ClientError, Cluster, Route, Security};
 use vltava_config::keys::{Fallback, Kind, Validator};
 use vltava_config::{SecurityProtocol, Value, parse_value, resolve_references};
 use vltava_network::transport::Buffers;
+use vltava_objects::object_store::msk;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::NodeId;
 
@@ -80,6 +81,11 @@ struct Key {
 }
 
 impl Key {
+    fn parse(&self, text: &str) -> Result<Value, String> {
+        let is_built_in = self.name.ends_with(".callback.handler.class") && msk::is_amazons(text);
+        let kind = if is_built_in { Kind::String } else { self.kind };
+        parse_value(self.name, kind, self.validator, text)
+    }
     fn default_value(&self) -> Option<Value> {
         match self.default {
             Fallback::Value(text) => {
@@ -151,7 +157,7 @@ impl ClientConfig {
                 config.set(key, key.default_value());
                 continue;
             };
-            let value = parse_value(key.name, key.kind, key.validator, text);
+            let value = key.parse(text);
             let value = value.map_err(config_exception)?;
             if !key.is_default(&value) {
                 match key.effect {
@@ -311,7 +317,7 @@ pub(crate) fn swallowed(name: &str) -> String {
 pub(crate) fn check_value(name: &str, text: &str) -> Result<(), String> {
     let Some(key) = KEYS.iter().find(|key| key.name == name) else { return Ok(()) };
     if name != "bootstrap.servers" {
-        return parse_value(name, key.kind, key.validator, text).map(drop);
+        return key.parse(text).map(drop);
     }
     // The value is not repeated: a wrong address may have a password.
     let entries: Vec<_> = text.split(',').map(|entry| entry.trim().to_owned()).collect();
@@ -329,7 +335,7 @@ pub(crate) fn check_security(properties: &Properties) -> Result<(), String> {
         let Some(key) = KEYS.iter().find(|key| key.name == name) else {
             return given.get(name).cloned();
         };
-        let parse = |text: &String| parse_value(name, key.kind, key.validator, text).ok();
+        let parse = |text: &String| key.parse(text).ok();
         given.get(name).and_then(parse).or_else(|| key.default_value()).map(|it| it.to_string())
     };
     security::load(protocol, &setting).map(drop)

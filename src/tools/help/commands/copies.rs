@@ -149,6 +149,7 @@ pub(crate) const CLUSTER_MIRRORS: Program = Program::new("vltava cluster-mirrors
             opt("--exclude REGEX", "Topics to leave out."),
             opt("--replication-factor N",
                 "The replicas of the topics that --start creates. The default is the cluster's."),
+            opt("--as NAME", "With --start, for a link with a prefix: mirror one topic under this name."),
             opt("--source-server HOST:PORT",
                 "Where this command reaches the source, for --start and --switch. The default is the mirror's \
                  bootstrap.servers. Plain names in --topics need no list."),

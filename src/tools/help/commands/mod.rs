@@ -2,6 +2,8 @@
 
 pub(crate) mod cluster;
 pub(crate) mod copies;
+#[rustfmt::skip]
+pub(crate) mod platform;
 pub(crate) mod files;
 pub(crate) mod groups;
 pub(crate) mod measuring;
@@ -23,6 +25,10 @@ pub static ALL: &[Program] = &[
     cluster::BROKER_API_VERSIONS,
     cluster::CLIENT_METRICS,
     cluster::EVENTS,
+    platform::EXPORT,
+    platform::PLAN,
+    platform::APPLY,
+    platform::TENANTS,
     cluster::CLIENTS,
     cluster::TABLES,
     cluster::CLUSTER,

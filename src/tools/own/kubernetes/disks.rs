@@ -121,7 +121,7 @@ fn size(claim: &Value) -> &str {
 }
 
 /// The bytes of a quantity such as `10Gi`. Kubernetes rewrites quantities, so their texts cannot be compared.
-pub(super) fn bytes(quantity: &str) -> Result<u128, Failure> {
+pub(crate) fn bytes(quantity: &str) -> Result<u128, Failure> {
     let digits = quantity.trim_end_matches(char::is_alphabetic);
     let unit = &quantity[digits.len()..];
     let factor = |base: u128, units: [&str; 6]| {

@@ -9,13 +9,13 @@
 
 mod api;
 mod configs;
-mod disks;
+pub(super) mod disks;
 mod evicting;
 mod factors;
 mod moves;
 mod node;
 mod objects;
-mod overrides;
+
 mod passwords;
 mod plan;
 mod pods;

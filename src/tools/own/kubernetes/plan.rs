@@ -11,7 +11,7 @@ use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::NodeId;
 
 pub(super) type Ids = BTreeSet<NodeId>;
-pub(super) type Settings = BTreeMap<String, String>;
+pub(super) use crate::own::declared::{Settings, model::Rule};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -118,17 +118,6 @@ pub(super) struct User {
     pub(super) secret: String,
     pub(super) key: String,
     pub(super) acls: Vec<Rule>,
-}
-
-/// One ACL of a user, in the words of `kafka-acls`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
-pub(super) struct Rule {
-    pub(super) resource: String,
-    pub(super) name: String,
-    pub(super) pattern: String,
-    pub(super) operation: String,
-    pub(super) permission: String,
-    pub(super) host: String,
 }
 
 #[derive(Debug, Deserialize)]

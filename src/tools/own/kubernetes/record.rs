@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::api::{self, CONFIG_MAPS, Kubernetes};
-use super::overrides::Overrides;
 use super::plan::{Ids, Member, Plan, Rule, Settings};
 use crate::own::command::Failure;
+use crate::own::declared::overrides::Overrides;
 
 /// The keys of the ConfigMap. Earlier releases know only the first, and need it.
 const USERS: &str = "users.json";

@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 
 use super::factors::Factors;
-use super::overrides::Overrides;
 use super::plan::{Identity, Plan, Pool, Settings, Topic};
 use super::record::Record;
 use super::{configs, disks, node, pods, scaling};
+use crate::own::declared::overrides::Overrides;
 use vltava_config::Config;
 use vltava_planner::layout::Layout;
 

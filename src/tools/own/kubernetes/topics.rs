@@ -4,10 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::configs::Known;
-use super::overrides::{Change, Overrides};
 use super::plan::{Settings, Topic};
 use super::{Job, all_of, ensure};
 use crate::own::command::Failure;
+use crate::own::declared::overrides::{Change, LATE, Overrides};
+use crate::own::declared::present::{own_settings, with_source};
 use crate::{complain, say};
 use vltava_client::admin::settings::{self, Scope};
 use vltava_client::admin::{TIMEOUT_MS, topics};
@@ -51,19 +52,7 @@ impl Present {
             .map(|topic| topic.name.clone())
             .chain(job.record().topics.into_keys());
         let named: BTreeSet<_> = named.filter(|name| present.sizes.contains_key(name)).collect();
-        for some in Vec::from_iter(named).chunks(REQUEST_MAX) {
-            for topic in cluster
-                .ask(&settings::describe_request(settings::TOPIC, some, Scope::All))
-                .await?
-                .results
-            {
-                ClientError::check(topic.error_code, topic.error_message)?;
-                present.own.insert(
-                    topic.resource_name,
-                    with_source(topic.configs, ConfigSource::DynamicTopic),
-                );
-            }
-        }
+        present.own = own_settings(cluster, &Vec::from_iter(named)).await?;
         Ok(present)
     }
 
@@ -107,11 +96,6 @@ impl Present {
             .map(change)
             .collect_map()
     }
-}
-
-fn with_source(all: Vec<settings::Setting>, source: ConfigSource) -> Settings {
-    let own = all.into_iter().filter(|setting| setting.config_source == source.code());
-    own.filter_map(|setting| Some((setting.name, setting.value?))).collect_map()
 }
 
 /// The dynamic settings of one broker, or without an id those of all.
@@ -288,12 +272,15 @@ async fn place(
         return Ok(());
     }
     ensure(may_place, || "it lacks partitions".to_owned())?;
-    let new = topics::new(name, partitions.unwrap_or(-1), replicas.unwrap_or(-1), config.clone());
+    let (late, first): (Settings, Settings) =
+        config.clone().into_iter().partition(|(key, _)| LATE.contains(&&**key));
+    let new = topics::new(name, partitions.unwrap_or(-1), replicas.unwrap_or(-1), first);
     let request = topics::create_request(vec![new], TIMEOUT_MS);
     match cluster.retry(async |cluster| cluster.call(&request).await).await {
         Ok(_) => {
             say(&format!("topic {name} is created\n"));
-            return Ok(());
+            let given = config.clone().into_iter().filter(|_| !late.is_empty());
+            return Ok(alter(cluster, name, given.map(|(key, value)| (key, Some(value)))).await?);
         }
         Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
         Err(error) => return Err(error.into()),

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use super::plan::{Rule, User};
+use super::plan::User;
 use super::record::Users;
 use super::{Job, all_of, passwords};
 use crate::own::command::Failure;
+use crate::own::declared::ITERATIONS;
 use crate::say;
 use vltava_client::Cluster;
 use vltava_client::admin::{acls, users};
@@ -16,9 +17,6 @@ use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::acl::Acl;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
-use vltava_security::vocabulary::{Operation, PatternType, PermissionType, ResourceType};
-
-const ITERATIONS: i32 = 8192;
 
 /// Brings credentials and ACLs in line with the plan.
 pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
@@ -74,16 +72,11 @@ async fn set_password(job: &Job, cluster: &mut Cluster, user: &User) -> Result<(
 
 /// The ACLs of all users.
 fn acls_of(record: &Users) -> Result<BTreeSet<Acl>, Failure> {
-    let acl = |user: &str, rule: &Rule| {
-        let codes = [
-            ResourceType::from_name(&rule.resource)?.code(),
-            PatternType::from_name(&rule.pattern)?.code(),
-            Operation::from_name(&rule.operation)?.code(),
-            PermissionType::from_name(&rule.permission)?.code(),
-        ];
-        Some(Acl::new(codes, [rule.name.clone(), format!("User:{user}"), rule.host.clone()]))
-    };
     let rules = record.iter().flat_map(|(user, rules)| rules.iter().map(move |rule| (user, rule)));
-    let wrong = |user: &str, rule: &Rule| Failure::new(format!("user {user}: {rule:?} is no ACL"));
-    rules.map(|(user, rule)| acl(user, rule).ok_or_else(|| wrong(user, rule))).collect()
+    rules
+        .map(|(user, rule)| {
+            rule.acl(format!("User:{user}"))
+                .map_err(|why| Failure::new(format!("user {user}: {why}")))
+        })
+        .collect()
 }

@@ -34,7 +34,8 @@ const ACTIONS: [&str; 12] = [
 ];
 const OF_TOPICS: &[&str] = &["start", "stop", "pause", "resume", "recover", "describe", "switch"];
 /// The options that only some actions have. `--delete --topics t` must not delete the whole link.
-const OWNERS: [(&str, &[&str]); 18] = [
+const OWNERS: [(&str, &[&str]); 19] = [
+    ("as", &["start"]),
     ("mirror-config", &["create", "alter", "switch"]),
     ("delete-config", &["alter"]),
     ("topics", OF_TOPICS),
@@ -209,6 +210,13 @@ pub(super) async fn link(cluster: &mut Cluster, name: &str) -> Result<Link, Fail
 
 /// A client for the source of a link. The brokers do not reveal the link's secrets, so the user's own are needed.
 pub(super) fn source(parsed: &Parsed, link: &Link) -> Result<Cluster, Failure> {
+    if !parsed.has("start") && (link.prefix().is_some() || link.is_offer()) {
+        return Err(Failure::new(format!(
+            "no client can move over '{}', which renames topics or only opens connections: `cluster-mirrors --describe` \
+             shows its state",
+            link.name
+        )));
+    }
     if parsed.has("source-profile") && parsed.has("source-config") {
         return Err(Failure::misread("--source-profile and --source-config exclude each other"));
     }
@@ -229,7 +237,7 @@ pub(super) fn source(parsed: &Parsed, link: &Link) -> Result<Cluster, Failure> {
 
 /// Whether a topic holds a cluster's own state. Patterns leave such topics out.
 pub(super) fn is_private(topic: &str) -> bool {
-    topic.starts_with("__") || topic == "_schemas"
+    topic.starts_with("__") || topic == "_schemas" || topic == vltava_protocol::types::APPLIED_TOPIC
 }
 
 /// The topics that `--topics` and `--exclude` name.

@@ -32,7 +32,7 @@ pub(in crate::own) fn escaped(text: &str) -> String {
 }
 
 /// A table without blanks at the ends of its lines.
-pub(super) fn columns(heads: &[&str], rows: &[Vec<String>]) -> String {
+pub(crate) fn columns(heads: &[&str], rows: &[Vec<String>]) -> String {
     let table = tool::table(heads, rows);
     let lines: Vec<_> = table.lines().map(|line| line.trim_end().replace('\t', "  ")).collect();
     lines.join("\n") + "\n"

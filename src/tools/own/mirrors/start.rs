@@ -1,6 +1,6 @@
 //! `cluster-mirrors --start`: finds the topics, looks at what they would lose, and starts them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use serde_json::json;
@@ -13,6 +13,7 @@ use vltava_client::mirrors::{self, Start, many};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::link::Link;
+use vltava_protocol::mirrors::questions::Question;
 use vltava_protocol::mirrors::state::{Described, Phase};
 
 pub(super) async fn start(
@@ -23,11 +24,20 @@ pub(super) async fn start(
     let factor = command::number(parsed, "replication-factor")?.map(i16::try_from).transpose();
     let factor = factor.map_err(|_| Failure::misread("--replication-factor is too large"))?;
     let options = Start { truncate: parsed.has("truncate"), replication_factor: factor };
-    let wanted = wanted(parsed, &super::link(cluster, name).await?).await?;
+    let link = super::link(cluster, name).await?;
+    let wanted = wanted(parsed, cluster, &link).await?;
+    if let Some(topic) = parsed.value("as") {
+        return start_as(parsed, cluster, (&wanted, topic), options).await;
+    }
     let known = mirrors::stored(cluster, None).await?;
+    let here = BTreeMap::from_iter(
+        running(&known, name).map(|it| (it.mirror.name_at_source(&it.topic), &it.topic)),
+    );
+    let wanted = wanted
+        .iter()
+        .map(|topic| here.get(&**topic).map_or_else(|| link.name_here(topic), |it| (*it).clone()));
     let known: BTreeSet<_> = running(&known, name).map(|one| &one.topic).collect();
-    let (skipped, topics): (Vec<_>, Vec<_>) =
-        wanted.into_iter().partition(|topic| known.contains(topic));
+    let (skipped, topics): (Vec<_>, Vec<_>) = wanted.partition(|topic| known.contains(topic));
     let listed = cluster.metadata(Some(&topics), false).await?.topics.into_iter();
     let is_missing = |code: i16| code == ErrorCode::UnknownTopicOrPartition.code();
     let missing: BTreeSet<_> =
@@ -57,6 +67,31 @@ pub(super) async fn start(
     Ok(if started.len() == topics.len() { 0 } else { FAILED })
 }
 
+/// Starts one topic of the source under a chosen name. It truncates nothing.
+async fn start_as(
+    parsed: &Parsed,
+    cluster: &mut Cluster,
+    (wanted, topic): (&[String], &str),
+    options: Start,
+) -> Result<i32, Failure> {
+    let ([source], false) = (wanted, options.truncate) else {
+        return Err(Failure::misread("--as is for one topic, and without --truncate"));
+    };
+    let link = parsed.value("mirror").unwrap_or_default();
+    let is_repeated = running(&mirrors::stored(cluster, Some(topic)).await?, link).next().is_some();
+    if !is_repeated && vltava_client::admin::topics::find(cluster, topic).await.is_ok() {
+        return Err(Failure::new(format!("the topic {topic} exists: --as needs a new name")));
+    }
+    mirrors::start_as(cluster, link, [source, topic], options).await?;
+    await_leaders(cluster, link, &[topic.to_owned()]).await;
+    print(
+        parsed,
+        &json!({"started": [topic], "skipped": [], "truncated": false, "cuts": []}),
+        &format!("started {topic}\n"),
+    );
+    Ok(0)
+}
+
 /// The topics that `link` mirrors now.
 fn running<'a>(all: &'a [Described], link: &str) -> impl Iterator<Item = &'a Described> {
     all.iter().filter(move |one| one.mirror.link == link && one.mirror.phase != Phase::Stopped)
@@ -71,10 +106,24 @@ pub(super) fn plain_names(list: &str) -> Option<BTreeSet<String>> {
 }
 
 /// The topics to start, in the order of their names.
-async fn wanted(parsed: &Parsed, link: &Link) -> Result<Vec<String>, Failure> {
+async fn wanted(
+    parsed: &Parsed,
+    cluster: &mut Cluster,
+    link: &Link,
+) -> Result<Vec<String>, Failure> {
     let (choice, mut wanted) = (Choice::of(parsed)?, Vec::new());
     let names = match plain_names(&parsed.values("topics").join(",")) {
         Some(names) => names,
+        // Only the brokers have the link's login, and perhaps only they reach the source.
+        None if link.protocol() != "PLAINTEXT"
+            && !["source-server", "source-config", "source-profile"]
+                .iter()
+                .any(|it| parsed.has(it)) =>
+        {
+            let answer =
+                mirrors::questions::ask(cluster, &Question::Topics(link.name.clone())).await?;
+            answer.topics.into_iter().filter(|name| !is_private(name)).collect()
+        }
         None => {
             let listed = super::source(parsed, link)?.metadata(None, false).await;
             let unlisted = |error: ClientError| {

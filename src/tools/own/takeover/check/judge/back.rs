@@ -81,6 +81,11 @@ fn own_keys(settings: &Settings, owner: &str, findings: &mut Findings) {
             _ if key.starts_with("opa.authorizer.") && !key.ends_with(".refresh.interval.ms") => {
                 continue;
             }
+            _ if vltava_protocol::tenants::prefix_in(name).is_some() => (
+                Level::Obstacle,
+                "Kafka ignores it, and would let the tenant grow beyond it",
+                "remove the limit",
+            ),
             _ if topic_rules::is_rule(name) => (
                 Level::Obstacle,
                 "Kafka ignores it, and would accept topics and changes that break this rule",
@@ -197,7 +202,8 @@ pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Finding
             Usage::Mirror => ("topic", facts.mirrored.iter().cloned().collect()),
             Usage::Switch => ("topic", facts.fenced.iter().cloned().collect()),
             Usage::GroupDenial => ("the ACLs of", principals(true)),
-            Usage::Automatic => continue,
+            // Kafka ignores a link, and its topics have the row of mirrors.
+            Usage::Link | Usage::Automatic => continue,
         };
         if !users.is_empty() {
             let (subject, cause) =

@@ -1,4 +1,4 @@
-//! Decides which settings of a topic the chart takes back when they leave the values. Pure.
+//! Decides which settings of a topic the chart and `apply` take back when they leave the values. Pure.
 //!
 //! A missing line never deletes or uncovers records: such a setting stays until the values name another.
 
@@ -6,18 +6,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::plan::Settings;
+use super::Settings;
 use vltava_config::{Config, LogConfig, keys, parse_value};
+use vltava_metadata::{masks, tables};
 use vltava_protocol::collect::CollectMap;
 
 /// The settings that protect records, or say where they are.
 const LASTING: [&str; 4] =
     ["diskless.enable", "encryption.key", "masked.tags", "remote.storage.enable"];
 
+/// The settings that a topic can get only when it exists.
+pub(crate) const LATE: [&str; 2] = [masks::SECRET, tables::UNMASKED_TAGS];
+
 /// The settings that the chart has given to one topic.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Overrides {
+pub(crate) struct Overrides {
     /// Whether the topic was there with other settings before the values named it.
     is_adopted: bool,
     given: BTreeMap<String, Given>,
@@ -33,19 +37,19 @@ struct Given {
 
 /// The way from a topic's present settings to the wanted ones.
 #[derive(Debug, Default)]
-pub(super) struct Change {
+pub(crate) struct Change {
     /// The settings to set, and without a value those to delete.
-    pub(super) values: BTreeMap<String, Option<String>>,
+    pub(crate) values: BTreeMap<String, Option<String>>,
     /// The settings that stay although they have left the values.
-    pub(super) kept: Vec<String>,
+    pub(crate) kept: Vec<String>,
     /// The record to write before the change, and the one for after it.
-    pub(super) during: Overrides,
-    pub(super) after: Overrides,
+    pub(crate) during: Overrides,
+    pub(crate) after: Overrides,
 }
 
 impl Change {
     /// The topic's own settings after the change.
-    pub(super) fn applied_to(&self, now: &Settings) -> Settings {
+    pub(crate) fn applied_to(&self, now: &Settings) -> Settings {
         let untouched = now.clone().into_iter().filter(|(key, _)| !self.values.contains_key(key));
         untouched
             .chain(self.values.clone().into_iter().filter_map(|(key, value)| Some((key, value?))))
@@ -54,7 +58,7 @@ impl Change {
 }
 
 /// A value as brokers describe it.
-fn spelled(name: &str, text: &str) -> String {
+pub(super) fn spelled(name: &str, text: &str) -> String {
     let key = keys::find(keys::TOPIC, name);
     let parsed = key.and_then(|key| parse_value(name, key.kind, key.validator, text).ok());
     parsed.map_or_else(|| text.to_owned(), |value| value.to_string())
@@ -62,14 +66,14 @@ fn spelled(name: &str, text: &str) -> String {
 
 impl Overrides {
     /// The record of a topic that exists, and is new in the values.
-    pub(super) fn of_existing(now: &Settings, wanted: &Settings) -> Self {
+    pub(crate) fn of_existing(now: &Settings, wanted: &Settings) -> Self {
         let is_adopted = wanted.iter().any(|(key, text)| now.get(key) != Some(&spelled(key, text)));
         Self { is_adopted, ..Self::default() }
     }
 
     /// The change for a topic whose own settings are `now`. Without `wanted` it has left the values, and stays as it is
     /// unless it was adopted. `defaults` is the brokers' configuration, if it is known.
-    pub(super) fn change(
+    pub(crate) fn change(
         &self,
         now: &Settings,
         wanted: Option<&Settings>,
@@ -113,7 +117,12 @@ impl Overrides {
 }
 
 /// Whether a topic keeps and protects its records `without` the chart's value for `key` as it does `with` it.
-fn is_harmless(key: &str, with: &Settings, without: &Settings, defaults: Option<&Config>) -> bool {
+pub(super) fn is_harmless(
+    key: &str,
+    with: &Settings,
+    without: &Settings,
+    defaults: Option<&Config>,
+) -> bool {
     let holds = |rule: fn(&LogConfig, &LogConfig) -> bool| {
         defaults.is_some_and(|config| {
             rule(&LogConfig::lenient(config, with), &LogConfig::lenient(config, without))
@@ -137,9 +146,10 @@ fn is_harmless(key: &str, with: &Settings, without: &Settings, defaults: Option<
             holds(|old, new| (old.delete || !new.delete) && (old.compact || !new.compact))
         }
         _ if key.ends_with(".subject.name.strategy") => !with.contains_key("masked.tags"),
-        _ if LASTING.contains(&key) => {
+        masks::EXCEPT => false,
+        _ if LASTING.contains(&key) || masks::DETAILS.contains(&key) => {
             with.get(key).is_some_and(|value| matches!(&**value, "" | "false" | "none"))
         }
-        _ => true,
+        _ => key != tables::UNMASKED_TAGS || !without.contains_key(key),
     }
 }

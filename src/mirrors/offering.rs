@@ -1,0 +1,212 @@
+//! Links that the source opens, so that it needs no inbound port.
+//!
+//! Each broker of the source keeps a few connections to each broker of the destination. It logs in there, and offers
+//! them for the link. When one is taken, the two change roles within the same TLS session: the destination logs in,
+//! and is served like a client of one listener. No bytes are passed on to any socket, so nothing else can be reached.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::io::AsyncReadExt;
+use tokio::sync::Semaphore;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{sleep, timeout};
+
+use crate::Mirrors;
+use crate::link_sync::LinkSync;
+use crate::source::{self, refused};
+use vltava_client::mirrors::questions;
+use vltava_client::{ClientError, Cluster, Settings};
+use vltava_metadata::mirrors;
+use vltava_network::transport::{OFFER_LIFETIME, Stream};
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::mirrors::link::{Link, OFFER_LISTENER, OFFER_USER, OPENED_BY, PROTOCOL};
+use vltava_protocol::mirrors::link_sync::{Outcome, Part};
+use vltava_protocol::mirrors::questions::Question;
+use vltava_protocol::types::host_port;
+use vltava_requests::api::context::{Call, Context};
+use vltava_requests::net::listener_actor::{ListenerSpec, serve_opened};
+use vltava_runtime::blocking::spawn_blocking;
+use vltava_runtime::relay::relayed;
+
+/// The idle connections to each broker of the destination, and the most of all kinds.
+const IDLE: usize = 2;
+const CONNECTIONS_MAX: usize = 32;
+const BROKERS_MAX: usize = 256;
+const ADDRESS_BYTES_MAX: usize = 300;
+/// The time limit of a new connection, and the pause after a refused login.
+const OPENING_MAX: Duration = Duration::from_secs(10);
+/// The interval between two looks at the destination's brokers, and the pause after a failure.
+const PAUSE: Duration = Duration::from_secs(1);
+/// The time after which a connection without requests ends. A cut link leaves such ones behind.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// At the destination: takes over the connection of `call` for a link.
+pub(super) fn accept(call: &Call, name: &str, address: String) -> Result<(), ApiError> {
+    let (context, principal) = (&call.context, call.session.principal().as_str());
+    let link = mirrors::link(&context.image(), name);
+    let Some(link) = link.filter(|it| it.get(OPENED_BY).map(str::trim) == Some(principal)) else {
+        let why =
+            format!("The destination has no cluster mirror '{name}' with {OPENED_BY}={principal}.");
+        return Err(ApiError::new(ErrorCode::ClusterAuthorizationFailed, why));
+    };
+    let has_tls = context
+        .config
+        .load()
+        .security_protocol(&call.session.listener)
+        .is_some_and(|it| it.has_tls());
+    if link.protocol().ends_with("SSL") && !has_tls {
+        return Err(refused(
+            "The destination's link needs TLS, and this listener has none.".to_owned(),
+        ));
+    }
+    if address.len() > ADDRESS_BYTES_MAX || call.session.is_on_behalf {
+        return Err(ErrorCode::InvalidRequest.into());
+    }
+    call.session.offer.get_or_init(|| Box::new((Mirrors::of(context).offers(name), address)));
+    Ok(())
+}
+
+/// The source's end of a link, on one broker.
+struct Opener {
+    context: Arc<Context>,
+    link: Link,
+    settings: Settings,
+    /// The result of the last offer to each broker of the destination.
+    results: Mutex<BTreeMap<String, Result<(), String>>>,
+}
+
+/// At the source: offers connections for as long as the link stays as it is.
+pub(super) async fn run(context: Arc<Context>, link: Link) {
+    let status = LinkSync::new(&context, &link);
+    let settings = loop {
+        match source::settings(&context, &link).await {
+            Ok(settings) => break settings,
+            Err(why) => {
+                status.note(Part::Offers, Outcome { problem: Some(why), ..Outcome::default() })
+            }
+        }
+        sleep(OPENING_MAX).await;
+    };
+    let mut destination = source::cluster(&link, settings.clone());
+    let opener = Rc::new(Opener {
+        context: context.clone(),
+        link: link.clone(),
+        settings,
+        results: Mutex::default(),
+    });
+    let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<String, Vec<AbortHandle>>::new());
+    loop {
+        let brokers = brokers_of(&mut destination).await;
+        if let Ok(brokers) = &brokers {
+            for (gone, handles) in running.iter().filter(|(address, _)| !brokers.contains(address))
+            {
+                handles.iter().for_each(AbortHandle::abort);
+                opener.results.lock().remove(gone);
+            }
+            running.retain(|address, _| brokers.contains(address));
+            for address in brokers {
+                let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+                let start =
+                    |_| tasks.spawn_local(opener.clone().keep(address.clone(), places.clone()));
+                running.entry(address.clone()).or_insert_with(|| (0..IDLE).map(start).collect());
+            }
+            sleep(PAUSE).await;
+        }
+        let results = opener.results.lock().clone();
+        let problem =
+            brokers.as_ref().err().map(|error| format!("The destination does not answer: {error}"));
+        let problem = problem.or_else(|| results.values().find_map(|result| result.clone().err()));
+        let (seen, copied) = (running.len() as u64, results.values().flatten().count() as u64);
+        status.note(Part::Offers, Outcome { seen, copied, problem, ..Outcome::default() });
+        while tasks.try_join_next().is_some() {}
+        // Certificates may have been renewed. The next connection reports any error.
+        let security = opener.settings.route.security.clone();
+        drop(spawn_blocking(move || security.reload()).await);
+        sleep(brokers.as_ref().map_or_else(pause_after, |_| PAUSE)).await;
+    }
+}
+
+async fn brokers_of(destination: &mut Cluster) -> Result<Vec<String>, ClientError> {
+    let metadata =
+        destination.metadata(Some(&[]), false).await.map_err(|it| destination.with_cause(it))?;
+    Ok(metadata.brokers.iter().take(BROKERS_MAX).map(|it| host_port(&it.host, it.port)).collect())
+}
+
+/// Repeated logins with a wrong password could lock the user out.
+const fn pause_after(error: &ClientError) -> Duration {
+    if matches!(error, ClientError::Login(_)) { OPENING_MAX } else { PAUSE }
+}
+
+impl Opener {
+    /// The listener whose client the destination becomes, and its advertised address.
+    fn listener(&self) -> Result<(ListenerSpec, String), String> {
+        let name = self.link.get(OFFER_LISTENER).unwrap_or_default().trim().to_ascii_uppercase();
+        let (context, image) = (&self.context, self.context.image());
+        let endpoint = image.cluster.broker(context.node_id).and_then(|it| it.endpoint(&name));
+        let spec = context
+            .serving
+            .lock()
+            .get(&name)
+            .and_then(|it| it.upgrade()?.downcast::<ListenerSpec>().ok());
+        let Some((endpoint, spec)) = endpoint.zip(spec) else {
+            return Err(format!(
+                "Broker {} serves no clients on a listener {name}.",
+                context.node_id
+            ));
+        };
+        let security = spec.security.load();
+        if security.logins.is_none() {
+            return Err(format!(
+                "The listener {name} has no SASL, and the destination must log in."
+            ));
+        }
+        if security.tls.is_some() && !self.link.protocol().ends_with("SSL") {
+            return Err(format!(
+                "The listener {name} has TLS, so {PROTOCOL} of the link needs it too."
+            ));
+        }
+        Ok((ListenerSpec::clone(&spec), host_port(&endpoint.host, endpoint.port)))
+    }
+
+    async fn offer(&self, to: &str) -> Result<(Stream, ListenerSpec), ClientError> {
+        let (spec, address) = self.listener().map_err(ClientError::Unsupported)?;
+        let offer = Question::Offer { link: self.link.name.clone(), address };
+        let opened =
+            timeout(OPENING_MAX, Box::pin(questions::offer(&self.settings, to, &offer))).await;
+        Ok((opened.map_err(|_| ClientError::Timeout("It does not answer.".to_owned()))??, spec))
+    }
+
+    /// Keeps one idle connection to a broker of the destination, and serves those that it takes.
+    async fn keep(self: Rc<Self>, to: String, places: Arc<Semaphore>) {
+        let mut served = JoinSet::new();
+        while let Ok(place) = places.clone().acquire_owned().await {
+            while served.try_join_next().is_some() {}
+            let offered = self.offer(&to).await;
+            let result = offered.as_ref().map(drop).map_err(|error| format!("{to}: {error}"));
+            self.results.lock().insert(to.clone(), result);
+            let (mut stream, spec) = match offered {
+                Ok(offered) => offered,
+                Err(error) => {
+                    sleep(pause_after(&error)).await;
+                    continue;
+                }
+            };
+            if let Ok(Ok(_)) = timeout(OFFER_LIFETIME + PAUSE, stream.read_u8()).await {
+                let opener = self.clone();
+                served.spawn_local(relayed(async move {
+                    let (_place, Link { name, .. }) = (place, &opener.link);
+                    let wanted = opener.link.get(OFFER_USER).unwrap_or_default().trim();
+                    if let Err(user) = serve_opened(spec, stream, wanted, SILENCE_MAX).await {
+                        tracing::warn!(link = %name, user, "the destination has logged in as another user than {OFFER_USER}");
+                    }
+                }));
+            }
+            // A destination that ends each connection at once must not keep this broker busy with logins.
+            sleep(PAUSE / 20).await;
+        }
+    }
+}

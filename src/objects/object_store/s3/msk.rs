@@ -1,0 +1,144 @@
+//! Logins at Amazon MSK by IAM, with the credentials that S3 would get.
+//!
+//! MSK takes a signed address as a token of OAUTHBEARER. That token is valid at every cluster of its region, so it goes
+//! only over TLS, and from a link only to the hosts that the broker's own file names.
+
+use std::sync::{Arc, OnceLock};
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
+use super::account::{Account, Variables};
+use super::credentials::{Chain, Credentials, Origin, Source};
+use super::signature;
+use vltava_network::sasl::{Login, module_options};
+use vltava_protocol::clock::Clock;
+
+/// The options of Amazon's login module that do not change who logs in.
+const IDLE_OPTIONS: [&str; 4] =
+    ["awsDebugCreds", "awsMaxRetries", "awsMaxBackOffTimeMs", "awsStsRegion"];
+
+/// Whether a client's settings ask for IAM, in one of the two spellings of Amazon's library.
+pub fn is_asked(setting: &dyn Fn(&str) -> Option<String>) -> bool {
+    match setting("sasl.mechanism").as_deref().map(str::trim) {
+        Some("AWS_MSK_IAM") => true,
+        Some("OAUTHBEARER") => {
+            setting("sasl.login.callback.handler.class").is_some_and(|it| is_amazons(&it))
+        }
+        _ => false,
+    }
+}
+
+/// The identity of this process at AWS. Clones share its credentials, which are found at the first login.
+#[derive(Clone, Default)]
+pub struct Identity(Arc<OnceLock<Credentials>>);
+
+impl Identity {
+    /// The login for a client's settings. `hosts` are the ones that a link may log in at; none for a tool.
+    pub fn login(
+        self,
+        setting: &dyn Fn(&str) -> Option<String>,
+        hosts: Option<Vec<String>>,
+    ) -> Result<Login, String> {
+        if !setting("security.protocol")
+            .is_some_and(|it| it.trim().eq_ignore_ascii_case("SASL_SSL"))
+        {
+            return Err("A login by IAM needs security.protocol=SASL_SSL.".to_owned());
+        }
+        let mut options = setting("sasl.jaas.config")
+            .as_deref()
+            .map(module_options)
+            .transpose()?
+            .unwrap_or_default();
+        let profile = hosts.is_none().then(|| options.remove("awsProfileName")).flatten();
+        if let Some(option) = options.keys().find(|it| !IDLE_OPTIONS.contains(&it.as_str())) {
+            return Err(format!(
+                "A login by IAM cannot use the option {option} here: see docs/cloud-credentials.md."
+            ));
+        }
+        let origins = match (&hosts, &profile) {
+            (Some(_), _) => Origin::OF_NODES,
+            (None, Some(_)) => &[Origin::Profile],
+            (None, None) => Origin::OF_TOOLS,
+        };
+        let variables: Variables = Arc::new(move |name| {
+            profile.clone().filter(|_| name == "AWS_PROFILE").or_else(|| std::env::var(name).ok())
+        });
+        Ok(Login::with_tokens(Box::new(move |host| {
+            let is_allowed =
+                hosts.as_ref().is_none_or(|all| all.iter().any(|it| covers(it, &host)));
+            let (identity, variables) = (self.clone(), variables.clone());
+            Box::pin(async move {
+                match is_allowed {
+                    true => identity.token(origins, &variables, &host).await,
+                    false => Err(format!("{host} is not among the broker's mirror.aws.hosts.")),
+                }
+            })
+        })))
+    }
+
+    async fn token(
+        &self,
+        origins: &[Origin],
+        variables: &Variables,
+        host: &str,
+    ) -> Result<String, String> {
+        let region = match region_in(host) {
+            Some(region) => region.to_owned(),
+            None => Account::read(variables, false)?
+                .setting(&["AWS_REGION", "AWS_DEFAULT_REGION"], "region")
+                .ok_or_else(|| {
+                    format!("The name {host} does not tell its region: set AWS_REGION.")
+                })?,
+        };
+        let credentials = match self.0.get() {
+            Some(known) => known,
+            None => {
+                let found =
+                    Credentials::new(&Source::First(Chain::new(origins)), variables, &region);
+                let found = found
+                    .map_err(|why| format!("A login by IAM takes the credentials for S3. {why}"))?;
+                self.0.get_or_init(|| found)
+            }
+        };
+        let keys = credentials.keys().await.map_err(|error| error.to_string())?;
+        let address = signature::kafka_address(&keys, &region, Clock::System.now());
+        Ok(URL_SAFE_NO_PAD.encode(address + "&User-Agent=vltava"))
+    }
+}
+
+fn covers(entry: &str, host: &str) -> bool {
+    entry.strip_prefix('*').map_or(entry == host, |end| host.ends_with(end))
+}
+
+/// Whether a Java class is one of Amazon's library for this login.
+pub fn is_amazons(class: &str) -> bool {
+    class.trim().starts_with("software.amazon.msk.auth.iam.")
+}
+
+/// The region in a name such as `b-1.orders.abc123.c2.kafka.eu-west-1.amazonaws.com`.
+fn region_in(host: &str) -> Option<&str> {
+    let rest = host.strip_suffix(".cn").unwrap_or(host).strip_suffix(".amazonaws.com")?;
+    let mut parts = rest.rsplit('.');
+    parts.next().filter(|_| matches!(parts.next(), Some("kafka" | "kafka-serverless")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_names_its_region_and_an_entry_covers_only_its_end() {
+        let host = "b-1.orders.abc123.c2.kafka.eu-west-1.amazonaws.com";
+        assert_eq!(region_in(host), Some("eu-west-1"));
+        assert_eq!(
+            region_in("boot-a.c1.kafka-serverless.cn-north-1.amazonaws.com.cn"),
+            Some("cn-north-1")
+        );
+        assert_eq!(region_in("a.eu-west-1.elb.amazonaws.com"), None);
+        assert!(
+            covers("*.amazonaws.com", host)
+                && !covers("*.amazonaws.com", "a.amazonaws.com.example")
+        );
+    }
+}

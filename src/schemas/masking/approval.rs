@@ -1,0 +1,44 @@
+//! The parts of a key or a value that a topic lists as fit to be shown, such as `amount` and `address.*`.
+
+use std::collections::BTreeSet;
+
+/// What may be shown of the data at one place.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Approval {
+    /// Everything, also the fields of later versions.
+    #[default]
+    All,
+    /// The rests of the listed paths that lead through this place. An empty one ends here.
+    Paths(BTreeSet<String>),
+}
+
+impl Approval {
+    /// The approval of the field `name` of the data at this place.
+    pub fn of(&self, name: &str) -> Self {
+        let Self::Paths(paths) = self else { return Self::All };
+        let rests = paths.iter().filter_map(|path| match path.strip_prefix(name)? {
+            "" if !name.is_empty() => Some(""),
+            rest => rest.strip_prefix('.'),
+        });
+        let rests = BTreeSet::from_iter(rests.map(str::to_owned));
+        if rests.contains("*") { Self::All } else { Self::Paths(rests) }
+    }
+
+    /// Whether this place itself is listed, so that a text or a number here is shown.
+    pub fn is_listed(&self) -> bool {
+        !matches!(self, Self::Paths(paths) if !paths.contains(""))
+    }
+
+    /// Whether neither this place nor anything within it is listed.
+    pub fn is_empty(&self) -> bool {
+        matches!(self, Self::Paths(paths) if paths.is_empty())
+    }
+
+    /// The steps that a search of its paths takes.
+    pub(crate) fn cost(&self) -> usize {
+        match self {
+            Self::All => 0,
+            Self::Paths(paths) => paths.iter().map(|path| 8 + path.len()).sum(),
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! The tools for a cluster that is declared in files, and shared by tenants.
+
+use super::shared::OWN_CONNECTION;
+use crate::help::{Opt, Program, opt};
+
+const FILES: &[(&str, &str)] =
+    &[("PATH", "A file of YAML, or a folder with such files. All together are one declaration.")];
+const STATE: Opt = opt(
+    "--state-topic NAME",
+    "The topic that notes what the files have made. (default: _vltava_applied)",
+);
+
+pub(crate) const EXPORT: Program = Program::new(
+    "vltava export",
+    "Prints a cluster's topics, users, ACLs, quotas, rules and links as YAML, without secrets.",
+)
+.examples(&[("Begin to keep a cluster in git", "vltava export -b localhost:9092 > cluster.yaml")])
+.options(&[OWN_CONNECTION])
+.notes("Exit codes: 0 all was read, 1 something could not be read, 2 the command line is invalid.");
+
+pub(crate) const PLAN: Program = Program::new("vltava plan",
+    "Shows how a cluster differs from files, and what `vltava apply` would change.")
+    .examples(&[("Look for drift", "vltava plan -b localhost:9092 cluster.yaml")])
+    .arguments("PATH...", FILES)
+    .options(&[OWN_CONNECTION, ("Files", &[STATE])])
+    .notes("Exit codes: 0 there is no difference, 1 the cluster would refuse a change, 2 a file or the command line \
+            is invalid, 3 the cluster does not answer, 4 there are differences.");
+
+pub(crate) const APPLY: Program = Program::new("vltava apply",
+    "Changes a cluster until all its brokers show what files declare. It never deletes a topic.")
+    .examples(&[("Deploy", "vltava apply -b localhost:9092 cluster.yaml")])
+    .arguments("PATH...", FILES)
+    .options(&[
+        OWN_CONNECTION,
+        ("Files", &[STATE]),
+        ("Consent", &[
+            opt("--allow-loss", "Allow changes that delete records, such as a shorter retention."),
+            opt("--allow-unmask", "Allow changes that show masked or encrypted data."),
+            opt("--prune", "Allow the removal of users, quotas, rules, tenants and links that have left the files."),
+        ]),
+    ])
+    .notes("Exit codes: 0 all brokers show the result, 1 a change was refused or needs consent, 2 a file or the \
+            command line is invalid, 3 the cluster does not answer, 4 the files ask for more than it can do.");
+
+pub(crate) const TENANTS: Program = Program::new(
+    "vltava tenants",
+    "Shows the disk space and the partitions that each tenant uses, beside its limits.",
+)
+.examples(&[("What is left", "vltava tenants -b localhost:9092")])
+.options(&[
+    OWN_CONNECTION,
+    ("Report", &[opt("--json", "Print each broker's figures as JSON, for programs.")]),
+])
+.notes("A tenant sees only itself. Exit codes: 0 all brokers have answered, 1 some have not.");

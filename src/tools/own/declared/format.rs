@@ -1,0 +1,167 @@
+//! The form of a file, with the lines of its entries. `topics` and `users` are those of the Helm chart's values.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::marker::PhantomData;
+
+use serde::de::{IgnoredAny, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_saphyr::{Options, Spanned};
+
+use vltava_protocol::encoding;
+
+/// The most values in one file: 50,000 topics have about a million.
+const NODES_MAX: usize = 10_000_000;
+
+/// The entries of a mapping, each with its name and its line.
+pub(super) struct Named<T>(pub(super) Vec<(String, u64, T)>);
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct File {
+    pub(super) owner: Option<String>,
+    pub(super) topics: Named<Topic>,
+    pub(super) users: Named<User>,
+    /// Groups and roles.
+    pub(super) principals: Named<Principal>,
+    #[serde(deserialize_with = "list")]
+    pub(super) quotas: Vec<Spanned<BTreeMap<String, String>>>,
+    pub(super) rules: Named<String>,
+    pub(super) tenants: Named<Tenant>,
+    pub(super) links: Named<Link>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Topic {
+    pub(super) partitions: Option<i32>,
+    pub(super) replicas: Option<i16>,
+    pub(super) config: Named<serde_json::Value>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub(super) struct User {
+    pub(super) password: Option<Spanned<String>>,
+    /// Only the chart can read such a Secret.
+    pub(super) password_secret: Option<IgnoredAny>,
+    pub(super) mechanisms: Vec<String>,
+    #[serde(deserialize_with = "list")]
+    pub(super) acls: Vec<Spanned<Acl>>,
+    pub(super) quotas: Named<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Principal {
+    #[serde(deserialize_with = "list")]
+    pub(super) acls: Vec<Spanned<Acl>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Acl {
+    pub(super) resource: String,
+    pub(super) name: Option<String>,
+    pub(super) pattern: Option<String>,
+    pub(super) operations: Vec<String>,
+    pub(super) permission: Option<String>,
+    pub(super) host: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Tenant {
+    pub(super) disk: Option<String>,
+    pub(super) partitions: Option<u64>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Link {
+    pub(super) config: Named<serde_json::Value>,
+    #[serde(deserialize_with = "list")]
+    pub(super) topics: Vec<Spanned<String>>,
+}
+
+/// The documents of a file. The error has the line, but not its text, which may hold a secret.
+pub(super) fn parse(path: &str, bytes: &[u8]) -> Result<Vec<File>, String> {
+    let text = encoding::decode(bytes).filter(|text| !text.contains('\0'));
+    let text =
+        text.ok_or_else(|| format!("{path} is neither UTF-8, nor UTF-16 with a byte order mark"))?;
+    let mut options = Options::default();
+    (options.with_snippet, options.strict_booleans, options.leading_zero_numbers_as_strings) =
+        (false, true, true);
+    if let Some(budget) = &mut options.budget {
+        (budget.max_nodes, budget.max_events, budget.max_merge_keys) =
+            (NODES_MAX, 2 * NODES_MAX, NODES_MAX);
+        // One anchor may serve all topics.
+        budget.enforce_alias_anchor_ratio = false;
+    }
+    let files =
+        serde_saphyr::from_str_multiple_with_options::<Option<File>, Vec<_>>(&text, options);
+    let files = files.map_err(|error| {
+        let line = error.location().map_or(0, |at| at.line());
+        let source = text.lines().nth((line as usize).saturating_sub(1)).unwrap_or_default();
+        let hint = match source.chars().find(|it| "\t\u{a0}\u{200b}\u{feff}“”‘’".contains(*it))
+        {
+            Some(odd) => format!(". The line has the character {}", odd.escape_default()),
+            None => String::new(),
+        };
+        format!(
+            "{path}:{line}: {}{hint}",
+            error.render_with_formatter(&serde_saphyr::UserMessageFormatter)
+        )
+    });
+    Ok(files?.into_iter().flatten().collect())
+}
+
+/// A list whose last entry was removed has no value at all.
+fn list<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<Vec<T>, D::Error> {
+    Ok(Option::deserialize(from)?.unwrap_or_default())
+}
+
+impl<T> Default for Named<T> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+struct Entries<T>(PhantomData<T>);
+
+impl<'de, T: Deserialize<'de>> Visitor<'de> for Entries<T> {
+    type Value = Named<T>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("names with their values")
+    }
+
+    fn visit_none<E>(self) -> Result<Named<T>, E> {
+        Ok(Named::default())
+    }
+
+    fn visit_some<D: Deserializer<'de>>(self, inner: D) -> Result<Named<T>, D::Error> {
+        inner.deserialize_map(self)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Named<T>, A::Error> {
+        let mut all = Vec::new();
+        while let Some((name, value)) = map.next_entry::<Spanned<String>, Option<T>>()? {
+            let empty = || {
+                serde::de::Error::custom(format!(
+                    "{} has no value (the defaults are {{}})",
+                    name.value
+                ))
+            };
+            let value = value.ok_or_else(empty)?;
+            all.push((name.value, name.referenced.line(), value));
+        }
+        Ok(Named(all))
+    }
+}
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Named<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_option(Entries(PhantomData))
+    }
+}

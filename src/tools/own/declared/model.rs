@@ -1,0 +1,139 @@
+//! The things that files declare, and that a cluster has. Values only.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::Settings;
+use vltava_protocol::acl::Acl;
+use vltava_security::vocabulary::{Operation, PatternType, PermissionType, ResourceType, spelled};
+
+/// The name that stands for the default user, client or address of a quota.
+pub(super) const DEFAULT: &str = "<default>";
+
+/// One thing with a name. The record has these as JSON, so their form must stay.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Item {
+    /// A rule for topics or a tenant's limit, by the name of its setting of all brokers.
+    Limit(String),
+    /// The names by kind (`user`, `client-id`, `ip`), and the quota's key.
+    Quota(Settings, String),
+    Topic(String),
+    /// A user, and a mechanism of SCRAM.
+    Password(String, String),
+    Acl(Acl),
+    Link(String),
+    /// A link, and the name of its setting.
+    LinkSetting(String, String),
+    /// A link, and the name of its topic in this cluster.
+    Mirror(String, String),
+}
+
+/// Items with their values. Secrets, and items that only exist or not, have an empty one.
+pub(super) type Items = BTreeMap<Item, String>;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Topic {
+    pub(super) partitions: Option<i32>,
+    pub(super) replicas: Option<i16>,
+    pub(super) config: Settings,
+}
+
+/// One ACL of a principal, in the words of `kafka-acls`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
+pub(crate) struct Rule {
+    pub(crate) resource: String,
+    pub(crate) name: String,
+    pub(crate) pattern: String,
+    pub(crate) operation: String,
+    pub(crate) permission: String,
+    pub(crate) host: String,
+}
+
+impl Rule {
+    pub(crate) fn acl(&self, principal: String) -> Result<Acl, String> {
+        // The codes up to 1 are those of "unknown" and "any", which only filters have.
+        let known = |code: Option<i8>, word: &str, kind| {
+            code.filter(|it| *it > 1).ok_or(format!("an ACL has no {kind} '{word}'"))
+        };
+        let pattern = PatternType::from_name(&self.pattern).filter(|it| *it != PatternType::Match);
+        let codes = [
+            known(
+                ResourceType::from_name(&self.resource).map(|it| it.code()),
+                &self.resource,
+                "resource",
+            )?,
+            known(pattern.map(|it| it.code()), &self.pattern, "pattern")?,
+            known(
+                Operation::from_name(&self.operation).map(|it| it.code()),
+                &self.operation,
+                "operation",
+            )?,
+            known(
+                PermissionType::from_name(&self.permission).map(|it| it.code()),
+                &self.permission,
+                "permission",
+            )?,
+        ];
+        Ok(Acl::new(codes, [self.name.clone(), principal, self.host.clone()]))
+    }
+
+    pub(super) fn of(acl: &Acl) -> Self {
+        let [resource, pattern, operation, permission] =
+            spelled(acl.codes()).map(|it| it.unwrap_or("Unknown"));
+        let small = |word: &str| word[..1].to_lowercase() + &word[1..];
+        Self {
+            resource: small(resource),
+            name: acl.resource_name.clone(),
+            pattern: pattern.to_lowercase(),
+            operation: operation.to_owned(),
+            permission: permission.to_lowercase(),
+            host: acl.host.clone(),
+        }
+    }
+}
+
+impl Item {
+    /// The entry of a file that the item is a part of, such as its user or its link.
+    pub(super) fn entry(&self) -> String {
+        match self {
+            Self::Limit(key) => key.clone(),
+            Self::Topic(name) => format!("topic {name}"),
+            Self::Password(user, _) => format!("User:{user}"),
+            Self::Acl(acl) => acl.principal.clone(),
+            Self::Quota(of, _) => match of.get("user").filter(|it| of.len() == 1 && *it != DEFAULT)
+            {
+                Some(user) => format!("User:{user}"),
+                None => Vec::from_iter(of.iter().map(|(kind, name)| format!("{kind} {name}")))
+                    .join(" and "),
+            },
+            Self::Link(link) | Self::LinkSetting(link, _) | Self::Mirror(link, _) => {
+                format!("link {link}")
+            }
+        }
+    }
+
+    pub(super) fn is_denial(&self) -> bool {
+        matches!(self, Self::Acl(acl) if acl.permission_type == PermissionType::Deny.code())
+    }
+}
+
+impl fmt::Display for Item {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let entry = self.entry();
+        match self {
+            Self::Limit(_) | Self::Topic(_) | Self::Link(_) => f.write_str(&entry),
+            Self::Quota(_, key) | Self::LinkSetting(_, key) => write!(f, "{entry}: {key}"),
+            Self::Password(_, mechanism) => write!(f, "{entry}: password for {mechanism}"),
+            Self::Mirror(_, topic) => write!(f, "{entry}: mirror {topic}"),
+            Self::Acl(acl) => {
+                let Rule { resource, name, pattern, operation, permission, host } = Rule::of(acl);
+                let star = if pattern == "prefixed" { "*" } else { "" };
+                write!(f, "{entry}: {permission} {operation} on {resource} {name}{star}")?;
+                if host == "*" { Ok(()) } else { write!(f, " from {host}") }
+            }
+        }
+    }
+}
