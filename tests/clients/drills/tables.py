@@ -34,7 +34,8 @@ SPARK_SETTINGS = [
 OPENED = [f"--add-opens=java.base/{name}=ALL-UNNAMED" for name in ("java.nio", "sun.nio.ch", "sun.util.calendar")]
 
 
-def faults(folder: Path, stack: ExitStack) -> None:
+def start_minio(folder: Path, stack: ExitStack) -> dict[str, str]:
+    """Returns the variables by which clients reach it. It has the bucket `bucket`."""
     [port], minio = free_ports(1), Process()
     s3 = S3Server().environment() | {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{port}"}
     variables = dict.fromkeys(["MINIO_UPDATE", "MINIO_BROWSER", "MINIO_CALLHOME_ENABLE"], "off")
@@ -44,6 +45,11 @@ def faults(folder: Path, stack: ExitStack) -> None:
     minio.spawn(command, str(folder / "minio.log"), env=os.environ | variables)
     stack.callback(minio.end)
     until("MinIO listens", lambda: listens(port))
+    return s3
+
+
+def faults(folder: Path, stack: ExitStack) -> None:
+    s3 = start_minio(folder, stack)
     for name, catalog in (("own", ""), ("external", stack.enter_context(company_catalog(folder)))):
         print(f"{name} catalog: {table_faults.run(folder / name, s3, catalog, rounds=12)}", flush=True)
 
