@@ -1,4 +1,4 @@
-"""Each kind of topic with each use of a topic: the table of docs/combinations.md, cell by cell.
+"""Each kind of topic with each use of a topic: all pairs work, but those that docs/combinations.md lists.
 
 A use is a function that prepares clusters, and gives the check of one kind. The check returns if the pair works, and
 raises `Refused` if the program refuses it. The page says which of the two is right, and quotes the refusal.
@@ -399,18 +399,17 @@ USES: dict[str, Callable[[Stage], Check]] = {
     "a broker gone for good": broker_gone_for_good,
     "takeover both ways": takeover,
     "deletion of the topic": deletion,
-    "undo of that": lambda stage: undo_of(stage, "deleted"),
+    "undo of a deletion": lambda stage: undo_of(stage, "deleted"),
     "undo of a retention": lambda stage: undo_of(stage, "retention"),
     "destruction of its key": destruction_of_the_key,
     "an Iceberg table": iceberg_table,
 }
 
 
-def table() -> dict[tuple[str, str], str]:
-    """The cells of the page, by use and kind."""
-    lines = [line.strip("| ").split(" | ") for line in PAGE.splitlines() if line.startswith("| ")]
-    (_, *uses), *rows = lines
-    return {(use, kind): cell for kind, *cells in rows for use, cell in zip(uses, cells, strict=True)}
+def refusals() -> dict[tuple[str, str], str]:
+    """The quoted refusals of the page, by use and kind."""
+    rows = re.findall(r'^\| ([^|]+) \| ([^|]+) \| "(.+?)"', PAGE, re.MULTILINE)
+    return {(use, kind): why for kinds, uses, why in rows for kind in kinds.split(", ") for use in uses.split(", ")}
 
 
 @pytest.fixture(scope="module")
@@ -427,18 +426,14 @@ def use(request: pytest.FixtureRequest, origin: Site, tmp_path_factory: pytest.T
         assert not [log for log in stage.directory.glob("*/*/server.properties.log") if "panicked" in log.read_text()]
 
 
-def test_the_page_has_every_pair() -> None:
-    assert set(table()) == {(use, kind) for use in USES for kind in KINDS}
+def test_the_page_names_only_pairs_that_are_tried() -> None:
+    assert refusals() and set(refusals()) <= {(use, kind) for use in USES for kind in KINDS}
 
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_pair_works_or_is_refused_with_the_reason(request: pytest.FixtureRequest, use: Check, kind: str) -> None:
-    cell = re.fullmatch(r"(yes|no|reads)(?: \((\d+)\))?", table()[request.node.callspec.params["use"], kind])
-    assert cell
-    if cell[1] == "yes":
+    if not (reason := refusals().get((request.node.callspec.params["use"], kind))):
         use(kind)
         return
-    reason = re.search(rf'^{cell[2]}\. .*?"(.+?)"', PAGE, re.MULTILINE)
-    assert reason, "the note quotes the refusal"
-    with pytest.raises(Refused, match=re.escape(reason[1])):
+    with pytest.raises(Refused, match=re.escape(reason)):
         use(kind)

@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tomllib
@@ -16,6 +17,8 @@ from support.lake import install_extensions
 from support.masked_site import MaskedSite
 from support.node import Node, binary, free_ports, until
 from support.web import Web, tool
+
+PLATFORMS = ("hybrid", "hub", "tenants", "apply")
 
 
 @pytest.mark.parametrize(
@@ -37,13 +40,15 @@ def test_the_commands_of_a_page_work(tmp_path: Path, page: str, shown: list[str]
 
 @pytest.mark.parametrize(
     "pages",
-    [["quick-start"], ["commands"], ["secured-cluster", "tasks"], ["tables"], ["switching"], ["regions"]],
+    [["quick-start"], ["commands"], ["secured-cluster", "tasks"], ["tables"], ["switching"], ["regions"]]
+    + [[page] for page in PLATFORMS],
     ids="+".join,
 )
 def test_a_tutorial_prints_what_its_page_shows(tmp_path: Path, pages: list[str]) -> None:
     (tmp_path / "vltava").symlink_to(Path(binary()).resolve())
     (tmp_path / "make-certs").symlink_to(TOP / "scripts/make-certs")
-    if pages == ["tables"]:
+    shutil.copytree(TOP / "config/platforms", tmp_path, dirs_exist_ok=True)
+    if pages[0] in ("tables", "hybrid", "hub"):
         install_extensions(tmp_path)
     clients = str(TOP / "tests/clients")
     path = f"{tmp_path}:{Path(sys.executable).parent}:{os.environ['PATH']}"
