@@ -14,13 +14,19 @@ pub(crate) const EXPORT: Program = Program::new(
     "vltava export",
     "Prints a cluster's topics, users, ACLs, quotas, rules and links as YAML, without secrets.",
 )
-.examples(&[("Begin to keep a cluster in git", "vltava export -b localhost:9092 > cluster.yaml")])
+.examples(&[
+    ("Print a cluster", "vltava export -b localhost:9092"),
+    ("Print the cluster of a profile", "vltava export --profile production"),
+])
 .options(&[OWN_CONNECTION])
 .notes("Exit codes: 0 all was read, 1 something could not be read, 2 the command line is invalid.");
 
 pub(crate) const PLAN: Program = Program::new("vltava plan",
     "Shows how a cluster differs from files, and what `vltava apply` would change.")
-    .examples(&[("Look for drift", "vltava plan -b localhost:9092 cluster.yaml")])
+    .examples(&[
+        ("Look for drift", "vltava plan -b localhost:9092 cluster.yaml"),
+        ("Compare with all files of a folder", "vltava plan -b localhost:9092 clusters/eu"),
+    ])
     .arguments("PATH...", FILES)
     .options(&[OWN_CONNECTION, ("Files", &[STATE])])
     .notes("Exit codes: 0 there is no difference, 1 the cluster would refuse a change, 2 a file or the command line \
@@ -28,7 +34,10 @@ pub(crate) const PLAN: Program = Program::new("vltava plan",
 
 pub(crate) const APPLY: Program = Program::new("vltava apply",
     "Changes a cluster until all its brokers show what files declare. It never deletes a topic.")
-    .examples(&[("Deploy", "vltava apply -b localhost:9092 cluster.yaml")])
+    .examples(&[
+        ("Deploy", "vltava apply -b localhost:9092 cluster.yaml"),
+        ("Also remove the users that have left the file", "vltava apply -b localhost:9092 --prune cluster.yaml"),
+    ])
     .arguments("PATH...", FILES)
     .options(&[
         OWN_CONNECTION,
@@ -46,7 +55,10 @@ pub(crate) const TENANTS: Program = Program::new(
     "vltava tenants",
     "Shows the disk space and the partitions that each tenant uses, beside its limits.",
 )
-.examples(&[("What is left", "vltava tenants -b localhost:9092")])
+.examples(&[
+    ("What is left", "vltava tenants -b localhost:9092"),
+    ("The figures of each broker", "vltava tenants -b localhost:9092 --json"),
+])
 .options(&[
     OWN_CONNECTION,
     ("Report", &[opt("--json", "Print each broker's figures as JSON, for programs.")]),

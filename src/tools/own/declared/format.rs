@@ -149,7 +149,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Entries<T> {
         while let Some((name, value)) = map.next_entry::<Spanned<String>, Option<T>>()? {
             let empty = || {
                 serde::de::Error::custom(format!(
-                    "{} has no value (the defaults are {{}})",
+                    "{} has no value (a topic or a user can have {{}})",
                     name.value
                 ))
             };
