@@ -11,6 +11,7 @@ use super::lags::{certificate, commit_start};
 use super::peer::Peer;
 use super::requests::{CREATE, create};
 use crate::gauges;
+use vltava_client::admin::settings;
 use vltava_client::mirrors::{self, Start};
 use vltava_client::{Cluster, Settings};
 use vltava_config::{Config, OPA_AUTHORIZER};
@@ -138,6 +139,9 @@ async fn use_everything(node: &Node) {
     until(|| tiering.shared.page().to_text().contains("partition=")).await;
     node.answer(&create("i", 1, &[("iceberg.mode", "bytes")]), CREATE).await;
     until(|| context.tables.writers.lock().values().any(|writer| writer.lag.is_some())).await;
+    let limit = settings::change(4, "", [("quota.disk.t", Some("1000000"))]);
+    node.answer(&settings::alter_request(vec![limit]), 1).await;
+    until(|| !context.tenants.usage().is_empty()).await;
     node.find_coordinator("g", 0).await;
     commit_start(node, 0).await;
     let id = node.initialize_share(GROUP, "t", 0, 1).await;

@@ -52,7 +52,6 @@ pub(crate) fn build(
         let peers = || connections::to_brokers(&current, &image, routes);
         let (cluster, sources) = ((config.node_id(), &image), (&current, &image));
         let keeper = share::persister(cluster, &share_coordinator, context, peers);
-
         let share_partitions =
             share::partitions(context, &partitions, sources, &keeper, (clock, &metrics), peers());
         Context {

@@ -37,7 +37,7 @@ fn avro_shows_a_type_only_by_its_listed_paths() {
         tagged(field("id", json!(["null", "string"]))),
         tagged(field("all", json!({"type": "array", "items": "long"}))),
         tagged(field("small", json!("int"))),
-        json!({"name": "both", "type": "string", "confluent:tags": ["PII", "OTHER"]}),
+        json!({"name": "both", "type": "string", "confluent:tags": ["PII", "HEALTH"]}),
         tagged(text("unlisted")),
         field(
             "home",
@@ -86,7 +86,7 @@ fn json_has_the_same_pseudonyms_also_by_paths_and_with_escapes() {
     let home = json!({"properties": {"city": text, "street": text}, "additionalProperties": text});
     let secret = tagged(text.clone());
     let schema = json!({"properties": {"id": secret, "n": {"type": "integer"}, "both": secret, "home": home, "note": text}});
-    let metadata = json!({"tags": {"$.n": ["PII"], "$.both": ["OTHER"]}});
+    let metadata = json!({"tags": {"$.n": ["PII"], "$.both": ["HEALTH"]}});
     let id = rig.add(
         "t-value",
         &json!({"schemaType": "JSON", "schema": schema.to_string(), "metadata": metadata}),

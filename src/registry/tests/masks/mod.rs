@@ -29,7 +29,7 @@ impl Rig {
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut Masker<'_>) -> T) -> T {
-        let (hidden, strategy) = (["PII", "OTHER"].map(str::to_owned), self.strategy);
+        let (hidden, strategy) = (["PII", "HEALTH"].map(str::to_owned), self.strategy);
         let topic = MaskedTopic {
             name: "t",
             hidden: &hidden[..if self.details.is_some() { 2 } else { 1 }],
