@@ -1,6 +1,7 @@
 """Measures pseudonyms beside blanks, a link that the source opens beside an ordinary one, and `vltava plan`."""
 
 import json
+import os
 import time
 from statistics import median
 from typing import Any
@@ -26,7 +27,9 @@ def fill(site: Secured) -> None:
         {"resource": kind, "name": name, "operations": ["Read", "DescribeConfigs"]}
         for kind, name in (("topic", "people"), ("group", "*"))
     ]
-    apply(site, {"owner": "data", "topics": {"people": {}}, "users": {"cloud": {"password": "cloud", "acls": acls}}})
+    os.environ["CLOUD_PASSWORD"] = "cloud"
+    users = {"cloud": {"password": "${env:CLOUD_PASSWORD}", "acls": acls}}
+    apply(site, {"owner": "data", "topics": {"people": {}}, "users": users})
     fields = [{"name": f"f{at}", "type": "string", "confluent:tags": ["PII"] * (at < 2)} for at in range(10)]
     schema = {"type": "record", "name": "Person", "fields": fields}
     record = encoded(site.register("people", schema), schema, {f"f{at}": "x" * 24 for at in range(10)})
@@ -38,7 +41,8 @@ def fill(site: Secured) -> None:
 
 def copying_rate(source: Secured, here: Secured, name: str, is_opened: bool) -> float:
     """In MB/s, from the first byte to the last."""
-    config = source.login("cloud") | {"mirror.topic.prefix": f"{name}."}
+    config = {key: it for key, it in source.login("cloud").items() if not (is_opened and key.startswith("ssl."))}
+    config["mirror.topic.prefix"] = f"{name}."
     config |= {"mirror.opened.by": "User:admin"} if is_opened else {"bootstrap.servers": source.address}
     offer = {"bootstrap.servers": here.address, "mirror.offer.listener": "CLIENTS", "mirror.offer.user": "User:cloud"}
     apply(here, {"links": {name: {"config": config}}})
