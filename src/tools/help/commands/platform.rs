@@ -16,7 +16,7 @@ pub(crate) const EXPORT: Program = Program::new(
 )
 .examples(&[
     ("Print a cluster", "vltava export -b localhost:9092"),
-    ("Print the cluster of a profile", "vltava export --profile production"),
+    ("Print a secured one", "vltava export -b kafka1:9093 --command-config admin.properties"),
 ])
 .options(&[OWN_CONNECTION])
 .notes("Exit codes: 0 all was read, 1 something could not be read, 2 the command line is invalid.");
