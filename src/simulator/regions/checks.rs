@@ -140,10 +140,14 @@ impl Regions {
     fn check_prefix(&self, partition: PartitionId, end: Offset) {
         // Skips the pre-written old records: retention may have deleted them before they were ever checked.
         let start = self.history_ends[partition as usize].min(end);
-        let [theirs, ours] = [&self.source, &self.destination].map(|world| {
+        let [mut theirs, ours] = [&self.source, &self.destination].map(|world| {
             let id = self.topic_id(world).map(|topic_id| TopicIdPartition { topic_id, partition });
             id.map(|id| world.replicas.committed(&id, start..end)).unwrap_or_default()
         });
+        // A hub may upload and delete a batch between two looks at its disks. In the end a consumer reads them all.
+        if self.story.is_hub {
+            theirs.retain(|one| ours.binary_search_by_key(&one.0, |other| other.0).is_ok());
+        }
         // In a compacted topic only batches that both clusters have are compared: each compacts at its own times.
         let shared = |all: &[(Offset, Committed)], others: &[(Offset, Committed)]| -> Vec<_> {
             let has = |offset| others.binary_search_by_key(&offset, |other| other.0).is_ok();

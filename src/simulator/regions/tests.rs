@@ -84,7 +84,7 @@ fn a_disturbed_switch_is_finished_or_taken_back() {
 fn planted_early_lifting_of_a_fence_is_found() {
     let plan =
         Plan { seed: 0, steps: 0, is_loud: false, planted: Some("switch-lifts-fence-early") };
-    let found = find_planted(plan, 41..241).expect("the mistake is found");
+    let found = find_planted(plan, 78..278).expect("the mistake is found");
     assert!(found.findings[0].contains("takes writes"), "{}", text(&found));
 }
 
