@@ -21,9 +21,10 @@ fn must_happen(fits: fn(&Story) -> bool, events: &[Event]) {
 }
 
 fn must_find(planted: &'static str, fits: fn(&Story) -> bool, signs: &[&str]) {
-    let found = plans(fits, Some(planted)).take(5).find_map(|plan| run_mirrors(plan).err());
-    let found = found.expect("the mistake is found");
-    assert!(signs.iter().any(|sign| found.findings[0].contains(sign)), "{}", text(&found));
+    // A mistake can also keep a run from ending, before the check that is meant for it.
+    let mut all = plans(fits, Some(planted)).take(8).filter_map(|plan| run_mirrors(plan).err());
+    let is_found = all.any(|found| signs.iter().any(|sign| found.findings[0].contains(sign)));
+    assert!(is_found, "{planted} is not found by any of {signs:?}");
 }
 
 /// Whether the west cluster retains less than the east, and both links exclude the retention settings.
