@@ -38,9 +38,9 @@ def build_network(stage: Stage) -> list[str]:
     return there
 
 
-def drop_inbound(packets: str) -> None:
+def drop_inbound(packets: str, *where: str) -> None:
     chain = f"chain input {{ type filter hook input priority 0; iifname wan {packets} drop; }}"
-    output_of("nft", f"flush ruleset; table ip firewall {{ {chain}; }}")
+    output_of(*where, "nft", f"flush ruleset; table ip firewall {{ {chain}; }}")
 
 
 class Bank:
@@ -95,8 +95,10 @@ def sums_in(cloud: Secured) -> Any:
             return error
 
 
-def copied_bytes(cloud: Secured) -> int:
-    return sum(file.stat().st_size for file in cloud.directory.glob("*/data/bank.payments-*/*.log"))
+def payments_in(cloud: Secured) -> int:
+    files = cloud.directory.glob("*/data/bank.payments-*/*.log")
+    ends = sorted((file.parent.name, batch.end) for file in files for batch in batches_of(file.read_bytes()))
+    return sum(dict(ends).values())
 
 
 def unpacked(file: Path) -> str:
@@ -150,12 +152,13 @@ def drill(stage: Stage) -> None:
     bank.write()
     agree("at first")
     drop_inbound("")
-    before = copied_bytes(cloud)
+    drop_inbound("", *there)
     for _ in range(8):
         bank.write()
         time.sleep(5)
-    assert copied_bytes(cloud) == before
+    assert payments_in(cloud) == 1500, "only those from before the cut"
     drop_inbound("tcp flags & (syn | ack) == syn")
+    output_of(*there, "nft", "flush ruleset")
     agree("a link that was cut for 40 s")
     bank.add_field()
     for id_ in 1, 2, 3:
