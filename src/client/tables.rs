@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::admin::settings::alter_request;
 use crate::{ClientError, Cluster};
-use vltava_protocol::extensions::tag;
-use vltava_protocol::json::decode;
+use vltava_protocol::extensions::{TABLE_RESOURCE, tag};
+use vltava_protocol::json::{decode, encode};
+use vltava_protocol::mirrors::resource_with;
 use vltava_protocol::problems::Code;
-use vltava_protocol::tables::Status;
+use vltava_protocol::tables::{Order, Outcome, Status};
+use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
 
 /// The time that each broker has to accept a connection and a login, and to answer.
@@ -47,4 +50,23 @@ pub async fn list(cluster: &mut Cluster) -> Result<Vec<Status>, ClientError> {
         tables.insert((table.name.clone(), table.topic.clone()), table);
     }
     Ok(tables.into_values().collect())
+}
+
+/// Gives an order to a broker, or asks for its outcome.
+pub async fn order(
+    cluster: &mut Cluster,
+    broker: NodeId,
+    table: &str,
+    order: &Order,
+) -> Result<Outcome, ClientError> {
+    let mut request =
+        alter_request(vec![resource_with::<&str>((TABLE_RESOURCE, table), "order", [])]);
+    request.unknown_tags.push(tag::TABLES, encode(order).as_bytes());
+    let answer = cluster.ask_each(&[broker], &request, ANSWER_MAX).await.into_iter().next();
+    let answer = answer.expect("each broker has a result").1?;
+    for result in answer.responses {
+        ClientError::check(result.error_code, result.error_message)?;
+    }
+    let outcome = answer.unknown_tags.get(tag::TABLES).and_then(|json| decode(json).ok());
+    outcome.ok_or_else(|| ClientError::Unsupported(format!("broker {broker} runs another release")))
 }

@@ -96,6 +96,7 @@ accessors! {
     pub iceberg_catalog_credential: secret = "iceberg.catalog.credential";
     pub iceberg_catalog_oauth2_server_uri: text = "iceberg.catalog.oauth2.server.uri";
     pub iceberg_catalog_scope: text = "iceberg.catalog.scope";
+    pub iceberg_catalog_signing_name: text = "iceberg.catalog.signing.name";
     pub iceberg_catalog_token: secret = "iceberg.catalog.token";
     pub iceberg_catalog_truststore_location: text = "iceberg.catalog.truststore.location";
     pub iceberg_catalog_uri: text = "iceberg.catalog.uri";

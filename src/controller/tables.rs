@@ -116,6 +116,15 @@ pub(crate) fn check_new(
     check_mode(image, config, topic, settings)
 }
 
+/// Refuses to add partitions under a table of last values, which knows the order of records only within one.
+pub(crate) fn check_growth(image: &Image, topic: &str) -> Result<(), ApiError> {
+    if tables::mode(image, topic) != Some(tables::Mode::Last) {
+        return Ok(());
+    }
+    let why = format!("{topic} has {MODE}=last, and its keys must stay in their partitions.");
+    Err(ApiError::new(ErrorCode::PolicyViolation, why))
+}
+
 fn check_mode(
     image: &Image,
     config: &Config,
@@ -130,6 +139,10 @@ fn check_mode(
         "it is encrypted, and a table would have its records in clear.".to_owned()
     } else if let Some(id) = support::TABLES.broker_without(image) {
         format!("broker {id} runs {}.", support::TABLES.lacked_by)
+    } else if mode_in(settings) == Some(tables::Mode::Last)
+        && let Some(id) = support::LAST_VALUES.broker_without(image)
+    {
+        format!("broker {id} runs {}.", support::LAST_VALUES.lacked_by)
     } else {
         return Ok(());
     };

@@ -113,6 +113,7 @@ impl Machine {
         for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str()))
         {
             let allowed = crate::mirrors::check_growth(self.image(), &topic.name).and_then(|()| {
+                crate::tables::check_growth(self.image(), &topic.name)?;
                 check_partition_count(self.image(), &self.config, &topic.name, topic.count)
             });
             let result = allowed

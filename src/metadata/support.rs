@@ -196,6 +196,17 @@ const QUEUES: Ability = Ability {
     remedy: "delete them with `vltava configs --alter --entity-type groups`",
 };
 
+/// Tables of last values, and writers that wait for the schemas of masked records themselves.
+pub const LAST_VALUES: Ability = Ability {
+    name: "last-values",
+    feature: feature::PLATFORMS,
+    lacked_by: SWITCH.lacked_by,
+    usage: Usage::Topic(|settings| tables::mode_in(settings) == Some(tables::Mode::Last)),
+    rule: Rule::Warns,
+    harm: "writes no tables of last values, so these fall behind",
+    remedy: TABLES.remedy,
+};
+
 /// Iceberg tables.
 pub const TABLES: Ability = Ability {
     name: "table",
@@ -252,7 +263,7 @@ pub const COMPARISON: Ability = Ability {
 };
 
 /// All abilities.
-pub const ALL: [&Ability; 16] = [
+pub const ALL: [&Ability; 17] = [
     &ENCRYPTION,
     &MIRRORS,
     &SWITCH,
@@ -265,6 +276,7 @@ pub const ALL: [&Ability; 16] = [
     &GROUPS,
     &QUEUES,
     &TABLES,
+    &LAST_VALUES,
     &RECOVERY,
     &UNDO,
     &STREAM,

@@ -23,6 +23,8 @@ pub enum Mode {
     Bytes,
     /// Each field of the schema has a column.
     Schema,
+    /// As `Schema`, with only the last value of each key.
+    Last,
 }
 
 /// The mode in a topic's settings; none if it is off.
@@ -30,6 +32,7 @@ pub fn mode_in(settings: &ConfigMap) -> Option<Mode> {
     match settings.get(MODE)?.trim() {
         "bytes" => Some(Mode::Bytes),
         "schema" => Some(Mode::Schema),
+        "last" => Some(Mode::Last),
         _ => None,
     }
 }

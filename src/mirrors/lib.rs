@@ -69,7 +69,7 @@ use vltava_client::Connection;
 use vltava_metadata::topics::TopicImage;
 use vltava_metadata::{Image, mirrors};
 use vltava_network::transport::{Offers, Transport};
-use vltava_objects::object_store::msk;
+use vltava_objects::object_store::Identity;
 use vltava_protocol::mirrors::state::{Aside, Described, Mirror, Phase, Status};
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset, TopicIdPartition};
 use vltava_protocol::wire::messages::describe_configs::{
@@ -116,7 +116,7 @@ pub struct Mirrors {
     successor: tokio::sync::Mutex<switching::peers::Successor>,
     /// The idle connections of each link that its source opens.
     offers: Mutex<BTreeMap<String, Arc<Offers>>>,
-    aws: msk::Identity,
+    aws: Identity,
 }
 
 impl Mirrors {

@@ -15,7 +15,7 @@ use vltava_metadata::{Image, mirrors};
 use vltava_network::sasl::{self, Login, Mechanism};
 use vltava_network::tls;
 use vltava_network::transport::Transport;
-use vltava_objects::object_store::msk;
+use vltava_objects::object_store::{Identity, msk};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::mirrors::link::{Link, OPENED_BY};
@@ -30,7 +30,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(3);
 const GREETED_MAX: usize = 32;
 
 /// Loads the link's security settings and the files that they name. The error contains no secret.
-fn security(link: &Link, config: &Config, aws: msk::Identity) -> Result<Security, String> {
+fn security(link: &Link, config: &Config, aws: Identity) -> Result<Security, String> {
     let setting = |key: &str| match key {
         // The broker's own credentials must not be used for another cluster, and a link must not override the broker's
         // limits.

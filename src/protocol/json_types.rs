@@ -38,6 +38,8 @@ private! {
     "switch-id": switch::SwitchId,
     "switch-question": questions::Question,
     "table-entry": tables::Entry,
+    "table-order": tables::Order,
+    "table-outcome": tables::Outcome,
     "table-statuses": Vec<tables::Status>,
     "table-swap": [Option<tables::Entry>; 2],
     "tenants": Vec<crate::tenants::Tenant>,

@@ -2,9 +2,9 @@
 //!
 //! An [`Entry`] is changed by IncrementalAlterConfigs on the resource [`TABLE_RESOURCE`], and only if it is still what
 //! the sender has seen. DescribeLogDirs with [`tag::TABLES`](crate::extensions::tag::TABLES) returns a [`Status`] for
-//! each table.
+//! each table. In IncrementalAlterConfigs that tag has an [`Order`], and in its response the [`Outcome`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +24,12 @@ const SWAP_BYTES_MAX: usize = 16_384;
 /// The end of the name of a metadata file.
 pub const METADATA_ENDING: &str = ".metadata.json";
 
+/// The value of the header [`MASKED`](crate::extensions::header::MASKED) that tells a writer that the record's schema
+/// is unknown, and may still come.
+pub const WITHHELD: &[u8] = b"withheld";
+/// The most bytes of an [`Order`].
+pub const ORDER_BYTES_MAX: usize = 512 << 10;
+
 /// A table in the cluster's metadata. It outlives its topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -36,12 +42,48 @@ pub struct Entry {
     pub folder: String,
     /// Whether it is in a catalog outside of the cluster.
     pub is_external: bool,
-    /// The address of its current metadata file: none until it is created, and empty in an external catalog.
+    /// The address of its current metadata file: none until it is created, and empty once an external catalog has it.
     pub metadata: Option<String>,
     /// The highest sequence number that this cluster has tried to commit to an external catalog. None accepts any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub claimed: Option<i64>,
+    /// The offsets that it lacked when its topic was deleted, by the broker that led their partitions.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub lacking: BTreeMap<NodeId, Count>,
 }
+
+/// An operator's command for a table. Brokers keep it only in memory, so the tool repeats it until it has an outcome.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Order {
+    /// A text that tells it from the same command at another time.
+    pub id: String,
+    /// Whether it makes its change, or only describes it.
+    pub executes: bool,
+    /// The change.
+    pub task: Task,
+}
+
+/// The change that an [`Order`] asks for.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Task {
+    /// Erases the rows that have one of the values in one of the columns.
+    Erase {
+        /// Names, with dots between the levels.
+        columns: Vec<String>,
+        /// Texts, or whole numbers.
+        values: Vec<String>,
+        /// Whether a part of a text counts.
+        containing: bool,
+    },
+    /// Sets properties, and removes those with an empty value.
+    Set(BTreeMap<String, String>),
+    /// Passes the table to the catalog of `iceberg.catalog.uri`.
+    Move,
+}
+
+/// The report of an [`Order`], or the reason why it has failed; none while it is under way.
+pub type Outcome = Option<Result<String, String>>;
 
 /// How often something has happened to a table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,6 +123,9 @@ pub struct Writing {
     pub masked: Option<BTreeSet<String>>,
     /// The data files that a merge could not read.
     pub damaged: BTreeSet<String>,
+    /// The reason why a table of last values may have rows that the topic has replaced or deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stale: Option<String>,
     /// The reason why the last turns have failed.
     pub failure: Option<String>,
 }
@@ -93,7 +138,7 @@ pub struct Status {
     pub name: String,
     /// The name of the topic.
     pub topic: String,
-    /// `bytes`, `schema`, `off`, or `deleted` if the topic is gone.
+    /// `bytes`, `schema`, `last`, `off`, or `deleted` if the topic is gone.
     pub mode: String,
     /// The entry.
     pub entry: Option<Entry>,
@@ -134,4 +179,11 @@ pub fn file_name(url: &str) -> &str {
 /// The sequence number in the name of a writer's file.
 pub fn sequence_in(url: &str) -> Option<i64> {
     file_name(url).strip_prefix("vltava-")?.split_once('-')?.0.parse().ok()
+}
+
+/// The number in the name of a metadata file, which rises with each commit. Release 0.3.0 named these files like all
+/// others, after the commit before.
+pub fn version_in(url: &str) -> Option<i64> {
+    let stem = file_name(url).strip_suffix(METADATA_ENDING)?;
+    sequence_in(url).map(|it| it.saturating_add(1)).or_else(|| stem.split_once('-')?.0.parse().ok())
 }

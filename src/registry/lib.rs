@@ -65,4 +65,4 @@ pub use settings::no_such_setting;
 pub use sources::Fingerprints;
 pub use state::State;
 pub use validator::{Strategy, Unparsed, Validator};
-pub use values::ValueSchemas;
+pub use values::{TopicSchema, TopicSchemas};

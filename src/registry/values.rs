@@ -1,8 +1,8 @@
-//! Finds the schema of a topic's value, for the columns of its table.
+//! Finds the schema of a topic's key or value, for the columns of its table.
 
+use crate::content::Version;
 use crate::masker::MaskedTopic;
 use crate::masks::{Masks, Unusable};
-
 use crate::parsing::parse_stored;
 use crate::readings::{Origin, Progress, Side};
 use crate::scope::Scope;
@@ -11,53 +11,82 @@ use crate::validator::Strategy;
 use vltava_schemas::Schema;
 use vltava_schemas::framing::{Frame, SchemaId};
 
-/// The schemas of the values of one topic.
-pub struct ValueSchemas<'a> {
-    /// A state that was confirmed after the values were written.
+/// The schemas of the keys or the values of one topic.
+pub struct TopicSchemas<'a> {
+    /// A state that was confirmed after the records were written.
     pub state: &'a State,
     /// The topic.
     pub topic: &'a str,
-    /// The source of the values, if a mirror has brought them.
+    /// Whether the keys are meant.
+    pub is_key: bool,
+    /// The strategy for subjects that the topic's settings name.
+    pub strategy: Strategy,
+    /// The source of the records, if a mirror has brought them.
     pub origin: Option<Origin<'a>>,
-    /// Whether there are permissions. Then the id of another topic's schema must not show its fields as columns.
-    pub is_guarded: bool,
 }
 
-impl ValueSchemas<'_> {
-    /// The schema that a value names, under any strategy for subjects, or the reason why it cannot be parsed.
+/// A schema of a topic.
+pub struct TopicSchema {
+    /// Its id.
+    pub id: i32,
+    /// The schema, or the reason why it cannot be parsed.
+    pub parsed: Result<Schema, String>,
+    /// Whether nothing ties it to this topic, so that the id may be another registry's.
+    pub is_guessed: bool,
+}
+
+impl<'a> TopicSchemas<'a> {
+    const fn side(&self, masks: &'a Masks, strategy: Strategy) -> Side<'a> {
+        let topic = MaskedTopic {
+            name: self.topic,
+            hidden: &[],
+            details: None,
+            key_strategy: strategy,
+            value_strategy: strategy,
+        };
+        Side { masks, state: self.state, topic, is_key: self.is_key, origin: self.origin }
+    }
+
+    fn parse(&self, version: &Version, is_guessed: bool) -> TopicSchema {
+        let parsed = parse_stored(Scope::whole(self.state), version).map_err(|fault| fault.message);
+        TopicSchema { id: version.id, parsed, is_guessed }
+    }
+
+    /// Whether the topic's subject or its settings say that there are schemas.
+    pub fn are_expected(&self) -> bool {
+        self.strategy != Strategy::Topic
+            || self.side(&Masks::default(), self.strategy).has_own_subject()
+    }
+
+    /// The newest version of the topic's subject, if that is a JSON Schema.
+    pub fn newest_of_json(&self) -> Option<TopicSchema> {
+        let subject =
+            self.state.unaliased(self.side(&Masks::default(), self.strategy).own_subject());
+        let newest = self.state.live(&subject).next_back()?;
+        (newest.content.kind == "JSON").then(|| self.parse(newest, false))
+    }
+
+    /// The schema that a frame names, under any strategy for subjects.
     ///
     /// # Errors
     /// The reason why the id names no schema of this topic. That takes little time, and parsing may take long.
-    pub fn find(&self, frame: &Frame<'_>) -> Result<Result<Schema, String>, Unusable> {
-        let Self { state, origin, .. } = *self;
+    pub fn find(&self, frame: &Frame<'_>) -> Result<TopicSchema, Unusable> {
         let masks = &Masks::default();
-        let side = |strategy| {
-            let topic = MaskedTopic {
-                name: self.topic,
-                hidden: &[],
-                details: None,
-                key_strategy: strategy,
-                value_strategy: strategy,
-            };
-            Side { masks, state, topic, is_key: false, origin }
-        };
-        let own = side(Strategy::Topic);
-        let elsewhere = || {
-            let named = [Strategy::TopicRecord, Strategy::Record]
-                .into_iter()
-                .find_map(|it| side(it).version(frame).ok());
-            let any = own.holders(frame).iter().find(|it| it.context() == own.context());
-            named.map(|(_, version)| version).or(any.filter(|_| !self.is_guarded))
-        };
-        let may_come = origin.is_some_and(|it| it.progress != Progress::Stopped)
-            || state.mode_in_effect(&own.own_subject()).imports();
+        let own = self.side(masks, Strategy::Topic);
+        let by = |strategy| Some((self.side(masks, strategy).version(frame).ok()?.1, strategy));
+        let may_come = self.origin.is_some_and(|it| it.progress != Progress::Stopped)
+            || self.state.mode_in_effect(&own.own_subject()).imports();
         let unusable = if may_come { Unusable::NotYet } else { Unusable::Never };
-        let version = match own.version(frame) {
-            Ok((_, version)) => version,
-            Err((why, _)) => elsewhere().ok_or(unusable(why))?,
+        let (version, strategy) = match own.version(frame) {
+            Ok((_, version)) => (version, Strategy::Topic),
+            Err((why, _)) => {
+                by(Strategy::TopicRecord).or_else(|| by(Strategy::Record)).ok_or(unusable(why))?
+            }
         };
         let by_number = matches!(frame.id, SchemaId::Id(_)).then_some(&**version);
         own.check_origin(by_number, &own.family(&[version])).map_err(unusable)?;
-        Ok(parse_stored(Scope::whole(state), version).map_err(|fault| fault.message))
+        let has_rival = own.meanings(version).iter().any(|it| it.content != version.content);
+        let is_strangers = strategy == Strategy::Record && self.strategy != strategy;
+        Ok(self.parse(version, by_number.is_some() && (has_rival || is_strangers)))
     }
 }

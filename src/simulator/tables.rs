@@ -1,4 +1,5 @@
 //! Iceberg tables in a run. In the end each must have every committed record of its topic once, and no other.
+//! A table of last values must have those of the ledger's keys.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use crate::world::World;
 use vltava_client::admin::settings;
 use vltava_metadata::tables;
 use vltava_objects::lake::Lake;
-use vltava_protocol::tables::{Entry, sequence_in, swap};
+use vltava_protocol::tables::{Entry, swap, version_in};
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_tables::testing::read_table;
 
@@ -35,7 +36,14 @@ impl World {
     ) {
         let mut flaw = String::new();
         for _ in 0..ATTEMPTS {
-            match self.rows(place).await.and_then(|rows| self.compare_rows(place, &rows, found)) {
+            // Further rows are right only if the writer says that it may have missed a tombstone.
+            let all = vltava_client::tables::list(&mut client.cluster).await.unwrap_or_default();
+            let is_stale = all.iter().flat_map(|it| &it.writer).any(|it| it.stale.is_some());
+            match self
+                .rows(place)
+                .await
+                .and_then(|rows| self.compare_rows(place, &rows, found, is_stale))
+            {
                 Ok(()) => return self.event_log.count(Event::TableRow, found.len()),
                 Err(why) => flaw = why,
             }
@@ -57,7 +65,7 @@ impl World {
             let named =
                 table.problems.iter().find_map(|it| it.text.split_once("metadata file is "));
             let (Some(before), Some((_, file))) = (&table.entry, named) else { continue };
-            if sequence_in(file) > sequence_in(before.metadata.as_deref().unwrap_or_default()) {
+            if version_in(file) > version_in(before.metadata.as_deref().unwrap_or_default()) {
                 let after = Entry { metadata: Some(file.to_owned()), ..before.clone() };
                 let change = swap(&table.name, Some(before), Some(&after));
                 let outcome = settings::alter(&mut client.cluster, change).await;
@@ -86,11 +94,24 @@ impl World {
         place: &TopicPartition,
         rows: &[(Offset, String)],
         found: &BTreeMap<Offset, String>,
+        is_stale: bool,
     ) -> Result<(), String> {
         if let Some(pair) = rows.windows(2).find(|pair| pair[0].0 == pair[1].0) {
             return Err(format!("it has the offset {} twice", pair[0].0));
         }
         let rows = BTreeMap::from_iter(rows.iter().cloned());
+        let nodes = || self.homes.iter().filter_map(|home| home.node.as_ref());
+        if nodes().any(|it| tables::mode(&it.image(), &place.topic) == Some(tables::Mode::Last)) {
+            let last = self.shared.ledger.borrow().last_values(&Vec::from_iter(found.clone()));
+            let last = BTreeMap::from_iter(
+                last.into_iter().map(|offset| (offset, found[&offset].clone())),
+            );
+            let has_all = last.iter().all(|(offset, value)| rows.get(offset) == Some(value));
+            return match has_all && (rows.len() == last.len() || is_stale) {
+                true => Ok(()),
+                false => Err(format!("it has {rows:?}, and the last values are {last:?}")),
+            };
+        }
         // A table also has the records that were deleted or compacted after it got them.
         let is_compacted = place.topic == LEDGER;
         let mut kept =

@@ -6,18 +6,20 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, watch};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 
 use crate::catalog::Catalog;
-use crate::{Remote, Result, writer};
+use crate::{Remote, Result, idle, writer};
 use vltava_client::{Pool, Settings};
+use vltava_metadata::topics::TopicImage;
 use vltava_metadata::{Image, tables};
 use vltava_network::http::Workers;
 use vltava_network::transport::Admission;
 use vltava_objects::lake::Lake;
 use vltava_protocol::tables::CLIENT_ID;
-use vltava_protocol::types::TopicId;
+use vltava_protocol::types::{TopicId, TopicIdPartition};
 use vltava_replicas::coordinator_runtime::peers::Peers;
+use vltava_replicas::partition::replica::Replica;
 use vltava_requests::api::context::Context;
 use vltava_runtime::task;
 
@@ -65,6 +67,15 @@ impl Drop for Running {
     }
 }
 
+/// The partitions of a topic that this broker leads. After its deletion, only they know where it ended.
+fn led_replicas(context: &Context, topic: &TopicImage) -> Vec<Arc<Replica>> {
+    let led = topic.partitions.iter().filter(|(_, it)| it.leader == context.node_id);
+    led.filter_map(|(partition, _)| {
+        context.partitions.get(&TopicIdPartition { topic_id: topic.id, partition })
+    })
+    .collect()
+}
+
 /// Runs for as long as the node does. A writer that has panicked begins again by itself, and disturbs no other.
 pub async fn run(
     context: Arc<Context>,
@@ -93,11 +104,24 @@ pub async fn run(
     let mut before = Arc::<Image>::default();
     let mut topics = BTreeSet::new();
     let mut writers: BTreeMap<TopicId, Running> = BTreeMap::new();
+    let mut replicas: Vec<(TopicId, Vec<Arc<Replica>>)> = Vec::new();
+    let mut others = JoinSet::new();
+    others.spawn_local(idle::run(shared.clone()));
     loop {
         let image = context.image();
+        while others.try_join_next().is_some() {}
+        for (id, led) in replicas
+            .drain(..)
+            .filter(|(id, led)| !led.is_empty() && image.topics.name(*id).is_none())
+        {
+            let ends =
+                led.iter().map(|it| (it.id.partition, it.shared_view().last_stable_offset()));
+            others.spawn_local(idle::note_lack(shared.clone(), id, ends.collect()));
+        }
         topics.extend(image.configs.topics_unlike(&before.configs));
         topics.retain(|name| tables::mode(&image, name).is_some());
         let all = topics.iter().filter_map(|name| image.topics.by_name(name));
+        replicas.extend(all.clone().map(|topic| (topic.id, led_replicas(&context, topic))));
         let led =
             all.filter(|topic| topic.partition(0).is_some_and(|it| it.leader == context.node_id));
         let led = BTreeSet::from_iter(led.map(|topic| topic.id));

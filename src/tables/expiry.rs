@@ -9,11 +9,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::Result;
 use crate::catalog::Entries;
+use crate::commit::Moment;
 use crate::folder::COMMITS_IN_FOLDER;
 use crate::iceberg::manifest::{AnyFile, DELETED};
-use crate::iceberg::metadata::{Metadata, Snapshot};
-use crate::table::{Moment, Table};
-use vltava_protocol::tables::{file_name, sequence_in};
+use crate::iceberg::metadata::Snapshot;
+use crate::retention::ends;
+use crate::table::Table;
+use vltava_protocol::tables::{file_name, sequence_in, version_in};
 use vltava_protocol::types::Millis;
 use vltava_runtime::faults::is_planted;
 
@@ -35,44 +37,41 @@ struct Note {
     files: Suspects,
 }
 
-/// The snapshots of the main branch that may expire, the oldest first, each with the time at which it does. A query may
-/// have begun on a snapshot at the last moment, so its age counts from its successor.
-fn expiring(metadata: &Metadata, retention_ms: Millis) -> Vec<(&Snapshot, Millis)> {
-    let property = |name: &str| metadata.properties.get(name)?.trim().parse::<i64>().ok();
-    let retention_ms = property("history.expire.max-snapshot-age-ms").unwrap_or(retention_ms);
-    let kept = property("history.expire.min-snapshots-to-keep").unwrap_or(1).max(1);
-    let is_free = |snapshot: &Snapshot| {
-        !metadata.is_off("gc.enabled")
-            && metadata.refs.values().all(|it| it.snapshot_id != snapshot.snapshot_id)
-    };
-    let history = metadata.history();
-    let pairs = history.windows(2).skip(kept as usize - 1).rev().filter(|pair| is_free(pair[1]));
-    pairs.map(|pair| (pair[1], pair[0].timestamp_ms.saturating_add(retention_ms))).collect()
-}
-
 impl<E: Entries> Table<'_, E> {
     /// The time of the next expiry. It waits for a few snapshots, because it adds one itself.
     pub(crate) fn expiry_due(&self, retention_ms: Millis) -> Option<Millis> {
-        let second = expiring(&self.metadata, retention_ms).get(1)?.1;
-        Some(second.saturating_add(retention_ms / 4))
+        let all = ends(&self.metadata, retention_ms).ok()?.snapshots;
+        // The files of dropped rows go only with the snapshot that has dropped them, and must not wait for more.
+        let drops = |it: &Snapshot| it.summary.get("operation").is_some_and(|it| it == "delete");
+        let is_urgent =
+            all.first().map(|it| it.0).into_iter().chain(self.metadata.current()).any(drops);
+        Some(all.get(usize::from(!is_urgent))?.1.saturating_add(retention_ms / 4))
     }
 
     pub(crate) async fn expire(&mut self, retention_ms: Millis, at: Moment) -> Result<()> {
-        let due = self.expiry_due(retention_ms);
+        let (all, due) = (ends(&self.metadata, retention_ms)?, self.expiry_due(retention_ms));
         let Some(now) = at.expiry.filter(|now| due.is_some_and(|due| due <= *now)) else {
             return Ok(());
         };
-        let mut change = self.no_change();
-        let mut files = Suspects::new();
-        let old = expiring(&self.metadata, retention_ms).into_iter().take(SNAPSHOTS_MAX);
-        for (snapshot, _) in old.take_while(|(_, end)| *end <= now) {
-            self.suspect(snapshot, &mut files).await?;
+        let (mut change, mut files) = (self.no_change(), Suspects::new());
+        let current =
+            BTreeSet::from_iter(self.manifests().await?.into_iter().map(|it| it.manifest_path));
+        let main = BTreeSet::from_iter(self.metadata.history().iter().map(|it| it.snapshot_id));
+        change
+            .expired_refs
+            .extend(all.refs.into_iter().filter(|(_, end)| *end <= now).map(|it| it.0));
+        for (snapshot, _) in
+            all.snapshots.into_iter().take(SNAPSHOTS_MAX).take_while(|(_, end)| *end <= now)
+        {
+            let shared = (!main.contains(&snapshot.snapshot_id)).then_some(&current);
+            self.suspect(snapshot, shared, &mut files).await?;
             change.expired.push(snapshot.snapshot_id);
             change.mark.expired = change.mark.expired.max(snapshot.sequence_number);
+            if files.len() >= FILES_MAX / 2 {
+                break;
+            }
         }
-        for manifest in self.manifests().await? {
-            files.remove(&manifest.manifest_path);
-        }
+        files.retain(|url, _| !current.contains(url));
         let note = Note { from: self.mark.expired, to: change.mark.expired, files };
         let url = self.folder.new_url(self.mark.sequence, NOTE_ENDING);
         self.folder.put(&url, serde_json::to_vec(&note)?).await?;
@@ -80,19 +79,29 @@ impl<E: Entries> Table<'_, E> {
         self.sweep().await
     }
 
-    /// Adds the metadata of a snapshot, and the data files that it has removed from the table.
-    async fn suspect(&self, snapshot: &Snapshot, files: &mut Suspects) -> Result<()> {
+    /// Adds the metadata of a snapshot, and the data files that it has removed from the table. One beside the main
+    /// branch has no successor that would name its other files, so all count but those of the `shared` manifests.
+    async fn suspect(
+        &self,
+        snapshot: &Snapshot,
+        shared: Option<&BTreeSet<String>>,
+        files: &mut Suspects,
+    ) -> Result<()> {
         files.insert(snapshot.manifest_list.clone(), i64::MAX);
         for manifest in self.folder.manifests(snapshot).await? {
-            if manifest.added_snapshot_id == snapshot.snapshot_id
-                && manifest.deleted_files_count > 0
+            let is_apart = shared.is_some_and(|it| !it.contains(&manifest.manifest_path));
+            if is_apart
+                || manifest.added_snapshot_id == snapshot.snapshot_id
+                    && manifest.deleted_files_count > 0
             {
                 let all = self.folder.files::<AnyFile>(&manifest).await?.into_iter();
-                let removed = all.filter(|file| file.status == DELETED);
-                let removed = removed.take(FILES_MAX.saturating_sub(files.len()));
-                files.extend(
-                    removed.map(|it| (it.data_file.file_path, it.sequence_number.unwrap_or(0))),
-                );
+                let gone = all.filter(|file| is_apart || file.status == DELETED);
+                for file in gone.take(FILES_MAX.saturating_sub(files.len())) {
+                    files.insert(
+                        file.data_file.file_path,
+                        file.sequence_number.filter(|_| !is_apart).unwrap_or(0),
+                    );
+                }
             }
             files.insert(manifest.manifest_path, i64::MAX);
         }
@@ -102,8 +111,11 @@ impl<E: Entries> Table<'_, E> {
     /// Deletes the unused files of all notes, and then the notes.
     pub(crate) async fn sweep(&self) -> Result<()> {
         // A later file may belong to a commit that this version of the table does not show yet.
-        let before =
-            |url: &str, end: i64| sequence_in(url).filter(|it| *it < end.min(self.mark.sequence));
+        let before = |url: &str, end: i64| {
+            // Another catalog names its metadata files like ours, and deletes them itself.
+            let version = version_in(url).filter(|_| !self.entry.is_external);
+            sequence_in(url).or(version).filter(|it| *it < end.min(self.mark.sequence))
+        };
         let listed = self.folder.list(&self.folder.metadata()).await?;
         let (notes, others): (Vec<_>, Vec<_>) =
             listed.into_iter().partition(|url| url.ends_with(NOTE_ENDING));

@@ -1,10 +1,13 @@
 //! The files of one table in the store. The metadata names them by their whole addresses.
 //!
 //! ```text
-//! NAMESPACE/TOPIC/RANDOM/metadata/vltava-SEQUENCE-RANDOM.{metadata.json, list.avro, avro, expired.json}
+//! NAMESPACE/TOPIC/RANDOM/metadata/vltava-SEQUENCE-RANDOM.{list.avro, avro, expired.json}
+//!                       /metadata/VERSION-UUID.metadata.json
 //!                       /metadata/version-hint.text
 //!                       /data/NUMBER/vltava-SEQUENCE-RANDOM.FINGERPRINT.parquet
 //! ```
+
+use std::ops::Range;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -21,7 +24,7 @@ use vltava_protocol::tables::sequence_in;
 
 /// The commits whose data files share a folder, so that the search for orphans lists few files.
 pub(crate) const COMMITS_IN_FOLDER: i64 = 256;
-/// The largest file that is read.
+/// The largest file that is read whole.
 pub(crate) const READ_BYTES_MAX: usize = 32 << 20;
 const PART_BYTES: usize = 8 << 20;
 
@@ -65,7 +68,16 @@ impl Folder {
     }
 
     pub(crate) async fn find(&self, url: &str) -> Result<Option<Bytes>> {
-        match self.lake.store.find(&self.key(url)?, None, READ_BYTES_MAX).await {
+        self.find_part(url, None, READ_BYTES_MAX).await
+    }
+
+    pub(crate) async fn find_part(
+        &self,
+        url: &str,
+        range: Option<Range<u64>>,
+        bytes_max: usize,
+    ) -> Result<Option<Bytes>> {
+        match self.lake.store.find(&self.key(url)?, range, bytes_max).await {
             Ok(Found::Object(bytes)) => Ok(Some(bytes)),
             Ok(Found::Missing) => Ok(None),
             Ok(Found::Denied(why) | Found::Archived(why)) => Err(about(url, why)),

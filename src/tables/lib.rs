@@ -3,12 +3,13 @@
 //! ```text
 //! actor ─► a writer for each topic whose partition 0 this broker leads, which takes a turn in each interval:
 //!
-//!     reader ─► rows ─► columns ─► a Parquet file in the folder ─► table: one commit ─► catalog
-//!                                                                  └► merge, expiry: a commit each
+//!     reader ─► rows ─► columns ─► a Parquet file in the folder ─► commit ─► catalog
+//!                 └► schemas        └► last: deletions of replaced rows   └► merge, retention, expiry: a commit each
 //! ```
 //!
 //! Read `writer`, then `table` with `mark`. `iceberg` has the formats of the metadata, and `naming` finds a topic's
-//! table. A writer keeps no records between two turns, so a few buffers serve any number of tables.
+//! table. A writer keeps no records between two turns, so a few buffers serve any number of tables. Between its turns
+//! it carries out `orders`, such as an `erasure`. `idle` looks after the tables that have no writer.
 //!
 //! # Invariants
 //!
@@ -18,19 +19,29 @@
 //!   A file with an earlier number that no snapshot has can never be needed.
 //! * A file is deleted only from the table's own folder, and after all snapshots that could have it were searched.
 //! * Every committed record becomes a row. One that fits no columns keeps its bytes, with the reason.
+//! * In a table of last values, a commit also deletes each earlier row of its keys.
 //! * The leader of a partition masks the records before the writer gets them (`requests::api::tables`).
 
 pub mod actor;
 mod catalog;
 mod columns;
+mod commit;
+mod connect;
+mod erasure;
 mod expiry;
 mod folder;
 mod iceberg;
+mod idle;
+mod last;
 mod mark;
 mod merge;
 mod naming;
+mod orders;
 mod reader;
+mod retention;
 mod rows;
+mod schemas;
+mod stored;
 mod table;
 pub mod testing;
 #[cfg(test)]

@@ -9,6 +9,25 @@ use serde::{Deserialize, Serialize};
 use vltava_protocol::tables::Count;
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset, PartitionId};
 
+/// The kind of a table, which is fixed when it begins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Kind {
+    /// A row for each record, without partitions, and with the types that release 0.3.0 gave its columns.
+    #[default]
+    Plain,
+    /// A row for each record, in the partition of the day on which the table got it.
+    Daily,
+    /// A row for each key.
+    Last,
+}
+
+impl Kind {
+    fn is_plain(&self) -> bool {
+        *self == Self::Plain
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Mark {
     /// The table's folder, which tells it from any other table of its name.
@@ -23,6 +42,17 @@ pub(crate) struct Mark {
     pub(crate) diverged: Count,
     /// The tags that are masked in all rows; none before the first row.
     pub(crate) masked: Option<BTreeSet<String>>,
+    #[serde(default, skip_serializing_if = "Kind::is_plain")]
+    pub(crate) kind: Kind,
+    /// The number of partitions with which it began. Later ones began empty, so all their offsets belong into it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) partitions: Option<PartitionId>,
+    /// For last values: a time as of which no row had an unread tombstone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) current_at: Option<Millis>,
+    /// For last values: the first reason why a row may be outdated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) stale: Option<String>,
 }
 
 impl Mark {
@@ -30,7 +60,7 @@ impl Mark {
     /// table, and a copy of the disks would take over the quiet tables by merely starting.
     pub(crate) fn has_news(&self, earlier: &Self) -> bool {
         let [now, before] = [self, earlier].map(|mark| {
-            let mut mark = mark.clone();
+            let mut mark = Self { partitions: None, current_at: None, ..mark.clone() };
             mark.positions.values_mut().for_each(|position| position.leader = 0);
             mark
         });

@@ -41,7 +41,13 @@ pub(crate) async fn table_of(
         return Err(format!("a later release has written the entry of {name}").into());
     }
     if let Some((name, entry)) = ids.find_map(|id| tables::of_topic(&image, id)) {
-        context.swap(name, Some(&entry), &Entry { topic_id, ..entry.clone() }).await?;
+        context
+            .swap(
+                name,
+                Some(&entry),
+                &Entry { topic_id, lacking: Default::default(), ..entry.clone() },
+            )
+            .await?;
         return Ok(name.to_owned());
     }
     let namespace = context.config.load().iceberg_namespace().to_owned();
@@ -51,6 +57,7 @@ pub(crate) async fn table_of(
         folder: format!("{}/{namespace}/{topic}/{}", catalog.lake.url, random_name()),
         is_external: catalog.remote.is_some(),
         metadata: None,
+        lacking: Default::default(),
         claimed: catalog.remote.as_ref().map(|_| 0),
     };
     let stem = format!("{namespace}.{}", identifier(topic));

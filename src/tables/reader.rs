@@ -19,6 +19,7 @@ use vltava_protocol::types::{
 };
 use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, PartitionData};
 use vltava_protocol::wire::messages::list_offsets::ListOffsetsRequest;
+use vltava_protocol::wire::records::split;
 use vltava_replicas::coordinator_runtime::peers::{Peer, Peers};
 use vltava_runtime::together::together;
 
@@ -47,6 +48,8 @@ pub(crate) struct Reader<'a> {
     /// The partitions that may have more records, the next one first.
     queue: VecDeque<Led>,
     empty_fetches: usize,
+    /// Whether compaction had removed any of the offsets that were read.
+    pub(crate) has_gaps: bool,
     /// The first reason why a partition is left out.
     pub(crate) failure: Option<String>,
 }
@@ -55,7 +58,8 @@ impl<'a> Reader<'a> {
     /// Asks the leaders for the ends.
     pub(crate) async fn begin(peers: &'a Peers, image: &Image, topic: &'a TopicImage) -> Self {
         let (ends, queue, empty_fetches, failure) = Default::default();
-        let mut reader = Self { peers, topic, ends, queue, empty_fetches, failure };
+        let mut reader =
+            Self { peers, topic, ends, queue, empty_fetches, has_gaps: false, failure };
         let mut by_leader: BTreeMap<NodeId, Vec<Led>> = BTreeMap::new();
         for (number, partition) in topic.partitions.iter() {
             let led = Led { number, leader: partition.leader, epoch: partition.leader_epoch };
@@ -252,7 +256,7 @@ impl<'a> Reader<'a> {
     }
 
     async fn take(
-        &self,
+        &mut self,
         led: Led,
         data: &PartitionData,
         mark: &mut Mark,
@@ -262,7 +266,9 @@ impl<'a> Reader<'a> {
         if data.error_code == ErrorCode::OffsetOutOfRange.code()
             && let Some(start) = self.start_of(led).await.filter(|start| Some(*start) > known)
         {
-            mark.missed.add(known.map_or(0, |offset| start - offset), now);
+            let is_added = mark.partitions.is_some_and(|count| led.number >= count);
+            mark.missed
+                .add(known.or(is_added.then_some(0)).map_or(0, |offset| start - offset), now);
             mark.positions.insert(
                 led.number,
                 Position { offset: start, leader: led.epoch, ..Position::default() },
@@ -281,8 +287,16 @@ impl<'a> Reader<'a> {
         if let Some(next) =
             gap::attached(data).map(|it| it.min(end)).filter(|it| *it > position.offset)
         {
+            self.has_gaps = true;
             // No record says in which epoch the gap ends.
             *position = Position { offset: next, epoch: None, ..*position };
+        }
+        let mut next = position.offset;
+        for batch in split(data.records.as_deref().unwrap_or_default()).map_while(Result::ok) {
+            let header = batch.header();
+            self.has_gaps |=
+                header.base_offset > next || header.records_count <= header.last_offset_delta;
+            next = header.last_offset() + 1;
         }
         let chunk = self.chunk(led, position.offset, data);
         Ok((position.offset < chunk.end()?.min(end)).then_some(chunk))

@@ -1,96 +1,104 @@
-//! One version of a table, and the commit that leads to the next.
-//!
-//! The writer's newest files are in one open manifest, which each commit writes again. A full one stays as it is. So a
-//! snapshot has few manifests, and none has to be merged.
+//! One version of a table, and the checks that it passes before a writer builds on it.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use crate::Result;
 use crate::catalog::{Catalog, Entries, UNKNOWN_COMMIT};
 use crate::columns::layout::Layout;
-use crate::folder::{Folder, data_files};
-use crate::iceberg::manifest::{self, ADDED, DELETED, DataFile, EXISTING, Listed, Manifest};
-use crate::iceberg::metadata::{Commit, Metadata, Properties, Snapshot};
-use crate::mark::Mark;
-use crate::rows::kafka_member;
+use crate::folder::Folder;
+use crate::iceberg::manifest::{DELETED, EXISTING, Listed, Manifest};
+use crate::iceberg::metadata::{Metadata, Properties, Spec};
+use crate::iceberg::schema::Field;
+use crate::mark::{Kind, Mark};
+use crate::rows::{WRITTEN, own_members};
+use crate::{Result, last};
 use vltava_protocol::json::{encode, has_all};
 use vltava_protocol::random::entropy;
 use vltava_protocol::tables::{Entry, sequence_in};
 use vltava_protocol::types::Millis;
 use vltava_schemas::framing::show_guid;
 
-/// The properties with the [`Mark`], and with the keys of the [`Layout`].
-const MARK: &str = "vltava.progress";
+/// The property with the [`Mark`]. Release 0.3.0 knows only the second, so it leaves the other kinds of tables alone.
+const MARK: &str = "vltava.state";
+const PLAIN_MARK: &str = "vltava.progress";
+/// The property with the keys of the [`Layout`].
 const KEYS: &str = "vltava.columns";
 /// The property that leaves all rewriting to another engine, whose commits would fail beside ours.
-const MERGES: &str = "vltava.merge.enabled";
+pub(crate) const MERGES: &str = "vltava.merge.enabled";
+pub(crate) const ENCRYPTION: &str = "encryption.key-id";
+pub(crate) const DAY_MS: Millis = 86_400_000;
 const FORMAT_VERSION: i32 = 2;
 const MANIFEST_FILES_MAX: usize = 128;
 
-/// The time of a commit.
-#[derive(Clone, Copy)]
-pub(crate) struct Moment {
-    pub(crate) now: Millis,
-    /// The time by which things expire; none while nothing may be deleted.
-    pub(crate) expiry: Option<Millis>,
-}
-
-/// The content of a commit.
-#[derive(Clone)]
-pub(crate) struct Change {
-    /// Iceberg's name for its kind.
-    pub(crate) operation: &'static str,
-    pub(crate) mark: Mark,
-    pub(crate) layout: Layout,
-    pub(crate) added: Option<DataFile>,
-    /// Files of the open manifest.
-    pub(crate) removed: Vec<DataFile>,
-    /// The ids of snapshots.
-    pub(crate) expired: Vec<i64>,
-}
-
 pub(crate) struct Table<'a, E> {
-    catalog: &'a Catalog<E>,
-    name: String,
+    pub(crate) catalog: &'a Catalog<E>,
+    pub(crate) name: String,
     pub(crate) entry: Entry,
     pub(crate) folder: Folder,
     pub(crate) metadata: Metadata,
     pub(crate) mark: Mark,
     pub(crate) layout: Layout,
+    /// The spec of the writer's files, which need not be the default.
+    pub(crate) spec: Spec,
+}
+
+/// Whether a writer has made this manifest. Those of other engines have fields that a copy would lose.
+pub(crate) fn is_own(manifest: &Manifest) -> bool {
+    sequence_in(&manifest.manifest_path).is_some()
 }
 
 impl<'a, E: Entries> Table<'a, E> {
-    /// Reads the table of an entry, after creating it if need be.
-    pub(crate) async fn open(catalog: &'a Catalog<E>, name: &str, now: Millis) -> Result<Self> {
-        let entry = || catalog.entries.get(name).ok_or("it was dropped");
-        if let reserved @ Entry { metadata: None, .. } = entry()? {
-            catalog.create(name, &reserved, &first_metadata(&reserved, now)?).await?;
+    /// Like [`Self::open`], after creating the table if its entry has only reserved the name.
+    pub(crate) async fn begin(
+        catalog: &'a Catalog<E>,
+        name: &str,
+        kind: Kind,
+        now: Millis,
+    ) -> Result<Self> {
+        if let Some(reserved @ Entry { metadata: None, .. }) = catalog.entries.get(name) {
+            catalog.create(name, &reserved, &first_metadata(&reserved, kind, now)?).await?;
         }
-        let entry = entry()?;
+        Self::open(catalog, name).await
+    }
+
+    /// Reads the table of an entry.
+    pub(crate) async fn open(catalog: &'a Catalog<E>, name: &str) -> Result<Self> {
+        let entry = catalog.settled_entry(name).await?;
         let metadata = catalog.load(name, &entry).await?;
-        let mark: Mark = property(&metadata, MARK)?;
-        check(&entry, &metadata, &mark)?;
+        let is_plain = metadata.properties.contains_key(PLAIN_MARK);
+        let mark: Mark = property(&metadata, if is_plain { PLAIN_MARK } else { MARK })?;
+        check_history(&entry, &metadata, &mark)?;
         let schema = metadata.schemas.iter().find(|it| it.schema_id == metadata.current_schema_id);
         let layout = Layout {
             schema: schema.ok_or("its metadata lacks the current schema")?.clone(),
             last_id: metadata.last_column_id,
             keys: property(&metadata, KEYS)?,
         };
-        let folder = catalog.folder(&entry);
-        Ok(Self { catalog, name: name.to_owned(), entry, folder, metadata, mark, layout })
+        let own = spec_of(&layout, mark.kind)?;
+        let spec = metadata.partition_specs.iter().find(|it| it.is_like(&own));
+        let spec = spec.ok_or("it no longer has the partition spec with which it began")?.clone();
+        let (name, folder) = (name.to_owned(), catalog.folder(&entry));
+        let table = Self { catalog, name, entry, folder, metadata, mark, layout, spec };
+        table.obstacle().map_or(Ok(table), |why| Err(why.into()))
     }
 
-    /// A commit that leaves all rows as they are.
-    pub(crate) fn no_change(&self) -> Change {
-        Change {
-            operation: "replace",
-            mark: self.mark.clone(),
-            layout: self.layout.clone(),
-            added: None,
-            removed: Vec::new(),
-            expired: Vec::new(),
+    /// A change by another engine that the writer's files would violate.
+    fn obstacle(&self) -> Option<String> {
+        let Metadata { format_version: version, location, properties, .. } = &self.metadata;
+        if *version != FORMAT_VERSION {
+            Some(format!("it has the format version {version}, and only 2 can be written"))
+        } else if let Some(name) = required(&self.layout.schema.fields) {
+            Some(format!("its column {name} is required, and a record may have no value for it"))
+        } else if properties.contains_key(ENCRYPTION) {
+            Some(format!("it has the property {ENCRYPTION}, and the writer cannot encrypt"))
+        } else if self.mark.kind != Kind::Plain && !self.folder.contains(&format!("{location}/")) {
+            Some(format!("its catalog has it at {location}, and not at {}", self.folder.url))
+        } else {
+            let mut needed = last::COLUMNS.iter().filter(|_| self.mark.kind == Kind::Last);
+            needed
+                .find(|path| self.layout.find(path).is_empty())
+                .map(|path| format!("its column {path} is gone"))
         }
     }
 
@@ -99,39 +107,43 @@ impl<'a, E: Entries> Table<'a, E> {
         let Some(current) = self.metadata.current() else { return Ok(Vec::new()) };
         let mut all = self.folder.manifests(current).await?;
         all.retain(|manifest| manifest.living() > 0);
+        if self.mark.kind == Kind::Last && !all.iter().all(is_own) {
+            let why = "another engine has changed the files of this table of last values";
+            return Err(format!(
+                "{why}: roll it back to the sequence number {}",
+                self.mark.sequence
+            )
+            .into());
+        }
         Ok(all)
     }
 
-    /// Takes the open manifest out of `manifests`, and returns its files.
-    pub(crate) async fn take_open(&self, manifests: &mut Vec<Manifest>) -> Result<Vec<Listed>> {
-        let is_open = |it: &Manifest| {
-            sequence_in(&it.manifest_path).is_some()
-                && it.living() < MANIFEST_FILES_MAX
-                && !self.metadata.is_off(MERGES)
-        };
-        let Some(at) = manifests.iter().position(is_open) else { return Ok(Vec::new()) };
-        let files = self.folder.files(&manifests.remove(at)).await?.into_iter();
-        let living = files.filter(|file| file.status != DELETED);
-        Ok(living.map(|file| Listed { status: EXISTING, ..file }).collect())
+    /// The partition of the rows that are written at this time.
+    pub(crate) fn day(&self, now: Millis) -> Option<i32> {
+        (self.mark.kind == Kind::Daily).then_some(now.div_euclid(DAY_MS) as i32)
     }
 
-    /// Commits a change of this version, and reads the table again. After a failure the commit may have happened.
-    pub(crate) async fn commit(&mut self, change: &Change, at: Moment) -> Result<()> {
-        let commit = self.prepare(change, at.now).await?;
-        self.catalog.commit(&self.name, &self.entry, &self.metadata, &commit).await?;
-        let next = Self::open(self.catalog, &self.name, at.now).await?;
-        if next.mark.folder != self.mark.folder
-            || next.mark.sequence < commit.snapshot.sequence_number
-        {
-            return Err("the catalog has accepted a commit, and does not show it".into());
-        }
-        let earlier = std::mem::replace(self, next).metadata.metadata_log;
-        if at.expiry.is_some() && !self.entry.is_external {
-            let urls = earlier.into_iter().map(|it| it.metadata_file);
-            // A file that stays is found by the next expiry, which also reports the reason.
-            let _ = self.folder.delete(urls.filter(|url| !self.has_metadata_file(url))).await;
-        }
-        Ok(())
+    /// The place of the manifest that takes new files with this content and this day.
+    pub(crate) fn open_among(
+        &self,
+        all: &[Manifest],
+        content: i32,
+        day: Option<i32>,
+    ) -> Option<usize> {
+        all.iter().position(|it| {
+            let has_room = it.living() < MANIFEST_FILES_MAX && !self.metadata.is_off(MERGES);
+            is_own(it)
+                && it.content == content
+                && it.days() == [day; 2]
+                && (has_room || self.mark.kind == Kind::Last)
+        })
+    }
+
+    /// The files of one of the writer's manifests that belong to the snapshot.
+    pub(crate) async fn files(&self, manifest: &Manifest) -> Result<Vec<Listed>> {
+        let living =
+            self.folder.files(manifest).await?.into_iter().filter(|it| it.status != DELETED);
+        Ok(living.map(|file| Listed { status: EXISTING, ..file }).collect())
     }
 
     pub(crate) fn has_metadata_file(&self, url: &str) -> bool {
@@ -139,69 +151,39 @@ impl<'a, E: Entries> Table<'a, E> {
         earlier.chain(&self.entry.metadata).any(|known| known == url)
     }
 
-    /// Writes the manifest and the list of the next snapshot.
-    async fn prepare(&self, change: &Change, now: Millis) -> Result<Commit> {
-        let snapshot_id = i128::from_be_bytes(entropy()) as i64 & i64::MAX;
-        let sequence = self.metadata.last_sequence_number.saturating_add(1);
-        let mut schema = change.layout.schema.clone();
-        let is_evolved = schema != self.layout.schema;
-        if is_evolved {
-            let ids = self.metadata.schemas.iter().map(|it| it.schema_id);
-            schema.schema_id = ids.fold(0, i32::max).saturating_add(1);
-        }
-        let mut manifests = self.manifests().await?;
-        if let Some(added) = &change.added {
-            let mut files = self.take_open(&mut manifests).await?;
-            for removed in &change.removed {
-                let file = files.iter_mut().find(|it| it.data_file.file_path == removed.file_path);
-                let file = file.ok_or("a file that was merged has left the table")?;
-                (file.status, file.snapshot_id) = (DELETED, Some(snapshot_id));
-            }
-            files.push(Listed {
-                status: ADDED,
-                snapshot_id: Some(snapshot_id),
-                sequence_number: Some(sequence),
-                file_sequence_number: Some(sequence),
-                data_file: added.clone(),
-            });
-            let url = self.folder.new_url(self.mark.sequence, ".avro");
-            let (open, bytes) = Manifest::write(url, (snapshot_id, sequence), &schema, &files)?;
-            self.folder.put(&open.manifest_path, bytes).await?;
-            manifests.insert(0, open);
-        }
-        let manifest_list = self.folder.new_url(self.mark.sequence, ".list.avro");
-        self.folder.put(&manifest_list, manifest::write_list(&manifests)?).await?;
-        let parent = self.metadata.current();
-        Ok(Commit {
-            snapshot: Snapshot {
-                snapshot_id,
-                parent_snapshot_id: parent.map(|it| it.snapshot_id),
-                sequence_number: sequence,
-                timestamp_ms: now.max(self.metadata.last_updated_ms),
-                manifest_list,
-                summary: summary(parent, change, &manifests),
-                schema_id: Some(schema.schema_id),
-            },
-            schema: is_evolved.then_some((schema, change.layout.last_id)),
-            properties: properties(&Mark { sequence, ..change.mark.clone() }, &change.layout),
-            expired: change.expired.clone(),
-        })
+    /// The number of rows, if that is known.
+    pub(crate) fn rows(&self) -> Option<i64> {
+        let Some(current) = self.metadata.current() else { return Some(0) };
+        let deleted =
+            current.figure("total-position-deletes").filter(|_| self.mark.kind == Kind::Last);
+        Some(current.figure("total-records")?.saturating_sub(deleted.unwrap_or(0)))
+    }
+}
+
+fn required(fields: &[Field]) -> Option<&str> {
+    fields
+        .iter()
+        .find_map(|it| if it.required { Some(&*it.name) } else { required(it.kind.fields()) })
+}
+
+fn spec_of(layout: &Layout, kind: Kind) -> Result<Spec> {
+    let is_written = |it: &&Field| {
+        layout.keys.get(&it.id).map_or(it.name == WRITTEN, |keys| keys.contains(WRITTEN))
+    };
+    match (kind, layout.schema.fields.iter().find(is_written)) {
+        (Kind::Daily, None) => Err(format!("its column {WRITTEN} is gone").into()),
+        (Kind::Daily, Some(column)) => Ok(Spec::by_days_of(Some(column.id))),
+        _ => Ok(Spec::by_days_of(None)),
     }
 }
 
 /// Refuses a table whose rows may not be those that its mark stands for.
-fn check(entry: &Entry, metadata: &Metadata, mark: &Mark) -> Result<()> {
+fn check_history(entry: &Entry, metadata: &Metadata, mark: &Mark) -> Result<()> {
     if mark.folder != entry.folder {
         return Err("another table has its name in the catalog".into());
     }
     if entry.claimed.is_some_and(|claimed| claimed < mark.sequence) {
         return Err(format!("the catalog {UNKNOWN_COMMIT}").into());
-    }
-    if metadata.format_version != FORMAT_VERSION {
-        let version = metadata.format_version;
-        return Err(
-            format!("it has the format version {version}, and only 2 can be written").into()
-        );
     }
     let history = metadata.history();
     let has_last_commit = match history.iter().find(|it| it.sequence_number <= mark.sequence) {
@@ -231,44 +213,25 @@ fn property<T: Serialize + DeserializeOwned>(metadata: &Metadata, name: &str) ->
     }
 }
 
-fn properties(mark: &Mark, layout: &Layout) -> Properties {
-    let both = [(MARK, json!(mark)), (KEYS, json!(layout.keys))];
+pub(crate) fn own_properties(mark: &Mark, layout: &Layout) -> Properties {
+    let name = if mark.kind == Kind::Plain { PLAIN_MARK } else { MARK };
+    let both = [(name, json!(mark)), (KEYS, json!(layout.keys))];
     both.map(|(name, value)| (name.to_owned(), value.to_string())).into()
 }
 
 /// A catalog gives the first columns ids of its own, so they get their keys only with the first rows.
-fn first_metadata(entry: &Entry, now: Millis) -> Result<Metadata> {
-    let (layout, _) = Layout::default().with(&[kafka_member()])?;
-    let mark = Mark { folder: entry.folder.clone(), ..Mark::default() };
+fn first_metadata(entry: &Entry, kind: Kind, now: Millis) -> Result<Metadata> {
+    let (layout, _) = Layout::default().with(&own_members(kind))?;
+    let mark = Mark { folder: entry.folder.clone(), kind, ..Mark::default() };
     Ok(Metadata {
         format_version: FORMAT_VERSION,
         table_uuid: show_guid(&entropy()),
         location: entry.folder.clone(),
         last_updated_ms: now,
         last_column_id: layout.last_id,
+        partition_specs: vec![spec_of(&layout, kind)?],
         schemas: vec![layout.schema],
-        properties: properties(&mark, &Layout::default()),
+        properties: own_properties(&mark, &Layout::default()),
         ..Metadata::default()
     })
-}
-
-fn summary(parent: Option<&Snapshot>, change: &Change, manifests: &[Manifest]) -> Properties {
-    let sum = |files: &[DataFile], of: fn(&DataFile) -> i64| files.iter().map(of).sum::<i64>();
-    let growth = |of| sum(change.added.as_slice(), of) - sum(&change.removed, of);
-    let total = |name, growth: i64| {
-        (name, parent.map_or(Some(0), |it| it.figure(name)).map(|it| it.saturating_add(growth)))
-    };
-    let figures = [
-        ("added-data-files", Some(change.added.is_some().into())),
-        ("added-records", change.added.as_ref().map(|it| it.record_count)),
-        ("total-data-files", Some(data_files(manifests))),
-        total("total-records", growth(|it| it.record_count)),
-        total("total-files-size", growth(|it| it.file_size_in_bytes)),
-        total("total-delete-files", 0),
-        total("total-position-deletes", 0),
-        total("total-equality-deletes", 0),
-    ];
-    let known =
-        figures.into_iter().filter_map(|(name, it)| Some((name.to_owned(), it?.to_string())));
-    known.chain([("operation".to_owned(), change.operation.to_owned())]).collect()
 }

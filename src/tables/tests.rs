@@ -9,10 +9,12 @@ use crate::Result;
 use crate::catalog::{Catalog, Entries};
 use crate::columns::layout::Layout;
 use crate::columns::plan::Plan;
+use crate::commit::{Change, Moment};
 use crate::iceberg::manifest::read_list;
-use crate::mark::Position;
+use crate::mark::{Kind, Position};
+use crate::retention::DAYS;
 use crate::rows::Rows;
-use crate::table::{Change, Moment, Table};
+use crate::table::{DAY_MS, Table};
 use crate::testing::read_table;
 use vltava_client::consumer::Chunk;
 use vltava_objects::lake::Lake;
@@ -59,6 +61,7 @@ impl Site {
             is_external: false,
             metadata: None,
             claimed: None,
+            lacking: Default::default(),
         };
         Self::of(Memory::new(Clock::System), entry)
     }
@@ -75,7 +78,7 @@ impl Site {
     }
 
     async fn open(&self) -> Open<'_> {
-        Table::open(&self.catalog, "t", self.now.get()).await.unwrap()
+        Table::begin(&self.catalog, "t", Kind::Daily, self.now.get()).await.unwrap()
     }
 
     /// Uploads a file with the next records.
@@ -87,12 +90,13 @@ impl Site {
             batch.append(self.now.get(), Some(b"key"), Some(offset.to_string().as_bytes()));
         }
         let chunk = Chunk::new(TopicPartition::new("t", 0), position.offset, batch.build());
-        let mut rows = Rows::new(table.layout.clone(), None);
+        let mut rows = Rows::new(table.layout.clone(), table.mark.kind, None, self.now.get());
         assert_eq!(rows.add(&chunk, Offset::MAX, position).unwrap(), None);
         let mut file = rows.file.unwrap();
         let mut upload = None;
         table.folder.upload(&mut upload, mark.sequence, &mut file).await.unwrap();
-        let added = Some(upload.unwrap().finish(file).await.unwrap());
+        let added =
+            vec![upload.unwrap().finish(file).await.unwrap().in_day(table.day(rows.written))];
         Change { operation: "append", mark, layout: rows.layout, added, ..table.no_change() }
     }
 
@@ -189,7 +193,7 @@ async fn a_copy_of_the_cluster_leaves_a_table_alone_that_has_gone_on() {
     let copy = Site::of(site.memory.clone(), table.entry.clone());
     for turns in [1, 10] {
         site.turns(&mut table, turns, HOUR).await;
-        let refusal = Table::open(&copy.catalog, "t", 0).await.err().unwrap().to_string();
+        let refusal = Table::open(&copy.catalog, "t").await.err().unwrap().to_string();
         assert!(refusal.ends_with(table.entry.metadata.as_ref().unwrap()), "{refusal}");
     }
 }
@@ -243,6 +247,72 @@ async fn a_full_manifest_stays_and_a_new_one_begins() {
     site.assert_has(137).await;
 }
 
+/// `TABLE_DAYS=365` takes a year.
+#[tokio::test]
+async fn old_days_share_manifests_and_their_files_go_after_the_retention() {
+    const TURNS: usize = 3;
+    let days = std::env::var("TABLE_DAYS").map_or(20, |it| it.parse().unwrap());
+    let site = Site::new();
+    let mut table = site.open().await;
+    for _ in 0..days {
+        site.now.set((site.now.get() / DAY_MS + 1) * DAY_MS);
+        site.turns(&mut table, TURNS, HOUR).await;
+    }
+    site.assert_has(days * TURNS).await;
+    assert!(table.manifests().await.unwrap().len() <= 7 * (days.ilog(8) as usize + 1));
+    let change =
+        Change { properties: [(DAYS.to_owned(), "9".to_owned())].into(), ..table.no_change() };
+    table.commit(&change, site.moment()).await.unwrap();
+    table.drop_old_days(Moment { expiry: None, ..site.moment() }).await.unwrap();
+    site.assert_has(days * TURNS).await;
+    table.drop_old_days(site.moment()).await.unwrap();
+    while let Some(due) = table.expiry_due(HOUR) {
+        site.now.set(due.max(site.now.get()));
+        table.expire(HOUR, site.moment()).await.unwrap();
+    }
+    let rows = read_table(&site.catalog.lake, &table.entry).await.unwrap();
+    assert_eq!(rows[0].1, ((days - 10) * TURNS) as Offset * RECORDS);
+    assert_eq!(
+        (site.keys("/data/").len(), rows.len()),
+        (10 * TURNS, 10 * TURNS * RECORDS as usize)
+    );
+}
+
+/// The columns of the fields of the last of these versions of a message, which numbers them by their position.
+fn columns_after(message: &str, versions: &[&str], is_of_0_3_0: bool) -> String {
+    let (mut layout, mut sources) = (Layout::default(), Default::default());
+    for names in versions {
+        let fields = (1..).zip(names.split(' ')).map(|(at, name)| format!("string {name} = {at};"));
+        let text =
+            format!("syntax = \"proto3\"; message {message} {{ {} }}", String::from_iter(fields));
+        let schema = Schema::parse(Format::Protobuf, &text, &[], Strictness::Lenient).unwrap();
+        let Shape::Struct(members) = schema.decoding(&[0], true).unwrap().shape else {
+            panic!("a struct")
+        };
+        layout
+            .keys
+            .values_mut()
+            .for_each(|keys| keys.retain(|it| !is_of_0_3_0 || !it.contains('.')));
+        (layout, sources) = layout.with(&members).unwrap();
+    }
+    let used = layout.schema.fields.iter().filter_map(|it| Some((sources.get(&it.id)?, &*it.name)));
+    Vec::from_iter(BTreeSet::from_iter(used).into_iter().map(|it| it.1)).join(" ")
+}
+
+#[test]
+fn a_number_of_protobuf_finds_only_a_field_that_was_renamed() {
+    for is_old in [false, true] {
+        assert_eq!(
+            columns_after("M", &["name phone email", "name email fax"], is_old),
+            "name email fax"
+        );
+        assert_eq!(columns_after("M", &["name phone", "name", "name fax"], is_old), "name fax");
+        assert_eq!(columns_after("Value", &["name phone", "name fax"], is_old), "name fax");
+        assert_eq!(columns_after("M", &["name phone", "name mobile"], is_old), "name phone");
+        assert_eq!(columns_after("M", &["ID id", "ID id"], is_old), "ID_2 id");
+    }
+}
+
 #[test]
 fn a_position_goes_back_to_where_the_log_has_other_records() {
     let after = |epoch, end| {
@@ -280,9 +350,9 @@ fn few_bytes_cannot_ask_for_endless_columns_or_nulls() {
             );
             format!(r#"{{"type": "record", "name": "R{n}", "fields": [{fields}]}}"#)
         });
-    assert!(parse(&doubled).shape(&[]).is_err());
+    assert!(parse(&doubled).decoding(&[], true).is_err());
     let nulls = parse(r#"{"type": "array", "items": "null"}"#);
-    assert!(nulls.cell(&[], &nulls.shape(&[]).unwrap(), b"\xfe\xff\xff\xff\x0f\x00").is_err());
+    assert!(nulls.cell(&nulls.decoding(&[], true).unwrap(), b"\xfe\xff\xff\xff\x0f\x00").is_err());
     let wide = (0..100).map(|n| Member::named(&n.to_string(), Shape::Json)).collect();
     let list = Member::named("list", Shape::List(Shape::Struct(wide).into()));
     let (layout, sources) = Layout::default().with(&[list]).unwrap();

@@ -7,34 +7,40 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use crate::actor::Shared;
 use crate::actor::compute;
 use crate::catalog::Entries;
 use crate::columns::layout::Layout;
-use crate::mark::Mark;
+use crate::commit::{Change, Moment};
+use crate::mark::{Kind, Mark};
+use crate::orders::{Job, pause};
 use crate::reader::Reader;
-use crate::rows::{Rows, Schemas, Stop};
-use crate::table::{Change, Moment, Table};
+use crate::retention::{COLLECTS, DAYS};
+use crate::rows::{Rows, Stop};
+use crate::schemas::Registry;
+use crate::table::{DAY_MS, Table};
 use crate::{Result, naming};
+use vltava_config::LogConfig;
 use vltava_metadata::tables::{self, Mode};
 use vltava_metadata::topics::TopicImage;
 use vltava_metadata::{Image, mirrors};
 use vltava_protocol::backoff::Backoff;
 use vltava_protocol::mirrors::link::SCHEMAS;
 use vltava_protocol::mirrors::state::Phase;
-use vltava_protocol::tables::Writing;
+use vltava_protocol::tables::{Task, Writing};
 use vltava_protocol::types::{Millis, Offset, PartitionId, TopicId};
 use vltava_registry::Progress;
 use vltava_requests::api::context::Context;
+use vltava_requests::api::masks::strategies;
 use vltava_runtime::faults::is_planted;
 
 /// The longest time for which a turn reads, while other tables may wait for its buffer.
 const READING_MAX: Duration = Duration::from_secs(10);
 /// How long records wait for a schema that a mirror or an import may bring.
 const SCHEMA_WAIT: Duration = Duration::from_secs(300);
-const BACKOFF: Backoff = Backoff::new(100, 30_000);
+pub(crate) const BACKOFF: Backoff = Backoff::new(100, 30_000);
 /// A failure is reported once it has lasted so long. Leaders change, and commits meet those of other engines.
 const FAILING_MIN: Duration = Duration::from_secs(5);
 
@@ -57,6 +63,11 @@ struct Writer {
     settled: Ends,
     /// The partitions whose logs were found to have the history that the table has.
     verified: BTreeSet<PartitionId>,
+    /// The start of the last turn that has read all.
+    current_at: Option<Millis>,
+    /// Whether an order is waiting. An erasure would have to search merged files again.
+    has_order: bool,
+    job: Job,
     report: Writing,
 }
 
@@ -70,6 +81,8 @@ pub(crate) async fn run(shared: Rc<Shared>, topic_id: TopicId) {
     loop {
         writer.publish(context);
         let began = Instant::now();
+        let order = context.tables.orders.open().remove(&writer.name);
+        writer.has_order = order.is_some();
         let failure = writer.turn(&shared).await.err().map(|it| it.to_string());
         failing_since = failure.as_ref().and(failing_since.or(Some(began)));
         let lasting =
@@ -79,6 +92,22 @@ pub(crate) async fn run(shared: Rc<Shared>, topic_id: TopicId) {
         }
         writer.report.failure = lasting;
         writer.publish(context);
+        match (order, &writer.report.failure) {
+            (Some(order), _)
+                if !matches!(order.task, Task::Erase { .. })
+                    || failing_since.is_none() && !writer.has_more =>
+            {
+                writer.job.advance(&shared, &writer.name, &order).await;
+                writer.known = None;
+                continue;
+            }
+            (Some(order), Some(why)) => {
+                let why = format!("the table must first catch up, or have iceberg.mode=off: {why}");
+                context.tables.orders.end(&writer.name, &order, Some(Err(why)));
+            }
+            (Some(_), None) => {}
+            (None, _) => writer.job = Job::default(),
+        }
         let interval = Duration::from_millis(
             context.config.load().iceberg_commit_interval_ms().unsigned_abs().into(),
         );
@@ -89,18 +118,18 @@ pub(crate) async fn run(shared: Rc<Shared>, topic_id: TopicId) {
             sleep(backoff.next_delay().min(interval.max(FAILING_MIN / 2))).await;
         } else {
             backoff.reset();
-            sleep_until(began + interval).await;
+            pause(context, began + interval, |name| name == writer.name).await;
         }
     }
 }
 
-fn moment(context: &Context) -> Moment {
+pub(crate) fn moment(context: &Context) -> Moment {
     let deletions = context.partitions.deletions();
     let now = deletions.times(&context.clock).map_or(context.clock.now(), |(_, agreed)| agreed);
     Moment { now, expiry: deletions.expiry_time(&context.clock) }
 }
 
-fn retention_ms(context: &Context) -> Millis {
+pub(crate) fn retention_ms(context: &Context) -> Millis {
     context.config.load().iceberg_snapshot_retention_ms()
 }
 
@@ -129,8 +158,18 @@ impl Writer {
             self.name = naming::table_of(&shared.catalog, &topic.name, topic.id).await?;
         }
         let mut outcome = Ok(());
+        let is_last = tables::mode(&image, &topic.name) == Some(Mode::Last);
+        let is_of_kind = |mark: &Mark| is_last == (mark.kind == Kind::Last);
+        self.known.take_if(|(mark, _)| !is_of_kind(mark));
         if !self.is_at_rest(context, &reader) {
-            let mut table = Table::open(&shared.catalog, &self.name, moment(context).now).await?;
+            let kind = if is_last { Kind::Last } else { Kind::Daily };
+            let mut table =
+                Table::begin(&shared.catalog, &self.name, kind, moment(context).now).await?;
+            if !is_of_kind(&table.mark) {
+                return Err(
+                    "a table cannot change to or from iceberg.mode=last: begin again".into()
+                );
+            }
             if table.entry.topic_id != topic.id {
                 return Err("the table has passed to another topic".into());
             }
@@ -148,7 +187,7 @@ impl Writer {
             self.note(context, &table, &reader);
         }
         if !self.has_more && reader.failure.is_none() {
-            self.report.current_at = began;
+            (self.report.current_at, self.current_at) = (began, Some(began));
         }
         reader.failure.map_or(outcome, |why| Err(why.into()))
     }
@@ -167,9 +206,16 @@ impl Writer {
 
     fn note(&mut self, context: &Context, table: &Open<'_>, reader: &Reader<'_>) {
         let mark = &table.mark;
-        self.known = Some((mark.clone(), table.expiry_due(retention_ms(context))));
+        let midnight = table
+            .metadata
+            .properties
+            .get(DAYS)
+            .map(|_| (moment(context).now / DAY_MS + 1) * DAY_MS);
+        let due = table.expiry_due(retention_ms(context)).into_iter().chain(midnight).min();
+        self.known = Some((mark.clone(), due));
         self.report = Writing {
-            rows: table.metadata.current().map_or(Some(0), |it| it.figure("total-records")),
+            rows: table.rows(),
+            stale: mark.stale.clone(),
             lag: Some(reader.lag(mark)),
             rejected: mark.rejected,
             missed: mark.missed,
@@ -217,12 +263,18 @@ impl Writer {
     ) -> Result<Change> {
         let context = shared.context();
         let schemas = match tables::mode(image, &topic.name).ok_or("iceberg.mode is off")? {
-            Mode::Schema => Some(self.schemas(context, image, topic).await?),
+            Mode::Schema | Mode::Last => Some(registry(context, image, topic).await?),
             Mode::Bytes => None,
         };
         let _buffer = shared.buffers.acquire().await?;
-        let mut rows = Rows::new(table.layout.clone(), schemas);
         let mut mark = table.mark.clone();
+        let known = mark.positions.keys().last().map(|last| last + 1);
+        mark.partitions.get_or_insert(known.unwrap_or(topic.partitions.len() as PartitionId));
+        if let Some((_, ends)) = self.waiting.take_if(|(since, _)| since.elapsed() >= SCHEMA_WAIT) {
+            self.settled = ends;
+        }
+        let mut rows = Rows::new(table.layout.clone(), mark.kind, schemas, moment(context).now);
+        rows.settled = self.settled.clone();
         reader.verify(&mut mark, &mut self.verified, context.clock.now()).await;
         let deadline = Instant::now() + READING_MAX;
         let mut upload = None;
@@ -232,11 +284,8 @@ impl Writer {
                 let end = reader.ends[&partition];
                 let stop;
                 (stop, rows, mark) = compute(move || {
-                    (
-                        rows.add(&chunk, end, mark.positions.entry(partition).or_default()),
-                        rows,
-                        mark,
-                    )
+                    let position = mark.positions.entry(partition).or_default();
+                    (rows.add(&chunk, end, position), rows, mark)
                 })
                 .await?;
                 if let Some(file) = &mut rows.file {
@@ -253,59 +302,84 @@ impl Writer {
             }
         }
         mark.rejected.add(rows.rejected, context.clock.now());
-        let mut added = None;
+        let mut added = Vec::new();
         if let Some((upload, file)) = upload.zip(rows.file) {
-            added = Some(upload.finish(file).await?);
+            added.push(upload.finish(file).await?.in_day(table.day(rows.written)));
             let masked =
                 &masked_tags(image, &topic.name) & &masked_tags(&context.image(), &topic.name);
             mark.masked = Some(mark.masked.as_ref().unwrap_or(&masked) & &masked);
         }
-        Ok(Change { operation: "append", mark, layout: rows.layout, added, ..table.no_change() })
+        let mut change =
+            Change { operation: "append", mark, layout: rows.layout, added, ..Change::default() };
+        if table.mark.kind == Kind::Last {
+            self.check_tombstones(context, &topic.name, reader, &mut change.mark, rows.written);
+            table.delete_replaced(rows.keys, &mut change).await?;
+        }
+        Ok(change)
     }
 
-    async fn schemas(
-        &mut self,
+    /// Notes if a table of last values may have missed the end of a row, which no later record need mend.
+    fn check_tombstones(
+        &self,
         context: &Context,
-        image: &Image,
-        topic: &TopicImage,
-    ) -> Result<Schemas> {
-        let loaded = context.schemas.latest().await;
-        let loaded = loaded.ok_or("this broker cannot catch up with the schemas topic")?;
-        if let Some((_, ends)) = self.waiting.take_if(|(since, _)| since.elapsed() >= SCHEMA_WAIT) {
-            self.settled = ends;
+        topic: &str,
+        reader: &Reader<'_>,
+        mark: &mut Mark,
+        began: Millis,
+    ) {
+        let settings = context.image().configs.topic(topic).cloned().unwrap_or_default();
+        let kept_ms = LogConfig::lenient(&context.config.load(), &settings).delete_retention_ms;
+        let current_at = mark.current_at.max(self.current_at).unwrap_or(began);
+        if mark.missed.total > 0 || mark.diverged.total > 0 {
+            mark.stale.get_or_insert_with(|| {
+                "it has missed records, or the topic has lost some".to_owned()
+            });
+        } else if reader.has_gaps && context.clock.now() - current_at > kept_ms {
+            mark.stale.get_or_insert_with(|| {
+                "it was behind for longer than delete.retention.ms".to_owned()
+            });
         }
-        let source = mirrors::mirror_of(image, topic.id).map(|mirror| {
-            let progress = match mirrors::link(image, &mirror.link) {
-                _ if mirror.phase == Phase::Stopped => Progress::Stopped,
-                Some(link) if link.is_on(SCHEMAS) => Progress::Syncing,
-                _ => Progress::Unsynced,
-            };
-            (mirror.registry(), progress)
-        });
-        let stop =
-            |number| mirrors::stored(image, topic.id, number).stop.map_or(0, |it| it.at.offset);
-        let stopped =
-            topic.partitions.iter().filter(|_| matches!(source, Some((_, Progress::Stopped))));
-        Ok(Schemas {
-            state: loaded.state.clone(),
-            is_guarded: context.authorizer.is_some(),
-            stops: stopped.map(|(number, _)| (number, stop(number))).collect(),
-            source,
-            settled: self.settled.clone(),
-        })
+        mark.current_at =
+            Some(if reader.is_done(mark) && reader.failure.is_none() { began } else { current_at });
     }
 
     async fn keep_up(&mut self, shared: &Shared, table: &mut Open<'_>) -> Result<()> {
         let context = shared.context();
         // An expiry may have ended before its deletions.
         let is_unswept = std::mem::replace(&mut self.is_upkeep_due, true);
-        let merged =
-            table.merge(&shared.buffers, &mut self.report.damaged, || moment(context)).await;
-        if is_unswept && moment(context).expiry.is_some() && !table.metadata.is_off("gc.enabled") {
+        let mut merged = table.drop_old_days(moment(context)).await;
+        if !self.has_order {
+            merged = merged.and(
+                table.merge(&shared.buffers, &mut self.report.damaged, || moment(context)).await,
+            );
+        }
+        if is_unswept && moment(context).expiry.is_some() && !table.metadata.is_off(COLLECTS) {
             table.sweep().await?;
         }
         merged.and(table.expire(retention_ms(context), moment(context)).await)?;
         self.is_upkeep_due = false;
         Ok(())
     }
+}
+
+async fn registry(context: &Context, image: &Image, topic: &TopicImage) -> Result<Registry> {
+    let loaded = context.schemas.latest().await;
+    let loaded = loaded.ok_or("this broker cannot catch up with the schemas topic")?;
+    let source = mirrors::mirror_of(image, topic.id).map(|mirror| {
+        let progress = match mirrors::link(image, &mirror.link) {
+            _ if mirror.phase == Phase::Stopped => Progress::Stopped,
+            Some(link) if link.is_on(SCHEMAS) => Progress::Syncing,
+            _ => Progress::Unsynced,
+        };
+        (mirror.registry(), progress)
+    });
+    let stop = |number| mirrors::stored(image, topic.id, number).stop.map_or(0, |it| it.at.offset);
+    let stopped =
+        topic.partitions.iter().filter(|_| matches!(source, Some((_, Progress::Stopped))));
+    Ok(Registry {
+        state: loaded.state.clone(),
+        strategies: strategies(image.configs.topic(&topic.name).ok_or("iceberg.mode is off")?),
+        stops: stopped.map(|(number, _)| (number, stop(number))).collect(),
+        source,
+    })
 }

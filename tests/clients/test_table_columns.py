@@ -1,57 +1,36 @@
 """The columns of Iceberg tables. TABLE_SEEDS sets the number of random histories for each format."""
 
-import io
-import json
 import os
+import random
 import struct
 from collections.abc import Iterator
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from pathlib import Path
 from typing import Any
 
-import fastavro
 import pyarrow.parquet
 import pytest
-from confluent_kafka import Producer
 
-from support.lake import Readers, in_order, status, until_problem
+from support.dev_lake import Dev
+from support.lake import in_order, status, until_problem
+from support.node import until
 from support.random_schemas import Avro, Format, Json, Protobuf, without_nulls
-from support.web import RegistryNode
-
-
-class Dev(RegistryNode):
-    """`vltava dev`, which needs no setting for tables."""
-
-    readers: Readers
-    producer: Producer
-
-    def register(self, topic: str, schema: Any, kind: str = "AVRO") -> bytes:
-        """Gives the prefix of the schema's records."""
-        body = {"schema": schema if isinstance(schema, str) else json.dumps(schema), "schemaType": kind}
-        return struct.pack(">bi", 0, self.web.ok("POST", f"/subjects/{topic}-value/versions", body)["id"])
-
-    def put(self, topic: str, *values: bytes | None, **more: Any) -> None:
-        for value in values:
-            self.producer.produce(topic, value, **more)
-        assert self.producer.flush(60) == 0
-
-    def avro(self, topic: str, fields: dict[str, Any], **record: Any) -> bytes:
-        schema = {"type": "record", "name": "R", "fields": [{"name": key, "type": it} for key, it in fields.items()]}
-        fastavro.schemaless_writer(out := io.BytesIO(), schema, record)
-        return self.register(topic, schema) + out.getvalue()
+from support.web import tool
 
 
 @pytest.fixture(scope="module")
 def dev(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Dev]:
     node = Dev(str(tmp_path_factory.mktemp("tables") / "my data"), "iceberg.commit.interval.ms=100").start()
     try:
-        node.readers = Readers(f"{node.web.url}/iceberg")
-        node.producer = Producer({"bootstrap.servers": node.address, "enable.idempotence": True})
         yield node
     finally:
         node.end()
 
 
 def values(rows: list[dict[str, Any]]) -> list[Any]:
-    return [without_nulls(row | {"_kafka": row["_kafka"]["error"]}) for row in in_order(rows)]
+    times = dict.fromkeys(["_timestamp", "_written"])
+    return [without_nulls(row | times | {"_kafka": row["_kafka"]["error"]}) for row in in_order(rows)]
 
 
 def is_merged(table: Any) -> bool:
@@ -128,3 +107,74 @@ def test_values_without_a_fixed_shape_become_json(dev: Dev) -> None:
     text += " message M { google.protobuf.Int32Value count = 1; M next = 2; First empty = 3; optional bool no = 4; }"
     dev.put("known", dev.register("known", text, "PROTOBUF") + b"\2\2" + b"\x0a\0\x12\4\x0a\2\x08\7\x1a\0")
     assert values(dev.readers.until_rows("known", 1)) == [{"count": 0, "next": '{"count":7}', "empty": "{}"}]
+
+
+def test_a_row_has_real_types_and_names_its_schema_or_keeps_its_bytes(dev: Dev) -> None:
+    dev.web.create("typed", configs={"iceberg.mode": "schema"})
+    born = {"type": "int", "connect.name": "io.debezium.time.Date"}
+    fields = {"born": born, "price": {"type": "bytes", "logicalType": "decimal", "precision": 64, "scale": 2}}
+    good, endless = (dev.avro("typed", fields, born=day, price=Decimal("19.99")) for day in (1, 2**31 - 1))
+    key = dev.web.ok("POST", "/subjects/typed-key/versions", {"schema": '"long"'})["id"]
+    strangers = dev.avro("another", {"page": "string"}, page="a")
+    dev.put("typed", good, endless, strangers, key=struct.pack(">bib", 0, key, 14))
+    rows = dev.readers.until_rows("typed", 3)
+    assert values(rows)[0] == {"_key": 7, "born": date(1970, 1, 2), "price": Decimal("19.99")}
+    assert rows[0]["_kafka"]["schema"] == {"id": int.from_bytes(good[:5]), "name": "R"}
+    assert [row["_kafka"]["raw"] for row in rows] == [None, endless, strangers] and "page" not in rows[2]
+
+
+def test_plain_json_is_a_text_until_its_topic_has_a_schema(dev: Dev) -> None:
+    dev.web.create("plain", configs={"iceberg.mode": "schema"})
+    record = '{"at":"2026-01-01T01:00:00.000000001+01:00"}'
+    dev.put("plain", record.encode())
+    dev.readers.until_rows("plain", 1)
+    dev.register("plain", {"properties": {"at": {"type": "string", "format": "date-time"}}}, "JSON")
+    dev.put("plain", record.encode())
+    assert values(dev.readers.until_rows("plain", 2)) == [{"value": record}, {"at": datetime(2026, 1, 1, tzinfo=UTC)}]
+
+
+def test_last_values_equal_a_dictionary_through_merges(dev: Dev) -> None:
+    dev.web.create("latest", 2, configs={"iceberg.mode": "last"})
+    chance, wanted = random.Random(1), dict[bytes, int]()
+
+    def found(rows: list[dict[str, Any]]) -> list[Any]:
+        return sorted((row["_kafka"]["key"], row["count"]) for row in rows)
+
+    prefix = dev.register("latest", {"properties": {"count": {"type": "integer"}}}, "JSON")
+    for turn in range(12):
+        for key in (b"%d" % chance.randrange(300) for _ in range(40)):
+            wanted[key] = turn
+            if chance.random() < 0.2:
+                del wanted[key]
+            dev.producer.produce("latest", prefix + b'{"count":%d}' % turn if key in wanted else None, key)
+        dev.put("latest")
+        dev.readers.until_table("latest", 1)
+        until("the table is equal", lambda: found(dev.readers.rows("latest")) == sorted(wanted.items()))
+    assert found(dev.readers.sql("FROM lake.kafka.latest")) == sorted(wanted.items())
+    until("its rows are counted", lambda: status(dev.address, "latest")["writer"]["rows"] == len(wanted))
+    assert is_merged(dev.readers.table("latest")) and not status(dev.address, "latest")["problems"]
+    assert "must stay" in str(tool("topics", "-b", dev.address, "--alter", "--topic=latest", "--partitions=3"))
+    for partition in 0, 1:
+        dev.put("latest", prefix + b"{}", key=b"moved", partition=partition)
+    until_problem(dev.address, "a key is in two partitions")
+
+
+@pytest.mark.parametrize("mode", ["schema", "last"])
+def test_an_erasure_leaves_no_file_with_the_value_also_after_the_topic(dev: Dev, mode: str, tmp_path: Path) -> None:
+    (values_file := tmp_path / "values").write_text("ann@example.org\r\n", "utf-16")
+    url = dev.web.create(name := f"erased_{mode}", configs={"iceberg.mode": mode})
+    fields = {"email": "string", "notes": {"type": "array", "items": "string"}}
+    for turn in range(3):
+        for who, notes in ("ann", ["a", "b"]), ("bob", []), ("cid", ["c", "ask ann@example.org"]), ("dan", ["d"]):
+            dev.producer.produce(name, dev.avro(name, fields, email=f"{who}@example.org", notes=notes), f"{who}{turn}")
+        dev.put(name)
+        before = dev.readers.until_rows(name, 4 * turn + 4)
+    erase = ("--erase", f"kafka.{name}", "--values", values_file)
+    assert "no column mail" in dev.tables(*erase, "--column=mail", "--execute")
+    assert "would erase 3 rows" in dev.tables(*erase, "--column=email") and dev.readers.rows(name) == before
+    told = dev.tables(*erase, "--column=email", "--execute")
+    assert "Erased 3 rows" in told and "whose column notes contains one" in told
+    dev.web.ok("DELETE", url)
+    assert "Erased 3 rows" in dev.tables(*erase, "--column=notes", "--containing", "--execute")
+    assert dev.readers.rows(name) == [row for row in before if "ann@" not in str(row)]
+    assert "bob@" in (left := dev.unpacked(name)) and "ann@" not in left

@@ -7,6 +7,8 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from botocore.auth import SigV4Auth
+from botocore.credentials import Credentials
 from pyiceberg.exceptions import ForbiddenError, NoSuchTableError, UnauthorizedError
 from pyiceberg.table import StaticTable
 from pyiceberg.types import UUIDType
@@ -133,7 +135,7 @@ def test_the_catalog_has_the_logins_and_the_acls_of_the_cluster(site: Lake) -> N
     with pytest.raises(Refused):
         site.run_as("ann", "tables", "--drop", "kafka.wages", "--execute")
     site.begin("prying", person(site.add_schema("wages-value", PERSON), 0), mode="schema")
-    assert list(site.readers().until_rows("prying", 1)[0]) == ["_kafka"]
+    assert list(site.readers().until_rows("prying", 1)[0]) == ["_kafka", "_timestamp", "_written"]
 
 
 def test_deletions_that_overtake_the_writer_and_a_later_key_are_reported(site: Lake) -> None:
@@ -289,6 +291,53 @@ def test_another_engine_may_change_a_table_and_a_rollback_stops_the_writer(tmp_p
             until_problem(site.address, "the catalog no longer has it")
             site.begin("renamed", b"new")
             assert len(readers.until_rows("renamed_2", 1)) == len(readers.rows("renamed"))
+
+
+def test_a_table_moves_to_another_catalog_with_its_properties_and_goes_on(site: Lake, catalog: str) -> None:
+    site.begin("moving", b"a")
+    site.until_has_values("moving", b"a")
+    site.run("tables", "--alter=kafka.moving", "--set=vltava.retention.days=30", "--execute")
+    for wrong, why in ("vltava.state=x", "no property"), ("history.expire.max-snapshot-age-ms=1d", "whole number"):
+        with pytest.raises(Refused, match=why):
+            site.run("tables", "--alter=kafka.moving", "--set", wrong, "--execute")
+    site.stop()
+    site.servers[1].settings["iceberg.catalog.uri"] = catalog
+    site.servers[1].configure()
+    site.start().put("moving", [b"b"])
+    site.until_has_values("moving", b"a", b"b")
+    for _ in range(2):
+        assert "is in the catalog" in site.run("tables", "--move=kafka.moving", "--execute")
+    site.put("moving", [b"c"])
+    assert [row["value"] for row in Readers(catalog).until_rows("moving", 3)] == [b"a", b"b", b"c"]
+    assert Readers(catalog).table("moving").properties["vltava.retention.days"] == "30"
+    assert site.readers().catalog.list_tables("kafka") == []
+
+
+def test_requests_have_amazons_signature(tmp_path: Path, catalog: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    keys = {"AWS_ACCESS_KEY_ID": "AKIDEXAMPLE", "AWS_SECRET_ACCESS_KEY": "a/b+c", "AWS_SESSION_TOKEN": "d/e+f="}
+    for name, value in (keys | {"AWS_REGION": "eu-west-1"}).items():
+        monkeypatch.setenv(name, value)
+    with Proxy(catalog) as proxy:
+        proxy.signer = SigV4Auth(Credentials(*keys.values()), "s3", "eu-west-1")
+        settings = {"uri": proxy.url, "signing.name": "glue", "warehouse": "123456789012:a/b-c_d.e"}
+        with Lake(tmp_path / "site", **{f"iceberg.catalog.{key}": it for key, it in settings.items()}) as site:
+            site.begin("signed", b"a")
+            until_problem(site.address, "the signature is wrong")
+            proxy.signer = SigV4Auth(Credentials(*keys.values()), "glue", "eu-west-1")
+            assert Readers(catalog).until_rows("signed", 1)[0]["value"] == b"a"
+
+
+def test_a_table_says_what_it_lacks_of_a_deleted_topic(tmp_path: Path) -> None:
+    with Lake(tmp_path / "site", **{"iceberg.commit.interval.ms": 3_600_000}) as site:
+        site.begin("job", b"a", mode="off")
+        site.set("job", "iceberg.mode=bytes")
+        site.until_has_values("job", b"a")
+        site.put("job", [b"b", b"c"])
+        site.run("topics", "--delete", "--topic", "job")
+        until_problem(site.address, "lacks the last 2 offsets")
+        site.run("undo", "job", "--execute")
+        site.until_has_values("job", b"a", b"b", b"c")
+        assert not status(site.address, "job")["problems"]
 
 
 @pytest.mark.skipif(not hasattr(os, "SCHED_BATCH"), reason="only Linux schedules single threads")

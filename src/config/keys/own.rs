@@ -108,6 +108,8 @@ pub static OWN: &[Key] = keys! {
         "The URL that gives tokens for iceberg.catalog.credential. Empty: that of the catalog itself.";
     "iceberg.catalog.scope": String = "catalog", Any, Low, ReadOnly,
         "The scope of the tokens for iceberg.catalog.credential.";
+    "iceberg.catalog.signing.name": String = "", Any, Low, ReadOnly,
+        "The service for which requests to iceberg.catalog.uri are signed with the credentials for S3, such as glue.";
     "iceberg.catalog.token": Password = null, Any, Low, ReadOnly,
         "A fixed bearer token for iceberg.catalog.uri.";
     "iceberg.catalog.truststore.location": String = "", Any, Low, ReadOnly,

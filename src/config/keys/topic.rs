@@ -56,9 +56,9 @@ pub static TOPIC: &[Key] = keys! {
         "Time after which the log is synced to disk. Unsynced messages may be lost in a power failure.";
     "follower.replication.throttled.replicas": List = "", Throttled, Medium, ClusterWide,
         "Replicas whose followers are throttled, as partition:broker entries, or *.";
-    "iceberg.mode": String = "off", OneOf(&["off", "bytes", "schema"]), Internal, ClusterWide, [Own],
+    "iceberg.mode": String = "off", OneOf(&["off", "bytes", "schema", "last"]), Internal, ClusterWide, [Own],
         "Whether the committed records are copied to an Iceberg table, with their values as bytes or as columns. \
-         Vltava's own.";
+         With last, the table has only the last value of each key. Vltava's own.";
     "iceberg.unmasked.tags": List = "", Any, Internal, ClusterWide, [Own],
         "Those of masked.tags whose fields the table gets in clear. Adding one needs Read on /tags/TAG/TOPIC. \
          Vltava's own.";

@@ -36,7 +36,7 @@ use std::fmt;
 pub use backend::Found;
 pub use memory::{Faults, Memory};
 pub use retry::RetryPolicy;
-pub use s3::{Variables, msk};
+pub use s3::{Identity, Variables, msk};
 pub(crate) use store::Place;
 pub use store::Store;
 pub use upload::Upload;

@@ -70,6 +70,7 @@ pub(crate) mod measured;
 pub mod outlook;
 pub mod problems;
 mod table;
+mod table_orders;
 pub mod tables;
 pub mod tenants;
 pub mod unread;

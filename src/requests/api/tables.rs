@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::context::{Call, Context};
+use super::table_orders;
 use super::{forward, permissions};
 use vltava_client::ClientError;
 use vltava_client::admin::settings::alter_request;
@@ -17,6 +18,8 @@ use vltava_metadata::tables::{self, Mode};
 use vltava_objects::lake::Lake;
 use vltava_objects::object_store::Found;
 use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::extensions::tag;
+use vltava_protocol::json::encode;
 use vltava_protocol::problems::{Code, Problem};
 use vltava_protocol::tables::{CLIENT_ID, Count, Entry, Status, Writing, swapped};
 use vltava_protocol::types::{Millis, TopicId};
@@ -41,6 +44,8 @@ pub struct Tables {
     pub lake: OnceLock<Lake>,
     /// The reports of the writers on this broker, by topic.
     pub writers: Mutex<BTreeMap<TopicId, Writing>>,
+    /// The operators' orders.
+    pub orders: table_orders::Orders,
 }
 
 impl Call {
@@ -63,6 +68,14 @@ pub(super) async fn alter(
     call: &Call,
     request: IncrementalAlterConfigsRequest,
 ) -> Result<IncrementalAlterConfigsResponse, ApiError> {
+    if let Some((order, resource)) =
+        request.unknown_tags.get(tag::TABLES).zip(request.resources.first())
+    {
+        let outcome = table_orders::answer(call, &resource.resource_name, order).await?;
+        let mut response = IncrementalAlterConfigsResponse::default();
+        response.unknown_tags.push(tag::TABLES, encode(&outcome).as_bytes());
+        return Ok(response);
+    }
     if !call.may_cluster(&permissions::COMMIT_TABLE).await {
         call.check_cluster(&permissions::ALTER_TABLE).await?;
     }
@@ -116,6 +129,7 @@ pub(super) fn statuses(context: &Context) -> Vec<Status> {
         let name = match mode {
             Some(Some(Mode::Bytes)) => "bytes",
             Some(Some(Mode::Schema)) => "schema",
+            Some(Some(Mode::Last)) => "last",
             Some(None) => "off",
             None => "deleted",
         };
@@ -132,7 +146,8 @@ pub(super) fn statuses(context: &Context) -> Vec<Status> {
         }
     };
     let mut all = Vec::from_iter(tables::entries(&image).map(|(name, entry)| {
-        let found = status(entry.topic_id, &entry.topic, writers.remove(&entry.topic_id));
+        let mut found = status(entry.topic_id, &entry.topic, writers.remove(&entry.topic_id));
+        found.problems.extend(lack_of(context, &entry));
         Status { name: name.to_owned(), entry: Some(entry), ..found }
     }));
     all.extend(
@@ -148,19 +163,34 @@ pub(super) fn problems(context: &Context) -> Vec<Problem> {
     let image = context.image();
     let writers = context.tables.writers.lock();
     let named = writers.iter().filter_map(|(id, writer)| Some((image.topics.name(*id)?, writer)));
-    named.flat_map(|(topic, writer)| problems_of(context, &image, topic, writer)).collect()
+    let entries = tables::entries(&image).map(|(_, entry)| entry);
+    let lacking = entries.filter(|it| it.lacking.keys().next() == Some(&context.node_id));
+    let written = named.flat_map(|(topic, writer)| problems_of(context, &image, topic, writer));
+    written.chain(lacking.filter_map(|entry| lack_of(context, &entry))).collect()
+}
+
+fn lack_of(context: &Context, Entry { topic, lacking, .. }: &Entry) -> Option<Problem> {
+    lacking.values().find(|it| it.last > Some(context.clock.now() - REPORTED_MS))?;
+    let total = lacking.values().map(|it| it.total).fold(0, i64::saturating_add);
+    Some(problem(
+        Code::TableDiffers,
+        topic,
+        &format!("lacks the last {total} offsets of its deleted topic"),
+    ))
+}
+
+fn problem(code: Code, topic: &str, text: &str) -> Problem {
+    let text = text.replace(char::is_control, " ");
+    // The details may have paths with the topic's name.
+    let state = text.split(": ").next().unwrap_or_default();
+    code.problem(format!("the table of {topic} (docs/tables.md) {text}"))
+        .of_topic(topic, format!("a table {state}"))
 }
 
 fn problems_of(context: &Context, image: &Image, topic: &str, writer: &Writing) -> Vec<Problem> {
     let now = context.clock.now();
     let mut found = Vec::new();
-    let mut add = |code: Code, text: String| {
-        let text = text.replace(char::is_control, " ");
-        let problem = code.problem(format!("the table of {topic} (docs/tables.md) {text}"));
-        // The details may have paths with the topic's name.
-        let state = text.split(": ").next().unwrap_or_default();
-        found.push(problem.of_topic(topic, format!("a table {state}")));
-    };
+    let mut add = |code: Code, text: String| found.push(problem(code, topic, &text));
     let recent =
         |count: Count| count.last.filter(|last| *last > now - REPORTED_MS).map(|_| count.total);
     let lag_ms = now - writer.current_at;
@@ -181,6 +211,9 @@ fn problems_of(context: &Context, image: &Image, topic: &str, writer: &Writing) 
             Code::TableDiffers,
             format!("has {total} offsets that the topic has lost, and may use again"),
         );
+    }
+    if let Some(why) = &writer.stale {
+        add(Code::TableDiffers, format!("may have outdated rows: {why}"));
     }
     if let Some(url) = writer.damaged.first() {
         add(Code::TableDiffers, format!("has a data file that is damaged or missing: {url}"));

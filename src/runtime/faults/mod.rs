@@ -16,7 +16,7 @@ pub use points::{Held, hold, pass, plant};
 /// those with `disaster-` a run with a disaster, those with `table-` one with tables, and those with `group-` one
 /// with consumer groups.
 #[cfg(any(debug_assertions, feature = "faults"))]
-pub const PLANTED: [&str; 57] = [
+pub const PLANTED: [&str; 58] = [
     "acknowledged-before-replicated",
     "no-deduplication-after-election",
     "high-watermark-ahead",
@@ -54,6 +54,7 @@ pub const PLANTED: [&str; 57] = [
     "group-loaded-without-sessions",
     "table-committed-twice",
     "table-living-file-deleted",
+    "table-delete-missing",
     "disaster-last-leader-leads",
     "disaster-first-replica-leads",
     "disaster-cut-keeps-nothing",

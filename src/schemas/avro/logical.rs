@@ -16,7 +16,7 @@ const NUMBER_DIGITS_MAX: usize = 15;
 
 /// A logical type. `digits` is the number of fractional digits of the seconds.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Logical {
+pub(crate) enum Logical {
     Decimal {
         precision: u32,
         scale: u32,
@@ -86,7 +86,7 @@ impl Logical {
         }
     }
 
-    pub(super) fn read_number(self, text: &str) -> Option<i64> {
+    pub(crate) fn read_number(self, text: &str) -> Option<i64> {
         match self {
             Self::Date => read_date(text),
             Self::Time { digits } => read_time(text, digits),
@@ -165,12 +165,12 @@ impl Logical {
     }
 }
 
-pub(super) fn has_room(unscaled: i128, precision: u32) -> bool {
+pub(crate) fn has_room(unscaled: i128, precision: u32) -> bool {
     unscaled.unsigned_abs().checked_ilog10().unwrap_or(0) < precision
 }
 
 /// A big-endian number in two's complement, if it has at most 38 digits.
-pub(super) fn unscaled(bytes: &[u8]) -> Option<i128> {
+pub(crate) fn unscaled(bytes: &[u8]) -> Option<i128> {
     let (first, rest) = bytes.split_first()?;
     let append = |number: i128, byte: &u8| Some(number.checked_mul(256)? + i128::from(*byte));
     rest.iter().try_fold(i128::from(*first as i8), append)

@@ -13,7 +13,7 @@ mod compare;
 mod decode;
 mod defaults;
 mod encode;
-mod logical;
+pub(crate) mod logical;
 pub(crate) mod mask;
 mod parse;
 mod print;

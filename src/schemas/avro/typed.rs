@@ -9,15 +9,15 @@ use crate::SchemaError;
 use crate::framing::show_guid;
 use crate::limits::Budget;
 use crate::mismatch::Mismatch;
-use crate::typed::{Cell, Member, Scalar, Shape, Walk};
+use crate::typed::{Cell, Meaning, Member, Scalar, Shape, Walk};
 
 const DAY_MICROSECONDS: i64 = 86_400_000_000;
 
 impl AvroSchema {
-    pub(crate) fn shape(&self) -> Result<Shape, SchemaError> {
+    pub(crate) fn shape(&self, has_meanings: bool) -> Result<Shape, SchemaError> {
         match self.is_bare_bytes() {
             true => Ok(Shape::Scalar(Scalar::Binary)),
-            false => self.shape_of(self.root, &mut Walk::new()),
+            false => self.shape_of(self.root, &mut Walk::new(has_meanings)),
         }
     }
 
@@ -28,7 +28,7 @@ impl AvroSchema {
         {
             return self.shape_of(only, walk);
         }
-        walk.enter(id, |walk| match &this.kind {
+        let stored = walk.enter(id, |walk| match &this.kind {
             Kind::Array(id) => Ok(Shape::List(self.shape_of(*id, walk)?.into())),
             Kind::Map(id) => Ok(Shape::Map(Scalar::String, self.shape_of(*id, walk)?.into())),
             Kind::Record(record) => {
@@ -49,7 +49,8 @@ impl AvroSchema {
                 members.collect::<Result<_, _>>().map(Shape::Struct)
             }
             _ => Ok(Shape::Scalar(scalar(this))),
-        })
+        })?;
+        Ok(walk.meant(meaning(this), stored))
     }
 
     pub(crate) fn cell<'a>(
@@ -76,7 +77,17 @@ fn filled(types: &[Type], branches: &[Id]) -> impl Iterator<Item = Id> {
     branches.iter().copied().filter(|id| !types[*id].is(Primitive::Null))
 }
 
-/// Times in nanoseconds and decimals of more than 38 digits stay as they are stored: no column could hold them.
+/// Connect declares 64 digits for a decimal whose precision it does not know.
+fn meaning(this: &Type) -> Option<Meaning> {
+    if let Some(Logical::Decimal { scale: scale @ ..=38, .. }) = this.logical {
+        return Some(Meaning::Decimal(Some(scale)));
+    }
+    let property = |name| this.properties.iter().find(|it| it.0 == name).map(|it| &it.1);
+    let scale = property("connect.parameters").and_then(|it| it.get("scale")?.as_str());
+    Meaning::named(property("connect.name")?.as_str()?, scale)
+}
+
+/// Times in nanoseconds and decimals of more than 38 digits are read as they are stored.
 fn scalar(this: &Type) -> Scalar {
     match (this.logical, &this.kind) {
         (Some(Logical::Decimal { precision: digits @ ..=38, scale }), _) => {

@@ -13,6 +13,7 @@ use super::refs::{Draft, Index, Place, REF_KEYWORDS, address, hash, meta_schema}
 use crate::document::Json;
 use crate::limits::{DEPTH_MAX, too_deep};
 use crate::mismatch::short;
+use crate::typed::Meaning;
 use crate::{SchemaError, Strictness};
 
 /// Each type with the keywords that belong to it: in all drafts, and only in the modern ones.
@@ -180,6 +181,7 @@ impl<'a> Loader<'a> {
         let items = self.modern_child(json, "unevaluatedItems")?;
         let node = &mut self.nodes[id];
         (node.unevaluated_properties, node.unevaluated_items) = (properties, items);
+        node.meaning = Meaning::in_json(json);
         node.has_default = json.get("default").is_some();
         node.is_connect_bytes = json.get("connect.type").and_then(Json::as_str) == Some("bytes");
         Ok(id)

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use serde_json::{Number, Value};
 
 use super::pattern::PatternId;
+use crate::typed::Meaning;
 
 pub(super) type Id = usize;
 
@@ -19,6 +20,7 @@ pub(super) struct Node {
     /// Whether the node has `"connect.type": "bytes"`. The JSON type of Kafka Connect's decimals differs between its
     /// releases.
     pub(super) is_connect_bytes: bool,
+    pub(super) meaning: Option<Meaning>,
     /// The schemas of `unevaluatedProperties` and `unevaluatedItems`. On the node, as they see all sibling keywords.
     pub(super) unevaluated_properties: Option<Id>,
     pub(super) unevaluated_items: Option<Id>,
@@ -30,6 +32,7 @@ impl From<Kind> for Node {
             kind,
             has_default: false,
             is_connect_bytes: false,
+            meaning: None,
             unevaluated_properties: None,
             unevaluated_items: None,
         }

@@ -12,7 +12,7 @@ use crate::decimal::Decimal;
 use crate::document::{Fractions, Json, read_payload};
 use crate::limits::Budget;
 use crate::mismatch::Mismatch;
-use crate::typed::{Cell, Member, Scalar, Shape, Walk};
+use crate::typed::{Cell, Meaning, Member, Scalar, Shape, Walk};
 
 /// The name of the member for undeclared properties, and its key.
 const OTHER: &str = "_other";
@@ -23,13 +23,18 @@ fn is_other(member: &Member) -> bool {
 }
 
 impl JsonSchema {
-    pub(crate) fn shape(&self) -> Result<Shape, SchemaError> {
-        self.shape_of(self.root, &mut Walk::new())
+    pub(crate) fn shape(&self, has_meanings: bool) -> Result<Shape, SchemaError> {
+        self.shape_of(self.root, &mut Walk::new(has_meanings))
     }
 
     fn shape_of(&self, id: Id, walk: &mut Walk<Id>) -> Result<Shape, SchemaError> {
         let is_text = |key: &String| key.starts_with('"') || key == "null";
-        walk.enter(self.follow(id), |walk| match self.kind(id) {
+        let meaning = self.nodes[self.follow(id)].meaning.filter(|_| walk.has_meanings);
+        // It is a number or base64, and a double would lose digits.
+        if let Some(decimal @ Meaning::Decimal(Some(_))) = meaning {
+            return Ok(Shape::Meant(decimal, Shape::Json.into()));
+        }
+        let stored = walk.enter(self.follow(id), |walk| match self.kind(id) {
             Kind::Typed(typed) => self.typed_shape(typed, walk),
             Kind::Enum(keys) if keys.iter().all(is_text) => Ok(Shape::Scalar(Scalar::String)),
             Kind::Const(key) if is_text(key) => Ok(Shape::Scalar(Scalar::String)),
@@ -41,7 +46,11 @@ impl JsonSchema {
                 Ok(combined(*criterion, shapes.collect::<Result<_, _>>()?))
             }
             _ => Ok(Shape::Json),
-        })
+        })?;
+        // A format says nothing of the unit of a number.
+        let has_no_unit =
+            meaning == Some(Meaning::Instant(1)) && stored != Shape::Scalar(Scalar::String);
+        Ok(walk.meant(meaning.filter(|_| !has_no_unit), stored))
     }
 
     fn typed_shape(&self, typed: &Typed, walk: &mut Walk<Id>) -> Result<Shape, SchemaError> {

@@ -19,7 +19,7 @@ use crate::limits::{Budget, VALUE_DEPTH_MAX};
 pub(super) const VALUE_BYTES: usize = 64;
 
 pub(super) fn record(message: Scope<'_>, payload: &[u8]) -> Result<Value> {
-    let mut decoder = Decoder { budget: Budget::for_payload(payload.len()) };
+    let mut decoder = Decoder::of(payload);
     decoder.message(message, &[Raw::Bytes(payload)], 1).map_err(|mut error| {
         error.message = format!("the record is not a valid '{}': {error}", message.full_name());
         error
@@ -28,9 +28,14 @@ pub(super) fn record(message: Scope<'_>, payload: &[u8]) -> Result<Value> {
 
 pub(super) struct Decoder {
     pub(super) budget: Budget,
+    /// The number of the last field that was skipped.
+    pub(super) unknown: Option<i32>,
 }
 
 impl Decoder {
+    pub(super) fn of(payload: &[u8]) -> Self {
+        Self { budget: Budget::for_payload(payload.len()), unknown: None }
+    }
     /// Decodes a message. `parts` are its occurrences in the payload, which are merged into one.
     fn message(&mut self, scope: Scope<'_>, parts: &[Raw<'_>], depth: usize) -> Result<Value> {
         if depth >= VALUE_DEPTH_MAX {
@@ -70,9 +75,12 @@ impl Decoder {
         for part in parts {
             let mut input = Input(part.bytes());
             while let Some((number, raw)) = input.field()? {
-                let Some(&place) = table.by_number.get(&number) else { continue };
-                let Some(column) = table.columns.get(place).filter(|column| fits(column, raw))
-                else {
+                let known = table
+                    .by_number
+                    .get(&number)
+                    .and_then(|at| Some((*at, table.columns.get(*at)?)));
+                let Some((place, column)) = known.filter(|(_, column)| fits(column, raw)) else {
+                    self.unknown = Some(number);
                     continue;
                 };
                 // The last member of a oneof wins.

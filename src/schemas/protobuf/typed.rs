@@ -1,21 +1,20 @@
 //! Protobuf's messages and records for the columns of a table.
 //!
-//! A field is identified by its message and its number, so it may change its name. A field with presence is null when
-//! it is absent, and any other has its zero. Unknown fields are skipped, as by every reader of Protobuf.
+//! A field with presence is null when it is absent, and any other has its zero.
 
 use super::decode::{Decoder, VALUE_BYTES, each_element, zigzag};
 use super::names::{Kind, Scope};
 use super::table::{Column, Special};
-use super::tree::Scalar as Declared;
+use super::tree::{Field, Literal, Scalar as Declared};
 use super::wire::Raw;
 use super::{ProtobufSchema, Result, invalid};
-use crate::limits::Budget;
-use crate::typed::{Cell, Member, Scalar, Shape, Walk};
+
+use crate::typed::{Cell, Meaning, Member, Scalar, Shape, Walk};
 
 impl ProtobufSchema {
-    pub(crate) fn shape(&self, indexes: &[i32]) -> Result<Shape> {
+    pub(crate) fn shape(&self, indexes: &[i32], has_meanings: bool) -> Result<Shape> {
         let scope = self.message_at(indexes)?;
-        shape_of(scope, Kind::Message(scope.id), &mut Walk::new())
+        shape_of(scope, Kind::Message(scope.id), &mut Walk::new(has_meanings))
     }
 
     pub(crate) fn cell<'a>(
@@ -23,10 +22,11 @@ impl ProtobufSchema {
         indexes: &[i32],
         shape: &Shape,
         payload: &'a [u8],
-    ) -> Result<Cell<'a>> {
+    ) -> Result<(Cell<'a>, Option<String>)> {
         let scope = self.message_at(indexes)?;
-        let mut decoder = Decoder { budget: Budget::for_payload(payload.len()) };
-        decoder.cell(scope, Kind::Message(scope.id), shape, &[Raw::Bytes(payload)])
+        let mut decoder = Decoder::of(payload);
+        let cell = decoder.cell(scope, Kind::Message(scope.id), shape, &[Raw::Bytes(payload)])?;
+        Ok((cell, decoder.unknown.map(|number| format!("its field {number} is not in its schema"))))
     }
 }
 
@@ -49,17 +49,47 @@ fn message_shape(scope: Scope<'_>, walk: &mut Walk<Kind>) -> Result<Shape> {
         (Some(Special::Any | Special::Value | Special::Wrapper(_)), _) => return Ok(Shape::Json),
         _ => {}
     }
-    let members = table.columns.iter().map(|column| {
-        let single = shape_of(scope, column.kind, walk)?;
+    let fields = scope.message().into_iter().flat_map(|message| &message.fields);
+    let members = table.columns.iter().zip(fields).map(|(column, field)| {
+        let stored = shape_of(scope, column.kind, walk)?;
+        let single = walk.meant(meaning(scope, column.kind, field), stored);
         let shape = match column.key {
             Some(key) => Shape::Map(scalar(key), single.into()),
             None if column.is_repeated => Shape::List(single.into()),
             None => single,
         };
-        let keys = vec![format!("{} {}", scope.full_name(), column.number)];
-        Ok(Member { name: column.name.clone(), keys, shape })
+        let message = scope.full_name();
+        let keys = vec![format!("{message}.{}", column.name)];
+        Ok(Member {
+            name: column.name.clone(),
+            keys,
+            number: Some((message, column.number)),
+            shape,
+        })
     });
     members.collect::<Result<_>>().map(Shape::Struct)
+}
+
+/// Connect's converter writes `(confluent.field_meta) = { params: [{ key: "scale", value: "2" }] }`.
+fn meaning(scope: Scope<'_>, kind: Kind, field: &Field) -> Option<Meaning> {
+    let mut parameters = Vec::new();
+    for meta in field.options.iter().filter(|it| it.name.ends_with("field_meta")) {
+        match &meta.value {
+            Literal::Map(entries) if meta.path.is_empty() => {
+                parameters.extend(entries.iter().flat_map(|(_, value)| value.elements()));
+            }
+            value => parameters.extend(value.elements()),
+        }
+    }
+    let parameter = |key| {
+        let found =
+            parameters.iter().find(|it| it.get("key").and_then(Literal::as_str) == Some(key));
+        found?.get("value")?.as_str()
+    };
+    match kind {
+        Kind::Message(id) => Meaning::named(&scope.at(id).full_name(), parameter("scale")),
+        _ => Meaning::named(parameter("connect.name")?, parameter("scale")),
+    }
 }
 
 const fn scalar(declared: Declared) -> Scalar {

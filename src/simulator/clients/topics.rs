@@ -105,7 +105,12 @@ fn creation(
         _ => &[],
     };
     let mut settings = settings.to_vec();
-    settings.extend(client.shared.site.features.tables.then_some(("iceberg.mode", "bytes")));
+    let mode = if topic == LEDGER && !settings.contains(&("segment.ms", "12000")) {
+        "last"
+    } else {
+        "bytes"
+    };
+    settings.extend(client.shared.site.features.tables.then_some(("iceberg.mode", mode)));
     if is_tiered(&client.shared.site, topic) {
         // With retention by time even the active segment is rolled, so the local log is often empty.
         let local =

@@ -54,19 +54,36 @@ impl<E: Entries> Catalog<E> {
     }
 
     fn remote_of(&self, entry: &Entry) -> Result<Option<&Remote>> {
-        if entry.is_external != self.remote.is_some() {
-            return Err(
-                "it is in another catalog than this broker's iceberg.catalog.uri says".into()
-            );
+        let why = "it is in another catalog, and this broker has no iceberg.catalog.uri";
+        Ok(entry.is_external.then(|| self.remote.as_deref().ok_or(why)).transpose()?)
+    }
+
+    /// The entry of a table, after its move to the remote catalog is finished or taken back, if one has begun. A move
+    /// begins by a change of the entry, so that the file which the catalog gets is the last one.
+    pub(crate) async fn settled_entry(&self, name: &str) -> Result<Entry> {
+        let entry = self.entries.get(name).ok_or("it was dropped")?;
+        let file = entry.metadata.as_ref().filter(|it| !it.is_empty());
+        let Some((remote, file)) = self.remote_of(&entry)?.zip(file) else { return Ok(entry) };
+        let registered = remote.register(name, file).await;
+        let is_it = |it: Metadata| {
+            it.location == entry.folder && Some(it.last_sequence_number) >= entry.claimed
+        };
+        if !remote.load(name).await?.is_some_and(is_it) {
+            let back = Entry { is_external: false, claimed: None, ..entry.clone() };
+            self.entries.swap(name, Some(&entry), &back).await?;
+            own::announce(&self.folder(&entry), file).await?;
+            return Err(registered.err().unwrap_or_else(|| "the catalog has not taken it".into()));
         }
-        Ok(self.remote.as_deref())
+        own::announce(&self.folder(&entry), own::MOVED).await?;
+        let moved = Entry { metadata: Some(String::new()), ..entry.clone() };
+        self.entries.swap(name, Some(&entry), &moved).await.map(|()| moved)
     }
 
     /// Creates the table of an entry that has only reserved its name.
     pub(crate) async fn create(&self, name: &str, entry: &Entry, first: &Metadata) -> Result<()> {
         let file = match self.remote_of(entry)? {
             Some(remote) => remote.create(name, first).await.map(|()| String::new())?,
-            None => own::write(&self.folder(entry), 0, first).await?,
+            None => own::write(&self.folder(entry), first).await?,
         };
         self.entries.swap(name, Some(entry), &Entry { metadata: Some(file), ..entry.clone() }).await
     }
@@ -96,7 +113,7 @@ impl<E: Entries> Catalog<E> {
         }
         let folder = self.folder(entry);
         let next = base.after(commit, entry.metadata.clone().unwrap_or_default());
-        let file = own::write(&folder, base.last_sequence_number, &next).await?;
+        let file = own::write(&folder, &next).await?;
         let after = Entry { metadata: Some(file.clone()), ..entry.clone() };
         self.entries.swap(name, Some(entry), &after).await?;
         own::announce(&folder, &file).await

@@ -7,15 +7,21 @@ use super::UNKNOWN_COMMIT;
 use crate::Result;
 use crate::folder::{Folder, READ_BYTES_MAX};
 use crate::iceberg::metadata::Metadata;
-use vltava_protocol::tables::{Entry, METADATA_ENDING, file_name, sequence_in};
+use vltava_protocol::random::entropy;
+use vltava_protocol::tables::{Entry, METADATA_ENDING, file_name, version_in};
+use vltava_schemas::framing::show_guid;
+
+/// The hint of a table that has moved. Whoever goes by it must fail, and not read old rows.
+pub(super) const MOVED: &str = "moved-to-another-catalog";
 
 fn hint_url(folder: &Folder) -> String {
     folder.metadata() + "version-hint.text"
 }
 
 /// Writes a metadata file, and returns its address.
-pub(super) async fn write(folder: &Folder, sequence: i64, metadata: &Metadata) -> Result<String> {
-    let url = folder.new_url(sequence, METADATA_ENDING);
+pub(super) async fn write(folder: &Folder, metadata: &Metadata) -> Result<String> {
+    let (version, id) = (metadata.last_sequence_number, show_guid(&entropy()));
+    let url = format!("{}{version:05}-{id}{METADATA_ENDING}", folder.metadata());
     let text = metadata.file().to_string();
     if text.len() > READ_BYTES_MAX {
         return Err("its metadata would be too large to read, until snapshots have expired".into());
@@ -31,12 +37,15 @@ pub(super) async fn load(folder: &Folder, entry: &Entry) -> Result<Metadata> {
     let current = entry.metadata.as_ref().ok_or("it is not created yet")?;
     let loaded = folder.json::<Metadata>(current).await;
     let hint = folder.find(&hint_url(folder)).await?.unwrap_or_default();
+    if hint == MOVED {
+        return Err("it has moved to another catalog, and this cluster does not know that".into());
+    }
     let hint =
         format!("{}{:.100}{METADATA_ENDING}", folder.metadata(), String::from_utf8_lossy(&hint));
     let earlier = loaded.iter().flat_map(|it| &it.metadata_log).map(|it| &it.metadata_file);
     let known = Vec::from_iter(earlier.chain([current]));
     // The hint is old if its last writes have failed, or a slow one has arrived late.
-    if known.contains(&&hint) || sequence_in(&hint) < sequence_in(known[0]) {
+    if known.contains(&&hint) || version_in(&hint) < version_in(known[0]) {
         if hint != *current && loaded.as_ref().is_ok_and(|it| it.current().is_some()) {
             announce(folder, current).await?;
         }

@@ -1,4 +1,4 @@
-//! The client of a REST catalog outside of the cluster, with a fixed token or with OAuth2's client credentials.
+//! The client of a REST catalog outside of the cluster, with a token, OAuth2 or the signatures of AWS.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,12 +15,19 @@ use crate::{Failure, Result};
 use vltava_config::Config;
 use vltava_network::dependency::{Dependency, Fingerprint, PAUSE, Secret};
 use vltava_network::http::{Endpoint, Message, Response, TIMEOUT, Url};
+use vltava_objects::object_store::Identity;
 use vltava_protocol::tables::split_name;
 use vltava_schemas::catalog::escaped;
 
 const TIMES: [Duration; 2] = [TIMEOUT, Duration::from_secs(30)];
 /// The longest time for which a token of OAuth2 is used, in seconds.
 const TOKEN_SECONDS_MAX: u64 = 3_600;
+
+/// The properties by which a catalog deletes its old metadata files, of which it writes one for each commit.
+pub(crate) const TIDY: [(&str, &str); 2] = [
+    ("write.metadata.delete-after-commit.enabled", "true"),
+    ("write.metadata.previous-versions-max", "10"),
+];
 
 /// The catalog of `iceberg.catalog.uri`.
 pub struct Remote {
@@ -32,6 +39,8 @@ pub struct Remote {
     issuer: Option<(Endpoint, String)>,
     /// The issuer's last token, and the time to ask for the next.
     token: Mutex<Option<(String, Instant)>>,
+    /// The service of AWS for which requests are signed.
+    signer: Option<(String, Identity)>,
     /// The path of the namespaces, which the catalog chooses.
     namespaces: OnceCell<String>,
     dependency: Arc<Dependency>,
@@ -59,9 +68,12 @@ impl Remote {
         };
         let catalog = endpoint("iceberg.catalog.uri", uri)?;
         let given = [config.iceberg_catalog_token(), config.iceberg_catalog_credential()];
+        let service = Some(config.iceberg_catalog_signing_name()).filter(|it| !it.is_empty());
         let (secret, issuer) = match given.map(Option::unwrap_or_default) {
-            [token, ""] => (Secret::new("iceberg.catalog.token", token.to_owned()), None),
-            ["", credential] => {
+            [token, ""] if token.is_empty() || service.is_none() => {
+                (Secret::new("iceberg.catalog.token", token.to_owned()), None)
+            }
+            ["", credential] if service.is_none() => {
                 let named =
                     Some(config.iceberg_catalog_oauth2_server_uri()).filter(|it| !it.is_empty());
                 let uri = named.map_or(format!("{uri}/v1/oauth/tokens"), str::to_owned);
@@ -70,9 +82,8 @@ impl Remote {
                 (secret, Some((issuer, config.iceberg_catalog_scope().to_owned())))
             }
             _ => {
-                return Err(
-                    "set either iceberg.catalog.token or iceberg.catalog.credential".to_owned()
-                );
+                return Err("set only one of iceberg.catalog.token, .credential and .signing.name"
+                    .to_owned());
             }
         };
         Ok(Some(Self {
@@ -81,6 +92,7 @@ impl Remote {
             secret,
             issuer,
             token: Mutex::default(),
+            signer: service.map(|it| (it.to_owned(), Identity::default())),
             namespaces: OnceCell::new(),
             dependency: Dependency::on("iceberg-catalog"),
         }))
@@ -101,24 +113,38 @@ impl Remote {
         Ok(Some(loaded.metadata))
     }
 
-    /// Creates a table, unless there is one of its name.
-    pub(super) async fn create(&self, name: &str, first: &Metadata) -> Result<()> {
-        let (namespace, table) = split_name(name);
+    /// The path of a namespace, which is created if need be.
+    async fn namespace(&self, namespace: &str) -> Result<String> {
         let all = self.namespaces().await?;
         if self.call(&format!("{all}/{namespace}"), None, &[403, 404]).await?.status == 404 {
             self.call(all, Some(&json!({"namespace": [namespace], "properties": {}})), &[409])
                 .await?;
         }
+        Ok(format!("{all}/{namespace}"))
+    }
+
+    /// Gives the catalog a table that exists.
+    pub(super) async fn register(&self, name: &str, file: &str) -> Result<()> {
+        let (namespace, table) = split_name(name);
+        let request = json!({"name": table, "metadata-location": file});
+        self.call(&(self.namespace(namespace).await? + "/register"), Some(&request), &[409])
+            .await
+            .map(drop)
+    }
+
+    /// Creates a table, unless there is one of its name.
+    pub(super) async fn create(&self, name: &str, first: &Metadata) -> Result<()> {
+        let (namespace, table) = split_name(name);
         let mut request = json!({
             "name": table,
+            "partition-spec": first.partition_specs.first(),
             "location": first.location,
             "schema": first.schemas.first(),
             "properties": first.properties,
         });
         request["properties"]["format-version"] = first.format_version.to_string().into();
-        request["properties"]["write.metadata.delete-after-commit.enabled"] = "true".into();
-        request["properties"]["write.metadata.previous-versions-max"] = "10".into();
-        self.call(&format!("{all}/{namespace}/tables"), Some(&request), &[409]).await?;
+        TIDY.iter().for_each(|&(name, value)| request["properties"][name] = value.into());
+        self.call(&(self.namespace(namespace).await? + "/tables"), Some(&request), &[409]).await?;
         self.load(name).await?.map(drop).ok_or_else(|| "the catalog has not created it".into())
     }
 
@@ -161,17 +187,19 @@ impl Remote {
         let bearer = format!("Bearer {token}");
         let mut headers = vec![("Content-Type", "application/json")];
         headers.extend((!token.is_empty()).then_some(("Authorization", bearer.as_str())));
-        let response =
-            self.send(&self.endpoint, path, &headers, body.map(Value::to_string)).await?;
+        let (body, mut signature) = (body.map(Value::to_string), Vec::new());
+        if let Some((service, identity)) = &self.signer {
+            signature = identity.sign(service, (&self.endpoint.url, path), body.as_deref()).await?;
+        }
+        headers.extend(signature.iter().map(|(name, value)| (*name, value.as_str())));
+        let response = self.send(&self.endpoint, path, &headers, body).await?;
         if (200..300).contains(&response.status) || expected.contains(&response.status) {
             self.dependency.accepted();
             return Ok(response);
         }
-        let why = if token.is_empty() {
-            refusal(&response)
-        } else {
-            refusal(&response).replace(&token, "…")
-        };
+        // AWS repeats the headers of a request whose signature it refuses.
+        let secrets = signature.iter().map(|it| &it.1).chain([&token]).filter(|it| !it.is_empty());
+        let why = secrets.fold(refusal(&response), |why, secret| why.replace(secret, "…"));
         match response.status {
             401 | 419 if is_fresh => self.dependency.refused(credential, PAUSE, &why),
             401 | 419 => *self.token.lock().await = None,
@@ -246,7 +274,9 @@ impl Remote {
 
 fn refusal(response: &Response) -> String {
     let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
-    let message = answer["error"]["message"].as_str().filter(|text| text.len() <= 1_000);
+    let message = answer.get("error").unwrap_or(&answer)["message"]
+        .as_str()
+        .filter(|text| text.len() <= 1_000);
     format!(
         "the catalog answers with the status {}: {}",
         response.status,

@@ -1,13 +1,13 @@
 //! Writes a Parquet file with the memory of one row group.
 //!
 //! The footer has a checksum of the row groups. Without it, a merge could turn a damaged file into a valid one.
+//! The identities of keys are read on their own, so each of their chunks has a checksum too.
 
-use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 use parquet::basic::{Compression, ZstdLevel};
 use parquet::file::metadata::KeyValue;
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
-use parquet::file::reader::{FileReader, SerializedFileReader};
+
 use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::types::TypePtr;
 
@@ -26,8 +26,13 @@ const GROUPS_MAX: usize = 64;
 const CHUNKS_MAX: usize = 16_384;
 /// A column with more distinct bytes gains little from a dictionary.
 const DICTIONARY_BYTES: usize = 256 << 10;
-const CHECKSUM: &str = "vltava.crc32c";
-const CRC: CrcAlgorithm = CrcAlgorithm::Crc32Iscsi;
+pub(crate) const CHECKSUM: &str = "vltava.crc32c";
+pub(crate) const CRC: CrcAlgorithm = CrcAlgorithm::Crc32Iscsi;
+
+/// The name of the note with the checksum of one chunk.
+pub(crate) fn sum_note(group: usize, column: usize) -> String {
+    format!("vltava.sum.{group}.{column}")
+}
 
 pub(crate) struct FileWriter {
     writer: SerializedFileWriter<Vec<u8>>,
@@ -36,30 +41,6 @@ pub(crate) struct FileWriter {
     cost: usize,
     /// The checksum of the bytes that were taken.
     digest: Digest,
-}
-
-/// A file of the writer, whose checksum is right.
-pub(crate) struct Checked(pub(crate) SerializedFileReader<Bytes>);
-
-impl Checked {
-    pub(crate) fn open(bytes: Bytes) -> Result<Self> {
-        let reader = SerializedFileReader::new(bytes.clone())?;
-        let is_intact = || {
-            let notes = reader.metadata().file_metadata().key_value_metadata()?;
-            let note = notes.iter().find(|note| note.key == CHECKSUM)?.value.as_ref()?;
-            let (length, sum) = note.split_once(' ')?;
-            Some(sum.parse() == Ok(crc_fast::checksum(CRC, bytes.get(..length.parse().ok()?)?)))
-        };
-        if is_intact() == Some(true) {
-            Ok(Self(reader))
-        } else {
-            Err("its checksum is wrong".into())
-        }
-    }
-
-    pub(crate) fn schema(&self) -> TypePtr {
-        self.0.metadata().file_metadata().schema_descr().root_schema_ptr()
-    }
 }
 
 impl FileWriter {
@@ -92,26 +73,37 @@ impl FileWriter {
         self.write_group(GROUP_BYTES)
     }
 
-    /// Appends all rows of a file with the same columns.
-    pub(crate) fn copy(&mut self, file: &Checked) -> Result<()> {
-        if *file.schema() != *self.writer.schema_descr().root_schema() {
-            return Err("it has other columns than its name says".into());
-        }
-        for number in 0..file.0.num_row_groups() {
-            let group = file.0.get_row_group(number)?;
-            let rows = usize::try_from(group.metadata().num_rows())?;
-            for (column, leaf) in self.leaves.iter_mut().enumerate() {
-                leaf.read(group.get_column_reader(column)?, rows)?;
+    /// Appends a row group with the same columns, but for the rows that are `dropped`.
+    pub(crate) fn copy(
+        &mut self,
+        column: impl Fn(usize) -> Result<Leaf>,
+        dropped: &[bool],
+    ) -> Result<()> {
+        for (at, leaf) in self.leaves.iter_mut().enumerate() {
+            for (row, levels, cell) in column(at)?.entries() {
+                if dropped.get(row) != Some(&true) {
+                    leaf.push(&cell, levels);
+                }
             }
-            self.cost = self.leaves.iter().map(Leaf::cost).sum();
-            self.write_group(GROUP_BYTES / 2)?;
         }
-        Ok(())
+        self.cost = self.leaves.iter().map(Leaf::cost).sum();
+        self.write_group(GROUP_BYTES / 2)
+    }
+
+    pub(crate) fn schema(&self) -> TypePtr {
+        self.writer.schema_descr().root_schema_ptr()
     }
 
     fn write_group(&mut self, cost_min: usize) -> Result<()> {
         if self.cost < cost_min {
             return Ok(());
+        }
+        for (at, leaf) in self.leaves.iter().enumerate() {
+            if self.writer.schema_descr().column(at).path().string().starts_with("_kafka.identity.")
+            {
+                let name = sum_note(self.writer.flushed_row_groups().len(), at);
+                self.writer.append_key_value_metadata(KeyValue::new(name, leaf.sum()));
+            }
         }
         let mut group = self.writer.next_row_group()?;
         for leaf in &mut self.leaves {
@@ -147,6 +139,18 @@ impl FileWriter {
         let note = format!("{} {}", self.writer.bytes_written(), self.digest.finalize());
         self.writer.append_key_value_metadata(KeyValue::new(CHECKSUM.to_owned(), note));
         let described = describe(&self.writer.finish()?);
-        Ok((std::mem::take(self.writer.inner_mut()), described))
+        let mut rest = std::mem::take(self.writer.inner_mut());
+        name_old_orders(&mut rest, self.leaves.len());
+        Ok((rest, described))
     }
+}
+
+/// The library gives floats a column order of 2026, for which older readers refuse the whole file. Their bounds also
+/// hold in the old order. The orders are the footer's last field, before its end, its length and the magic number.
+fn name_old_orders(file: &mut [u8], columns: usize) {
+    const OLD: [u8; 3] = [0x1c, 0, 0];
+    const NEW: [u8; 3] = [0x2c, 0, 0];
+    let end = file.len().saturating_sub(1 + 4 + 4);
+    let orders = file[..end].rchunks_exact_mut(OLD.len()).take(columns);
+    orders.take_while(|it| **it == OLD || **it == NEW).for_each(|it| it.copy_from_slice(&OLD));
 }

@@ -1,6 +1,7 @@
 //! The values of one primitive column, until their row group is written.
 
 use bytes::Bytes;
+use parquet::basic::Type;
 use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
 use parquet::column::writer::{ColumnWriter, ColumnWriterImpl};
 use parquet::data_type::{ByteArray, DataType};
@@ -16,25 +17,59 @@ pub(super) const BYTES_COST: usize = NUMBER_COST + size_of::<ByteArray>();
 
 /// The place of a value among the nulls and the lists around it.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Levels {
+pub(crate) struct Levels {
     pub(super) definition: i16,
     pub(super) repetition: i16,
 }
 
 #[derive(Default)]
-pub(super) struct Leaf {
+pub(crate) struct Leaf {
+    /// The level of definition at which there is a value.
+    defined: i16,
+    has_bytes: bool,
     /// The size of a decimal that is stored as bytes; 0 in other columns.
     width: usize,
     definitions: Vec<i16>,
     repetitions: Vec<i16>,
     /// For each value: the number, the bits of the double, or the length in `bytes`.
-    numbers: Vec<i64>,
+    pub(crate) numbers: Vec<i64>,
     bytes: Vec<u8>,
 }
 
 impl Leaf {
-    pub(super) fn new(column: &ColumnDescriptor) -> Self {
-        Self { width: column.type_length().try_into().unwrap_or(0), ..Self::default() }
+    pub(crate) fn new(column: &ColumnDescriptor) -> Self {
+        Self {
+            defined: column.max_def_level(),
+            has_bytes: matches!(
+                column.physical_type(),
+                Type::BYTE_ARRAY | Type::FIXED_LEN_BYTE_ARRAY
+            ),
+            width: column.type_length().try_into().unwrap_or(0),
+            ..Self::default()
+        }
+    }
+
+    /// All values and nulls, each with the number of its row. Any number is a [`Cell::Long`].
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (usize, Levels, Cell<'_>)> {
+        let (mut rows, mut numbers, mut bytes) = (0_usize, self.numbers.iter(), &self.bytes[..]);
+        self.definitions.iter().zip(&self.repetitions).map(move |(&definition, &repetition)| {
+            rows += usize::from(repetition == 0);
+            let cell = match (definition == self.defined).then(|| numbers.next()).flatten() {
+                Some(&length) if self.has_bytes => {
+                    Cell::Bytes(bytes.split_off(..length as usize).unwrap_or_default().into())
+                }
+                number => number.copied().map_or(Cell::Null, Cell::Long),
+            };
+            (rows.saturating_sub(1), Levels { definition, repetition }, cell)
+        })
+    }
+
+    /// A checksum of the numbers.
+    pub(crate) fn sum(&self) -> String {
+        self.numbers
+            .iter()
+            .fold(0_i64, |sum, it| sum.wrapping_mul(31).wrapping_add(*it))
+            .to_string()
     }
 
     /// Appends a single value, or only the levels of a null or an empty list.
@@ -89,13 +124,14 @@ impl Leaf {
         writer: &mut ColumnWriterImpl<'_, T>,
         convert: impl FnMut(i64) -> T::T,
     ) -> Result<()> {
-        let full = std::mem::replace(self, Self { width: self.width, ..Self::default() });
+        let Self { defined, has_bytes, width, .. } = *self;
+        let full = std::mem::replace(self, Self { defined, has_bytes, width, ..Self::default() });
         let values = Vec::from_iter(full.numbers.into_iter().map(convert));
         writer.write_batch(&values, Some(&full.definitions), Some(&full.repetitions)).map(drop)
     }
 
     /// Appends the `rows` of this column in another file.
-    pub(super) fn read(&mut self, reader: ColumnReader, rows: usize) -> Result<()> {
+    pub(crate) fn read(&mut self, reader: ColumnReader, rows: usize) -> Result<()> {
         use ColumnReader::*;
         match reader {
             BoolColumnReader(from) => self.read_as(from, rows, |it| Cell::Long((*it).into())),

@@ -5,7 +5,7 @@
 
 pub(crate) mod file;
 pub(crate) mod layout;
-mod leaf;
-mod physical;
+pub(crate) mod leaf;
+pub(crate) mod physical;
 pub(crate) mod plan;
 mod statistics;

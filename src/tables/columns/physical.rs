@@ -52,6 +52,15 @@ impl Layout {
     }
 }
 
+/// The schema of a file of deletions, whose columns have these ids.
+pub(crate) fn of_deletions([path, position]: [i32; 2]) -> Result<TypePtr> {
+    let fields = vec![
+        primitive(path, "file_path", Scalar::String, Repetition::REQUIRED)?,
+        primitive(position, "pos", Scalar::Long, Repetition::REQUIRED)?,
+    ];
+    Ok(Parquet::group_type_builder("table").with_fields(fields).build()?.into())
+}
+
 fn repeated(name: &str, fields: Vec<Option<TypePtr>>) -> Result<Vec<TypePtr>> {
     let Some(fields) = fields.into_iter().collect() else { return Ok(Vec::new()) };
     let group = Parquet::group_type_builder(name).with_repetition(Repetition::REPEATED);

@@ -4,12 +4,12 @@ use parquet::basic::ConvertedType;
 use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData};
 use parquet::file::statistics::Statistics;
 
-use crate::iceberg::manifest::{DataFile, OfColumn};
+use crate::iceberg::manifest::{DataFile, OfColumn, bound};
 
 /// The size to which the bounds of texts are cut.
 pub(super) const BOUND_BYTES: usize = 16;
 /// Only the first columns get figures, because each commit writes those of many files again.
-const COLUMNS_MAX: usize = 40;
+const COLUMNS_MAX: usize = 48;
 
 /// A bound with its order: the number, or else the bytes.
 type Bound<'a> = (i64, &'a [u8]);
@@ -28,10 +28,7 @@ pub(super) fn describe(footer: &ParquetMetaData) -> DataFile {
         file.null_value_counts.extend(all_nulls.map(|value| OfColumn { key, value }));
         let filled = chunks.filter(|chunk| nulls(chunk) != chunk.num_values().try_into().ok());
         let Some(all) = filled.map(bounds).collect::<Option<Vec<_>>>() else { continue };
-        let entry = |(_, bytes): Bound<'_>| OfColumn {
-            key,
-            value: bytes.iter().copied().map(char::from).collect(),
-        };
+        let entry = |(_, bytes): Bound<'_>| OfColumn { key, value: bound(bytes) };
         file.lower_bounds.extend(all.iter().map(|[lower, _]| *lower).min().map(entry));
         file.upper_bounds.extend(all.iter().map(|[_, upper]| *upper).max().map(entry));
     }

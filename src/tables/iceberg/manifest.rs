@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::container;
+use super::metadata::{DAY, Spec};
 use super::schema::Schema;
 use crate::Result;
 
@@ -14,15 +15,16 @@ use crate::Result;
 pub(crate) const EXISTING: i32 = 0;
 pub(crate) const ADDED: i32 = 1;
 pub(crate) const DELETED: i32 = 2;
-/// The content of a manifest with rows. Others have deletions of rows.
+/// The content of a manifest or a file: rows, or the positions of deleted rows.
 pub(crate) const DATA: i32 = 0;
+pub(crate) const DELETES: i32 = 1;
 
 /// A manifest as its list describes it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Manifest {
     pub(crate) manifest_path: String,
     pub(crate) manifest_length: u64,
-    partition_spec_id: i32,
+    pub(crate) partition_spec_id: i32,
     pub(crate) content: i32,
     /// The number of the commit that has written it.
     pub(crate) sequence_number: i64,
@@ -80,28 +82,64 @@ pub(crate) struct OfColumn<T> {
     pub(crate) value: T,
 }
 
+/// A bound as Avro's JSON has it.
+pub(crate) fn bound(bytes: &[u8]) -> String {
+    bytes.iter().copied().map(char::from).collect()
+}
+
+impl DataFile {
+    /// Its partition, in days since 1970.
+    pub(crate) fn day(&self) -> Option<i32> {
+        self.partition.get(DAY.0)?.as_i64()?.try_into().ok()
+    }
+
+    pub(crate) fn in_day(self, day: Option<i32>) -> Self {
+        Self {
+            partition: day.map(|day| (DAY.0.to_owned(), day.into())).into_iter().collect(),
+            ..self
+        }
+    }
+}
+
 impl Manifest {
+    /// The first and the last day of its files, if its spec is the writer's.
+    pub(crate) fn days(&self) -> [Option<i32>; 2] {
+        ["lower_bound", "upper_bound"].map(|name| {
+            let bytes =
+                self.partitions.as_ref()?.first()?[name].as_str()?.chars().map(|it| it as u8);
+            Some(i32::from_le_bytes(Vec::from_iter(bytes).try_into().ok()?))
+        })
+    }
     /// The manifest of `files` for a new snapshot, and its bytes.
     pub(crate) fn write(
         manifest_path: String,
         (added_snapshot_id, sequence_number): (i64, i64),
-        schema: &Schema,
+        (schema, spec): (&Schema, &Spec),
         files: &[Listed],
     ) -> Result<(Self, Vec<u8>)> {
+        let content = files.first().map_or(DATA, |it| it.data_file.content);
         let header = [
             ("schema", &*json!(schema).to_string()),
             ("schema-id", &schema.schema_id.to_string()),
-            ("partition-spec", "[]"),
-            ("partition-spec-id", "0"),
+            ("partition-spec", &json!(spec.fields).to_string()),
+            ("partition-spec-id", &spec.spec_id.to_string()),
             ("format-version", "2"),
-            ("content", "data"),
+            ("content", if content == DATA { "data" } else { "deletes" }),
         ];
-        let bytes = container::write(&manifest_schema(), &header, files)?;
+        let bytes = container::write(&manifest_schema(spec), &header, files)?;
         let with = |status| files.iter().filter(move |file| file.status == status);
         let rows = |status| with(status).map(|file| file.data_file.record_count).sum();
         let earlier = with(EXISTING).filter_map(|file| file.sequence_number);
+        let is_empty = files.iter().all(|it| it.status == DELETED);
+        let counted = files.iter().filter(|it| is_empty || it.status != DELETED);
+        let days = counted.filter_map(|it| it.data_file.day());
+        let [lower, upper] =
+            [days.clone().min(), days.max()].map(|day| Some(bound(&day?.to_le_bytes())));
+        let days = json!({"contains_null": false, "contains_nan": false, "lower_bound": lower, "upper_bound": upper});
         let manifest = Self {
             manifest_path,
+            content,
+            partition_spec_id: spec.spec_id,
             manifest_length: bytes.len() as u64,
             sequence_number,
             min_sequence_number: earlier.fold(sequence_number, i64::min),
@@ -112,7 +150,7 @@ impl Manifest {
             added_rows_count: rows(ADDED),
             existing_rows_count: rows(EXISTING),
             deleted_rows_count: rows(DELETED),
-            partitions: Some(Vec::new()),
+            partitions: Some(vec![days; spec.fields.len()]),
             ..Self::default()
         };
         Ok((manifest, bytes))
@@ -160,12 +198,16 @@ fn by_column(key_id: i32, kind: &str) -> Value {
     json!({"type": "array", "items": items, "logicalType": "map"})
 }
 
-fn manifest_schema() -> Value {
+fn manifest_schema(spec: &Spec) -> Value {
     let file = [
         field(134, "content", "int"),
         field(100, "file_path", "string"),
         field(101, "file_format", "string"),
-        field(102, "partition", record("r102", &[])),
+        field(
+            102,
+            "partition",
+            record("r102", &vec![optional(DAY.1, DAY.0, "int"); spec.fields.len()]),
+        ),
         field(103, "record_count", "long"),
         field(104, "file_size_in_bytes", "long"),
         optional(109, "value_counts", by_column(119, "long")),

@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::schema::Schema;
 use vltava_protocol::types::Millis;
 
 /// How many earlier metadata files stay, for brokers that have not heard of the last commits.
 pub(crate) const EARLIER_FILES: usize = 3;
-const MAIN: &str = "main";
+pub(crate) const MAIN: &str = "main";
+/// The name and the id of the one field by which the writer partitions.
+pub(super) const DAY: (&str, i32) = ("_written_day", 1_000);
 
 pub(crate) type Properties = BTreeMap<String, String>;
 
@@ -26,6 +28,7 @@ pub(crate) struct Metadata {
     pub(crate) last_column_id: i32,
     pub(crate) current_schema_id: i32,
     pub(crate) schemas: Vec<Schema>,
+    pub(crate) partition_specs: Vec<Spec>,
     pub(crate) properties: Properties,
     pub(crate) current_snapshot_id: Option<i64>,
     pub(crate) snapshots: Vec<Snapshot>,
@@ -47,10 +50,37 @@ pub(crate) struct Snapshot {
     pub(crate) schema_id: Option<i32>,
 }
 
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Reference {
     pub(crate) snapshot_id: i64,
+    /// Its type and its retention.
+    #[serde(flatten)]
+    pub(crate) others: Map<String, Value>,
+}
+
+/// A way to partition the table. Files of several can be in one snapshot.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct Spec {
+    pub(crate) spec_id: i32,
+    pub(crate) fields: Vec<Value>,
+}
+
+impl Spec {
+    /// The spec by the days of a column, or without partitions.
+    pub(crate) fn by_days_of(column: Option<i32>) -> Self {
+        let field =
+            |id| json!({"source-id": id, "field-id": DAY.1, "name": DAY.0, "transform": "day"});
+        Self { spec_id: 0, fields: column.map(field).into_iter().collect() }
+    }
+
+    /// Whether it puts each row where `other` does. Engines rename the fields of earlier specs.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        let parts =
+            |field: &Value| ["source-id", "field-id", "transform"].map(|it| field[it].clone());
+        self.fields.iter().map(parts).eq(other.fields.iter().map(parts))
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -65,9 +95,11 @@ pub(crate) struct Commit {
     pub(crate) snapshot: Snapshot,
     /// A new schema, with the highest id of a column.
     pub(crate) schema: Option<(Schema, i32)>,
+    /// Those with an empty value are removed.
     pub(crate) properties: Properties,
-    /// The ids of the snapshots that it removes.
+    /// The ids of the snapshots that it removes, and the names of such branches and tags.
     pub(crate) expired: Vec<i64>,
+    pub(crate) expired_refs: Vec<String>,
 }
 
 impl Snapshot {
@@ -88,6 +120,19 @@ impl Metadata {
         std::iter::successors(self.current(), |it| all.remove(&it.parent_snapshot_id?)).collect()
     }
 
+    /// A property that is a number. One that cannot be read must not count as absent: the default may delete sooner.
+    pub(crate) fn number(&self, name: &str) -> Result<Option<i64>, String> {
+        let number =
+            self.properties.get(name).map(|text| text.trim().parse().ok().filter(|it| *it >= 0));
+        number
+            .map(|it| {
+                it.ok_or_else(|| {
+                    format!("its property {name} must be a whole number, and not negative")
+                })
+            })
+            .transpose()
+    }
+
     /// Whether a property is set to `false`.
     pub(crate) fn is_off(&self, name: &str) -> bool {
         self.properties.get(name).is_some_and(|text| text.trim().eq_ignore_ascii_case("false"))
@@ -105,6 +150,7 @@ impl Metadata {
         next.last_sequence_number = commit.snapshot.sequence_number;
         next.last_updated_ms = commit.snapshot.timestamp_ms;
         next.properties.extend(commit.properties.clone());
+        next.properties.retain(|_, value| !value.is_empty());
         if let Some((schema, last_column_id)) = &commit.schema {
             next.current_schema_id = schema.schema_id;
             next.last_column_id = *last_column_id;
@@ -116,7 +162,7 @@ impl Metadata {
         next
     }
 
-    /// The metadata file of a table that only the writer changes: it has one branch, and no partitions.
+    /// The metadata file of a table that only the writer changes: it has one branch, and one spec.
     pub(crate) fn file(&self) -> Value {
         let log = self.snapshots.iter();
         let log =
@@ -132,8 +178,8 @@ impl Metadata {
             "current-schema-id": self.current_schema_id,
             "schemas": self.schemas,
             "default-spec-id": 0,
-            "partition-specs": [{"spec-id": 0, "fields": []}],
-            "last-partition-id": 999,
+            "partition-specs": self.partition_specs,
+            "last-partition-id": DAY.1 - i32::from(self.partition_specs.iter().all(|it| it.fields.is_empty())),
             "default-sort-order-id": 0,
             "sort-orders": [{"order-id": 0, "fields": []}],
             "properties": self.properties,
@@ -160,12 +206,24 @@ impl Metadata {
                 .push(json!({"action": "add-schema", "schema": schema, "last-column-id": last_id}));
             updates.push(json!({"action": "set-current-schema", "schema-id": -1}));
         }
-        let id = snapshot.snapshot_id;
+        // A catalog replaces the whole reference, with its retention.
+        let mut main = json!({"action": "set-snapshot-ref", "ref-name": MAIN, "type": "branch"});
+        main["snapshot-id"] = snapshot.snapshot_id.into();
+        for (name, value) in self.refs.get(MAIN).iter().flat_map(|it| &it.others) {
+            main[name] = value.clone();
+        }
+        let (removed, set): (Properties, Properties) =
+            properties.clone().into_iter().partition(|(_, value)| value.is_empty());
         updates.extend([
             json!({"action": "add-snapshot", "snapshot": snapshot}),
-            json!({"action": "set-snapshot-ref", "ref-name": MAIN, "type": "branch", "snapshot-id": id}),
-            json!({"action": "set-properties", "updates": properties}),
+            main,
+            json!({"action": "set-properties", "updates": set}),
         ]);
+        updates.extend(
+            removed.keys().map(|it| json!({"action": "remove-properties", "removals": [it]})),
+        );
+        let refs = commit.expired_refs.iter();
+        updates.extend(refs.map(|it| json!({"action": "remove-snapshot-ref", "ref-name": it})));
         // Catalogs before Iceberg 1.9 take only one snapshot in each update.
         updates.extend(
             expired.iter().map(|id| json!({"action": "remove-snapshots", "snapshot-ids": [id]})),

@@ -69,6 +69,15 @@ impl Type {
         })
     }
 
+    /// The fields of a struct, also of one in lists and maps.
+    pub(crate) fn fields(&self) -> &[Field] {
+        match self {
+            Self::Struct { fields } => fields,
+            Self::List { element: inner, .. } | Self::Map { value: inner, .. } => inner.fields(),
+            Self::Primitive(_) => &[],
+        }
+    }
+
     /// None for a nested type, and for one that the writer never uses.
     pub(crate) fn scalar(&self) -> Option<Scalar> {
         let Self::Primitive(name) = self else { return None };

@@ -1,4 +1,8 @@
-//! `vltava tables`: the Iceberg tables of a cluster, and the two changes that an operator can make to one.
+//! `vltava tables`: the Iceberg tables of a cluster, and the changes that an operator can make to one.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
 
 use super::command::{self, Failure, UNANSWERED};
 use crate::argparse::Parsed;
@@ -6,26 +10,121 @@ use crate::help::commands::cluster::TABLES as TOOL;
 use crate::{say, tool};
 use vltava_client::admin::settings;
 use vltava_client::{Cluster, tables};
+use vltava_protocol::encoding;
 use vltava_protocol::json::encode;
 use vltava_protocol::problems::Severity;
-use vltava_protocol::tables::{Entry, Status, Writing, sequence_in, swap};
+use vltava_protocol::tables::{
+    Entry, ORDER_BYTES_MAX, Order, Status, Task, Writing, swap, version_in,
+};
+use vltava_protocol::types::Uuid;
 
+const UNCHANGED: &str = "Nothing has changed. --execute does this.\n";
 const COLUMNS: [&str; 8] =
     ["TABLE", "TOPIC", "MODE", "BROKER", "ROWS", "LAG", "REJECTED", "MISSED"];
+
+/// Each change, with the options that only it takes.
+const CHANGES: [(&str, &[&str]); 5] = [
+    ("drop", &[]),
+    ("register", &[]),
+    ("erase", &["column", "values", "containing"]),
+    ("alter", &["set"]),
+    ("move", &[]),
+];
+/// The time between two questions for an order's outcome, and the longest without an answer.
+const PAUSE: Duration = Duration::from_millis(500);
+const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Runs the command and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, async |parsed: &Parsed, cluster: &mut Cluster| {
         let executes = parsed.has("execute");
-        match (parsed.value("drop"), parsed.value("register")) {
-            (None, None) if !executes => {
-                Ok(list(&tables::list(cluster).await?, parsed.has("json")))
+        for (change, options) in CHANGES.iter().filter(|(change, _)| !parsed.has(change)) {
+            if let Some(option) = options.iter().find(|it| parsed.has(it)) {
+                return Err(Failure::misread(format!("--{option} needs --{change}")));
             }
-            (Some(name), None) => drop_table(cluster, name, executes).await,
-            (None, Some(file)) => register(cluster, file, executes).await,
-            _ => Err(Failure::misread("a change needs either --drop or --register")),
+        }
+        let given = CHANGES.iter().filter_map(|&(change, _)| Some((change, parsed.value(change)?)));
+        match Vec::from_iter(given)[..] {
+            [] if !executes => Ok(list(&tables::list(cluster).await?, parsed.has("json"))),
+            [("drop", name)] => drop_table(cluster, name, executes).await,
+            [("register", file)] => register(cluster, file, executes).await,
+            [("erase", name)] => order(cluster, name, erasure(parsed)?, executes).await,
+            [("alter", name)] => order(cluster, name, properties(parsed)?, executes).await,
+            [(_, name)] => order(cluster, name, Task::Move, executes).await,
+            _ => Err(Failure::misread(
+                "a change needs one of --drop, --register, --erase, --alter and --move",
+            )),
         }
     })
+}
+
+fn erasure(parsed: &Parsed) -> Result<Task, Failure> {
+    let file = parsed.value("values").filter(|_| parsed.has("column"));
+    let file = file.ok_or_else(|| Failure::misread("--erase needs --column and --values"))?;
+    let wrong = |why: &str| Failure::misread(format!("{file}: {why}"));
+    let bytes = std::fs::read(file).map_err(|error| wrong(&error.to_string()))?;
+    let text = encoding::decode(&bytes).filter(|text| !text.contains('\0'));
+    let text =
+        text.ok_or_else(|| wrong("it is neither UTF-8, nor UTF-16 with a byte order mark"))?;
+    let lines = text.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty());
+    // Spreadsheets add quotes, and a value with blanks or control characters needs them.
+    let values = Vec::from_iter(
+        lines.map(|line| serde_json::from_str(line).unwrap_or_else(|_| line.to_owned())),
+    );
+    if values.is_empty() || encode(&values).len() > ORDER_BYTES_MAX / 2 {
+        return Err(wrong(&format!("it needs values, of at most {} bytes", ORDER_BYTES_MAX / 2)));
+    }
+    Ok(Task::Erase {
+        columns: parsed.values("column").to_vec(),
+        values,
+        containing: parsed.has("containing"),
+    })
+}
+
+fn properties(parsed: &Parsed) -> Result<Task, Failure> {
+    let pairs = parsed.values("set").iter().map(|pair| {
+        let (name, value) =
+            pair.split_once('=').ok_or_else(|| Failure::misread("--set needs NAME=VALUE"))?;
+        Ok((name.trim().to_owned(), value.trim().to_owned()))
+    });
+    pairs.collect::<Result<_, _>>().map(Task::Set)
+}
+
+/// Repeats an order to the table's writer, wherever that moves. Any broker serves a table that has none.
+async fn order(
+    cluster: &mut Cluster,
+    name: &str,
+    task: Task,
+    executes: bool,
+) -> Result<i32, Failure> {
+    let is_change = !matches!(&task, Task::Set(all) if all.is_empty());
+    let order = Order { id: Uuid::random().to_string(), executes: executes && is_change, task };
+    let mut answered_at = Instant::now();
+    while answered_at.elapsed() < SILENCE_MAX {
+        let found = find(cluster, |known, _| known == name).await?;
+        let (_, table) = found.ok_or_else(|| Failure::new(format!("there is no table {name}")))?;
+        let broker = match table.mode.as_str() {
+            "off" | "deleted" => cluster.node_ids().await?.into_iter().min(),
+            _ => table.broker,
+        };
+        if let Some(broker) = broker {
+            match tables::order(cluster, broker, name, &order).await {
+                Ok(Some(outcome)) => {
+                    say(&outcome.map_err(Failure::new)?);
+                    say(if is_change && !executes { UNCHANGED } else { "" });
+                    return Ok(0);
+                }
+                Ok(None) => answered_at = Instant::now(),
+                Err(error) if error.code().is_some() && !error.is_retriable() => {
+                    return Err(error.into());
+                }
+                Err(_) => {}
+            }
+        }
+        sleep(PAUSE).await;
+    }
+    say(&format!("The writer of {name} does not answer. Give the command again when it does.\n"));
+    Ok(UNANSWERED)
 }
 
 fn list(all: &[Status], as_json: bool) -> i32 {
@@ -51,6 +150,7 @@ fn list(all: &[Status], as_json: bool) -> i32 {
 fn row(table: &Status) -> Vec<String> {
     let text = |number: Option<i64>| number.map_or("-".to_owned(), |it| it.to_string());
     let writer = table.writer.as_ref().filter(|it| it.lag.is_some());
+    let lacking = table.entry.iter().flat_map(|it| it.lacking.values()).map(|it| it.total);
     let figure = |of: fn(&Writing) -> Option<i64>| text(writer.and_then(of));
     vec![
         if table.name.is_empty() { text(None) } else { table.name.clone() },
@@ -60,7 +160,7 @@ fn row(table: &Status) -> Vec<String> {
         figure(|it| it.rows),
         figure(|it| it.lag),
         figure(|it| Some(it.rejected.total)),
-        figure(|it| Some(it.missed.total)),
+        text(writer.map(|it| it.missed.total).or(lacking.reduce(i64::saturating_add))),
     ]
 }
 
@@ -101,7 +201,7 @@ async fn register(cluster: &mut Cluster, file: &str, executes: bool) -> Result<i
     let (entry, table) = found.ok_or_else(|| Failure::new(why))?;
     let present = entry.metadata.as_deref().unwrap_or("none");
     // An earlier file would take rows out of the table, as when this command is given again later.
-    if sequence_in(file) < sequence_in(present) {
+    if version_in(file) < version_in(present) {
         return Err(Failure::new(format!(
             "{} has a later metadata file already: {present}",
             table.name
@@ -123,7 +223,7 @@ async fn change(
         settings::alter(cluster, swap(name, Some(before), after)).await?;
     }
     say(match (executes, after) {
-        (false, _) => "Nothing has changed. --execute does this.\n",
+        (false, _) => UNCHANGED,
         (true, None) => "Done.\n",
         (true, Some(_)) => "It is registered. `vltava tables` shows whether the writer goes on.\n",
     });

@@ -9,6 +9,7 @@ import re
 import statistics
 import tempfile
 import time
+from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -54,16 +55,10 @@ def faults(folder: Path, stack: ExitStack) -> None:
         print(f"{name} catalog: {table_faults.run(folder / name, s3, catalog, rounds=12)}", flush=True)
 
 
-def spark(folder: Path, stack: ExitStack) -> None:
-    jars, uri = apache_kafka.class_path("", SPARK), stack.enter_context(company_catalog(folder))
-    settings = {"iceberg.commit.interval.ms": 1000, "iceberg.snapshot.retention.ms": 30_000}
-    lake = {**settings, "iceberg.location": folder / "lake"}
-    cluster = stack.enter_context(table_faults.Loaded(folder / "external", {**lake, "iceberg.catalog.uri": uri}))
-    own = stack.enter_context(table_faults.Loaded(folder / "own", lake))
-    own.until_more_rows()
-    table_faults.check_rows(Readers(f"{own.web.url}/iceberg"), own.finish())
+def start_spark(folder: Path, stack: ExitStack, **catalogs: str) -> Callable[[str], Any]:
+    jars = apache_kafka.class_path("", SPARK)
     options = [*SPARK_SETTINGS, f"spark.sql.warehouse.dir={folder}/spark"]
-    for name, address in (("lake", uri), ("own", f"{own.web.url}/iceberg")):
+    for name, address in catalogs.items():
         parts = ("=org.apache.iceberg.spark.SparkCatalog", ".type=rest", f".uri={address}", ".cache-enabled=false")
         options += [f"spark.sql.catalog.{name}{part}" for part in parts]
     os.environ.update(SPARK_LOCAL_IP="127.0.0.1", _JAVA_OPTIONS="-Xmx2g", JDK_JAVA_OPTIONS=" ".join(OPENED))
@@ -79,6 +74,19 @@ def spark(folder: Path, stack: ExitStack) -> None:
             if answer.startswith("["):
                 return json.loads(answer)
         raise AssertionError(f"Spark cannot run {statement}")
+
+    return sql
+
+
+def spark(folder: Path, stack: ExitStack) -> None:
+    uri = stack.enter_context(company_catalog(folder))
+    settings = {"iceberg.commit.interval.ms": 1000, "iceberg.snapshot.retention.ms": 30_000}
+    lake = {**settings, "iceberg.location": folder / "lake"}
+    cluster = stack.enter_context(table_faults.Loaded(folder / "external", {**lake, "iceberg.catalog.uri": uri}))
+    own = stack.enter_context(table_faults.Loaded(folder / "own", lake))
+    own.until_more_rows()
+    table_faults.check_rows(Readers(f"{own.web.url}/iceberg"), own.finish())
+    sql = start_spark(folder, stack, lake=uri, own=f"{own.web.url}/iceberg")
 
     def rows(catalog: str) -> list[tuple[Any, ...]]:
         found = sql(f"SELECT _kafka.partition, _kafka.offset, name FROM {catalog}.kafka.people")

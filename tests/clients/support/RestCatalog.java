@@ -1,6 +1,13 @@
+import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.net.InetSocketAddress;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.Map;
+import org.apache.iceberg.Table;
+import org.apache.iceberg.catalog.TableIdentifier;
 import org.apache.iceberg.inmemory.InMemoryCatalog;
+import org.apache.iceberg.inmemory.InMemoryFileIO;
 import org.apache.iceberg.rest.RESTCatalogAdapter;
 import org.apache.iceberg.rest.RESTCatalogServlet;
 import org.eclipse.jetty.server.Server;
@@ -12,7 +19,18 @@ public final class RestCatalog {
     private RestCatalog() {}
 
     public static void main(String[] arguments) throws Exception {
-        InMemoryCatalog catalog = new InMemoryCatalog();
+        InMemoryCatalog catalog = new InMemoryCatalog() {
+            /** This catalog has its files in memory, so it needs a copy of one that it has not written. */
+            @Override
+            public Table registerTable(TableIdentifier name, String file) {
+                try {
+                    new InMemoryFileIO().addFile(file, Files.readAllBytes(Path.of(file.replace("file://", ""))));
+                } catch (IOException failure) {
+                    throw new UncheckedIOException(failure);
+                }
+                return super.registerTable(name, file);
+            }
+        };
         catalog.initialize("company", Map.of());
         ServletContextHandler handler = new ServletContextHandler();
         handler.addServlet(new ServletHolder(new RESTCatalogServlet(new RESTCatalogAdapter(catalog))), "/*");

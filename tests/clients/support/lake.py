@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import duckdb
+from botocore.awsrequest import AWSRequest
 from pyiceberg.catalog.rest import RestCatalog
 
 from support import apache_kafka
@@ -123,6 +124,8 @@ class Proxy(ThreadingHTTPServer):
         self.lost, self.losses, self.random = 0.0, 0, random.Random(0)
         #: If there is a secret, it demands this token, and gives it out for the secret.
         self.secret, self.token = "", "first"
+        #: If there is one, it demands the signature that this would give.
+        self.signer: Any = None
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
 
     def server_close(self) -> None:
@@ -142,6 +145,14 @@ class Passing(BaseHTTPRequestHandler):
             return 200, [], json.dumps({"access_token": proxy.token}).encode()
         if proxy.secret and self.headers["Authorization"] != f"Bearer {proxy.token}":
             return 401, [], b"{}"
+        if proxy.signer:
+            signed = {name: it for name, it in self.headers.items() if name.lower().startswith(("host", "x-amz-"))}
+            request = AWSRequest(self.command, proxy.url + self.path, signed, body)
+            request.context["timestamp"] = self.headers["X-Amz-Date"]
+            text = proxy.signer.string_to_sign(request, proxy.signer.canonical_request(request))
+            is_whole = self.headers["X-Amz-Content-Sha256"] == proxy.signer.payload(request)
+            if not (is_whole and self.headers["Authorization"].endswith(proxy.signer.signature(text, request))):
+                return 403, [], b'{"message": "the signature is wrong"}'
         with contextlib.closing(http.client.HTTPConnection(proxy.target, timeout=60)) as connection:
             connection.request(self.command, self.path, body or None, dict(self.headers))
             response = connection.getresponse()

@@ -68,8 +68,12 @@ pub(super) fn corpus() -> Vec<Vec<u8>> {
         file_sequence_number: None,
         data_file,
     }];
-    let written =
-        Manifest::write("s3://lake/t/1.avro".to_owned(), (7, 1), &Schema::default(), &files);
+    let written = Manifest::write(
+        "s3://lake/t/1.avro".to_owned(),
+        (7, 1),
+        (&Schema::default(), &Default::default()),
+        &files,
+    );
     let (manifest, bytes) = written.expect("it fits its schema");
     let manifests = forms(bytes);
     assert!(manifests.iter().all(|input| manifest.read::<DataFile>(&as_file(input)).is_ok()));

@@ -6,6 +6,7 @@
 mod account;
 mod answer;
 mod credentials;
+mod identity;
 mod link;
 mod machine_role;
 #[cfg(test)]
@@ -29,6 +30,7 @@ use super::{Error, xml};
 pub use account::Variables;
 use answer::{has_code, is_missing, may_be_missing};
 pub(crate) use credentials::{Chain, Keys, Origin, Source};
+pub use identity::Identity;
 use link::{Call, Checksum, Link, STALE_KEYS};
 
 /// A bucket, and how to reach it. The environment variables and the profile supply the fields that are none.

@@ -3,17 +3,19 @@
 //! MSK takes a signed address as a token of OAUTHBEARER. That token is valid at every cluster of its region, so it goes
 //! only over TLS, and from a link only to the hosts that the broker's own file names.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-use super::account::{Account, Variables};
-use super::credentials::{Chain, Credentials, Origin, Source};
+use super::Identity;
+use super::account::Variables;
+use super::credentials::Origin;
 use super::signature;
 use vltava_network::sasl::{Login, module_options};
 use vltava_protocol::clock::Clock;
 
+const SERVICES: &[&str] = &["kafka", "kafka-serverless"];
 /// The options of Amazon's login module that do not change who logs in.
 const IDLE_OPTIONS: [&str; 4] =
     ["awsDebugCreds", "awsMaxRetries", "awsMaxBackOffTimeMs", "awsStsRegion"];
@@ -28,10 +30,6 @@ pub fn is_asked(setting: &dyn Fn(&str) -> Option<String>) -> bool {
         _ => false,
     }
 }
-
-/// The identity of this process at AWS. Clones share its credentials, which are found at the first login.
-#[derive(Clone, Default)]
-pub struct Identity(Arc<OnceLock<Credentials>>);
 
 impl Identity {
     /// The login for a client's settings. `hosts` are the ones that a link may log in at; none for a tool.
@@ -83,24 +81,7 @@ impl Identity {
         variables: &Variables,
         host: &str,
     ) -> Result<String, String> {
-        let region = match region_in(host) {
-            Some(region) => region.to_owned(),
-            None => Account::read(variables, false)?
-                .setting(&["AWS_REGION", "AWS_DEFAULT_REGION"], "region")
-                .ok_or_else(|| {
-                    format!("The name {host} does not tell its region: set AWS_REGION.")
-                })?,
-        };
-        let credentials = match self.0.get() {
-            Some(known) => known,
-            None => {
-                let found =
-                    Credentials::new(&Source::First(Chain::new(origins)), variables, &region);
-                let found = found
-                    .map_err(|why| format!("A login by IAM takes the credentials for S3. {why}"))?;
-                self.0.get_or_init(|| found)
-            }
-        };
+        let (credentials, region) = self.at((host, SERVICES), origins, variables)?;
         let keys = credentials.keys().await.map_err(|error| error.to_string())?;
         let address = signature::kafka_address(&keys, &region, Clock::System.now());
         Ok(URL_SAFE_NO_PAD.encode(address + "&User-Agent=vltava"))
@@ -116,19 +97,13 @@ pub fn is_amazons(class: &str) -> bool {
     class.trim().starts_with("software.amazon.msk.auth.iam.")
 }
 
-/// The region in a name such as `b-1.orders.abc123.c2.kafka.eu-west-1.amazonaws.com`.
-fn region_in(host: &str) -> Option<&str> {
-    let rest = host.strip_suffix(".cn").unwrap_or(host).strip_suffix(".amazonaws.com")?;
-    let mut parts = rest.rsplit('.');
-    parts.next().filter(|_| matches!(parts.next(), Some("kafka" | "kafka-serverless")))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_host_names_its_region_and_an_entry_covers_only_its_end() {
+        let region_in = |host| super::super::identity::region_in(host, SERVICES);
         let host = "b-1.orders.abc123.c2.kafka.eu-west-1.amazonaws.com";
         assert_eq!(region_in(host), Some("eu-west-1"));
         assert_eq!(

@@ -24,6 +24,16 @@ pub(super) struct Unsigned<'a> {
 
 /// The headers of the request, with its signature.
 pub(super) fn signed(request: Unsigned<'_>, keys: &Keys, region: &str, now: Millis) -> Headers {
+    signed_for("s3", request, keys, region, now)
+}
+
+pub(super) fn signed_for(
+    service: &str,
+    request: Unsigned<'_>,
+    keys: &Keys,
+    region: &str,
+    now: Millis,
+) -> Headers {
     let Unsigned { method, path, query, mut headers, hash } = request;
     let (time, content) = (stamp(now), hex(hash));
     headers.extend([("x-amz-content-sha256", content.clone()), ("x-amz-date", time.clone())]);
@@ -35,7 +45,7 @@ pub(super) fn signed(request: Unsigned<'_>, keys: &Keys, region: &str, now: Mill
     }
     let names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
     let canonical = format!("{method}\n{path}\n{query}\n{lines}\n{names}\n{content}");
-    let scope = format!("{}/{region}/s3/aws4_request", &time[..8]);
+    let scope = format!("{}/{region}/{service}/aws4_request", &time[..8]);
     let (id, signature) = (&keys.id, signature(&canonical, keys, &time, &scope));
     let authorization = format!(
         "AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}"

@@ -10,6 +10,7 @@ use super::details::Parts;
 use super::{UNPACKED_BYTES_MAX, WITHHELD};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::header::MASKED;
+use vltava_protocol::tables;
 use vltava_protocol::types::Offset;
 use vltava_protocol::wire::compression::{Codec, Compression};
 use vltava_protocol::wire::records::{
@@ -212,6 +213,7 @@ impl Work<'_, '_> {
             (Masked::Changed, true) => (Some(&self.value[..]), b"record"),
             (Masked::Emptied, false) => (Some(&[][..]), b"value"),
             (Masked::Emptied, true) => (Some(&[][..]), b"record,value"),
+            (Masked::Withheld, _) if self.parts.marks_withheld => (Some(&[][..]), tables::WITHHELD),
             (Masked::Withheld, _) => return Err(self.refusal()),
         };
         let mark = RecordHeader { key: MASKED.as_bytes(), value: Some(extent) };

@@ -26,6 +26,8 @@ pub(super) struct Parts {
     pub(super) key_tag: Option<usize>,
     pub(super) are_keys_numbers: bool,
     pub(super) headers: Approval,
+    /// Whether a value that cannot be masked yet is served empty, and marked so that the reader can wait for it.
+    pub(super) marks_withheld: bool,
 }
 
 impl Parts {
@@ -48,6 +50,7 @@ impl Parts {
         Ok(Self {
             fields: Details { pseudonyms, keys, values: approval.of("value") },
             key_tag: tags.iter().position(|tag| Some(*tag) == key_tag),
+            marks_withheld: false,
             are_keys_numbers: listed(settings, KEY_TYPE) == ["long"],
             headers: approval.of("header"),
         })

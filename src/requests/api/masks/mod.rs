@@ -43,6 +43,7 @@ use super::throttle::Meter;
 use vltava_config::NameStrategy;
 use vltava_log::view::{BatchWalk, RecordsSlice, slices_of};
 use vltava_metadata::configs::ConfigMap;
+use vltava_metadata::support::LAST_VALUES;
 use vltava_metadata::tables::unmasked_in;
 use vltava_metadata::{Image, masks};
 use vltava_protocol::acl::tag_resource;
@@ -72,6 +73,8 @@ pub(super) struct Mask {
     source: Option<Source>,
     /// The topic's settings, if it has pseudonyms or lists what readers get.
     details: Option<ConfigMap>,
+    /// Whether the reader is the writer of a table, which gives up on a schema after some time.
+    is_for_table: bool,
 }
 
 /// Masked batches.
@@ -122,7 +125,9 @@ impl Call {
                 hidden.push(tag.to_owned());
             }
         }
-        Ok((!hidden.is_empty()).then(|| Mask::new(&image, id, (topic, settings), hidden)))
+        let is_for_table = self.is_table_writer() && LAST_VALUES.broker_without(&image).is_none();
+        let mask = (!hidden.is_empty()).then(|| Mask::new(&image, id, (topic, settings), hidden));
+        Ok(mask.map(|mask| Arc::new(Mask { is_for_table, ..mask })))
     }
 }
 
@@ -136,7 +141,7 @@ pub async fn with_all_masked(
     let topic = image.topics.name(id.topic_id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let Some(settings) = masks::settings_of(&image, topic) else { return Ok(batches) };
     let hidden = masks::tags_in(settings).map(str::to_owned).collect();
-    let mask = Mask::new(&image, id.topic_id, (topic, settings), hidden);
+    let mask = Arc::new(Mask::new(&image, id.topic_id, (topic, settings), hidden));
     let slices = vec![RecordsSlice::in_memory(batches)];
     Ok(mask.apply(context, None, (id, slices), Bounds::default()).await?.batches)
 }
@@ -156,10 +161,10 @@ impl Mask {
         id: TopicId,
         (topic, settings): (&str, &ConfigMap),
         hidden: Vec<String>,
-    ) -> Arc<Self> {
+    ) -> Self {
         let (strategies, source) = (strategies(settings), Source::of(image, id));
         let details = masks::has_details(settings).then(|| settings.clone());
-        Arc::new(Self { topic: topic.to_owned(), details, hidden, strategies, source })
+        Self { topic: topic.to_owned(), details, hidden, strategies, source, is_for_table: false }
     }
 
     /// Masks the first batches of `slices`, which must be decrypted: at least one, and more within `bounds`.
@@ -174,7 +179,7 @@ impl Mask {
         bounds: Bounds,
     ) -> Result<Served, ErrorCode> {
         let (store, slices) = (&context.schemas, Arc::new(slices));
-        let parts = Arc::new(match &self.details {
+        let parts = match &self.details {
             Some(settings) => match Box::pin(Parts::of(context, settings, &self.hidden)).await {
                 Ok(parts) => parts,
                 Err(why) => {
@@ -187,7 +192,10 @@ impl Mask {
                 }
             },
             None => Parts::default(),
-        });
+        };
+        // A mirror's source settles each doubt, however long it is away.
+        let marks_withheld = self.is_for_table && self.source.is_none();
+        let parts = Arc::new(Parts { marks_withheld, ..parts });
         // Before the state is taken, so that it has the schemas which have settled these offsets.
         let ends = self.source.as_ref().map(|source| source.ends(context, id)).unwrap_or_default();
         let attempt = async |loaded: Arc<Loaded>| {

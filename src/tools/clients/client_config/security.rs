@@ -15,7 +15,7 @@ use vltava_client::{Protection, Security};
 use vltava_config::{SecurityProtocol, java_switch, parse_value};
 use vltava_network::sasl::{self, Login, Mechanism};
 use vltava_network::tls;
-use vltava_objects::object_store::msk;
+use vltava_objects::object_store::{Identity, msk};
 use vltava_security::listener::names_of_all;
 
 /// The settings that Kafka's clients do not have.
@@ -85,7 +85,7 @@ pub(super) fn load(
         security.tls = Some(Arc::new(tls::Client::load(setting)?));
     }
     if protocol.has_sasl() && msk::is_asked(setting) {
-        security.login = Some(Arc::new(msk::Identity::default().login(setting, None)?));
+        security.login = Some(Arc::new(Identity::default().login(setting, None)?));
     } else if protocol.has_sasl() {
         let name = setting("sasl.mechanism").unwrap_or_default();
         let mechanism = Mechanism::from_name(&name).ok_or_else(|| {

@@ -173,6 +173,8 @@ pub(crate) const TABLES: Program = Program::new("vltava tables",
     "Lists the Iceberg tables of the cluster's topics, with their lag and their problems.")
     .examples(&[
         ("How far the tables are", "vltava tables -b localhost:9092"),
+        ("Erase a customer's rows", "vltava tables --erase kafka.orders --column email --values people.txt --execute"),
+        ("Keep rows for 90 days", "vltava tables --alter kafka.orders --set vltava.retention.days=90 --execute"),
         ("Forget the table of a deleted topic", "vltava tables -b localhost:9092 --drop kafka.orders --execute"),
     ])
     .options(&[
@@ -184,6 +186,13 @@ pub(crate) const TABLES: Program = Program::new("vltava tables",
             opt("--drop TABLE", "Forget a table that is no longer written. Its files stay."),
             opt("--register FILE", "Go on from this metadata file, after a recovery has made the cluster forget commits. \
                 With another catalog, give the name of the table."),
+            opt("--erase TABLE", "Erase rows, with all files and snapshots that had them."),
+            opt("--column NAME", "A column in which --erase looks, such as after.email or _kafka.key. Repeat it for more."),
+            opt("--values FILE", "The values whose rows --erase removes, one on each line."),
+            opt("--containing", "Also erase the rows in which a value is only a part of the column's text."),
+            opt("--alter TABLE", "Show the properties of a table, or change them with --set."),
+            opt("--set NAME=VALUE", "A property for --alter. An empty value removes it. Repeat it for more."),
+            opt("--move TABLE", "Pass a table from the cluster's catalog to that of iceberg.catalog.uri."),
             opt("--execute", "Make the change. Without this it is only shown."),
         ]),
     ])

@@ -1,0 +1,134 @@
+//! Carries out an operator's order for one table. A long one goes in steps, between which the writer takes its turns.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+
+use crate::Result;
+use crate::actor::Shared;
+use crate::catalog::Entries;
+use crate::catalog::remote::TIDY;
+use crate::commit::Change;
+use crate::erasure::Erasure;
+use crate::iceberg::metadata::Properties;
+use crate::retention::{self, COLLECTS, DAYS};
+use crate::table::{ENCRYPTION, MERGES, Table};
+use crate::writer::moment;
+use vltava_protocol::tables::{Entry, Order, Task};
+use vltava_requests::api::context::Context;
+
+/// The time after which an erasure begins no further file in one step.
+const STEP: Duration = Duration::from_secs(20);
+/// Each commit writes all properties again.
+const PROPERTY_BYTES_MAX: usize = 64 << 10;
+
+type Open<'a> = Table<'a, Arc<Context>>;
+
+/// Waits until the `deadline`, or until a table that is `wanted` has an order.
+pub(crate) async fn pause(context: &Context, deadline: Instant, wanted: impl Fn(&str) -> bool) {
+    let orders = &context.tables.orders;
+    while !orders.open().keys().any(|name| wanted(name))
+        && timeout_at(deadline, orders.arrivals.notified()).await.is_ok()
+    {}
+}
+
+/// The erasure that is under way, with the id of its order and the folder of its table.
+#[derive(Default)]
+pub(crate) struct Job(Option<([String; 2], Erasure)>);
+
+impl Job {
+    /// Takes the next step of an order, and reports its outcome after the last one.
+    pub(crate) async fn advance(&mut self, shared: &Shared, name: &str, order: &Order) {
+        let outcome =
+            Box::pin(self.step(shared, name, order)).await.map_err(|why| format!("{name}: {why}"));
+        shared.context().tables.orders.end(name, order, outcome.transpose());
+    }
+
+    async fn step(&mut self, shared: &Shared, name: &str, order: &Order) -> Result<Option<String>> {
+        let begun = self.0.take();
+        let mut table = Table::open(&shared.catalog, name).await?;
+        let (columns, values, containing) = match &order.task {
+            Task::Set(properties) => {
+                return set(&mut table, properties, order.executes).await.map(Some);
+            }
+            Task::Move => return move_away(&mut table, order.executes).await.map(Some),
+            Task::Erase { columns, values, containing } => (columns, values, *containing),
+        };
+        let (_buffer, id) =
+            (shared.buffers.acquire().await?, [order.id.clone(), table.folder.url.clone()]);
+        let mut erasure = match begun.filter(|(its, _)| *its == id) {
+            Some((_, erasure)) => erasure,
+            None => Erasure::new(columns, values, containing, order.executes)?,
+        };
+        let report =
+            erasure.advance(&mut table, Instant::now() + STEP, || moment(shared.context())).await?;
+        self.0 = report.is_none().then_some((id, erasure));
+        Ok(report)
+    }
+}
+
+fn is_fixed(name: &str) -> bool {
+    name.starts_with("vltava.") && ![DAYS, MERGES].contains(&name)
+        || ["", "format-version", ENCRYPTION].contains(&name)
+}
+
+async fn set(table: &mut Open<'_>, properties: &Properties, executes: bool) -> Result<String> {
+    for (name, value) in properties {
+        if is_fixed(name) {
+            return Err(format!("{name} is no property that can be set").into());
+        }
+        if [MERGES, COLLECTS].contains(&&**name) && !["true", "false", ""].contains(&&**value) {
+            return Err(format!("{name} must be true or false").into());
+        }
+    }
+    let mut after = table.metadata.clone();
+    after.properties.extend(properties.clone());
+    after.properties.retain(|name, value| !value.is_empty() && !is_fixed(name));
+    let mut report =
+        String::from_iter(after.properties.iter().map(|(name, value)| format!("{name}={value}\n")));
+    if !properties.is_empty() {
+        retention::ends(&after, 0)?;
+        if let Some(days) = retention::days(&after, table.mark.kind)? {
+            report += &format!(
+                "Rows that the table got more than {days} days ago are dropped, for good.\n"
+            );
+        }
+        if report.len() > PROPERTY_BYTES_MAX {
+            return Err(
+                format!("its properties may have at most {PROPERTY_BYTES_MAX} bytes").into()
+            );
+        }
+    }
+    if executes {
+        let change = Change { properties: properties.clone(), ..table.no_change() };
+        table.commit(&change, moment(&table.catalog.entries)).await?;
+        report += "Done.\n";
+    }
+    Ok(if report.is_empty() { "No property is set.\n".to_owned() } else { report })
+}
+
+async fn move_away(table: &mut Open<'_>, executes: bool) -> Result<String> {
+    let (catalog, name) = (table.catalog, table.name.clone());
+    let remote = catalog.remote.as_ref().ok_or("give all brokers an iceberg.catalog.uri first")?;
+    if !table.entry.is_external {
+        if remote.load(&name).await?.is_some() {
+            return Err("the other catalog has a table of that name".into());
+        }
+        if !executes {
+            return Ok(format!(
+                "{name} would leave the cluster's catalog, for good. Its files stay where they are.\n"
+            ));
+        }
+        let unset = TIDY.iter().filter(|(name, _)| !table.metadata.properties.contains_key(*name));
+        let properties = unset.map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+        set(table, &properties, true).await?;
+        let moving =
+            Entry { is_external: true, claimed: Some(table.mark.sequence), ..table.entry.clone() };
+        catalog.entries.swap(&name, Some(&table.entry), &moving).await?;
+        if !Table::open(catalog, &name).await?.entry.is_external {
+            return Err("the other catalog has not taken it".into());
+        }
+    }
+    Ok(format!("{name} is in the catalog of iceberg.catalog.uri.\n"))
+}

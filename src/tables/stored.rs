@@ -1,0 +1,200 @@
+//! Reads one of the writer's files back from the store, with the memory of one row group.
+
+use std::fmt;
+use std::io::Cursor;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use crc_fast::Digest;
+use parquet::column::reader::get_column_reader;
+use parquet::errors::ParquetError;
+use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData, ParquetMetaDataReader};
+use parquet::file::reader::{ChunkReader, Length, SerializedPageReader};
+use parquet::schema::types::SchemaDescriptor;
+
+use crate::actor::compute;
+use crate::columns::file::{CHECKSUM, CRC, sum_note};
+use crate::columns::leaf::Leaf;
+use crate::folder::Folder;
+use crate::iceberg::manifest::DataFile;
+use crate::{Failure, Result};
+
+/// The first request gets so much of a file's end, which is all of most files.
+const TAIL_BYTES: u64 = 256 << 10;
+/// The length of the footer and the magic number.
+const END_BYTES: u64 = 8;
+/// A row group is larger than usual only by one record.
+const PART_BYTES_MAX: usize = 256 << 20;
+
+/// The failure of a file that no further attempt will read.
+#[derive(Debug)]
+pub(crate) struct Damaged {
+    pub(crate) url: String,
+    why: String,
+}
+
+impl fmt::Display for Damaged {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}: {}", self.url, self.why)
+    }
+}
+
+impl std::error::Error for Damaged {}
+
+pub(crate) fn damaged(url: &str, why: impl ToString) -> Failure {
+    Box::new(Damaged { url: url.to_owned(), why: why.to_string() })
+}
+
+/// The bytes of a file from `start` on.
+#[derive(Clone, Default)]
+struct Window {
+    start: u64,
+    bytes: Bytes,
+}
+
+impl Length for Window {
+    fn len(&self) -> u64 {
+        self.start + self.bytes.len() as u64
+    }
+}
+
+impl ChunkReader for Window {
+    type T = Cursor<Bytes>;
+
+    fn get_read(&self, start: u64) -> Result<Self::T, ParquetError> {
+        self.get_bytes(start, self.len().saturating_sub(start) as usize).map(Cursor::new)
+    }
+
+    fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes, ParquetError> {
+        let at = start
+            .checked_sub(self.start)
+            .filter(|_| start.saturating_add(length as u64) <= self.len());
+        let at =
+            at.ok_or_else(|| ParquetError::EOF("a page is outside of its row group".to_owned()))?;
+        Ok(self.bytes.slice(at as usize..at as usize + length))
+    }
+}
+
+impl Window {
+    /// A range of the same file, which is fetched unless this has it.
+    async fn other(&self, folder: &Folder, url: &str, range: Range<u64>) -> Result<Self> {
+        let (start, length) = (range.start, range.end.saturating_sub(range.start) as usize);
+        let bytes = match self.get_bytes(start, length) {
+            Ok(bytes) => Some(bytes),
+            Err(_) => folder.find_part(url, Some(range), PART_BYTES_MAX).await?,
+        };
+        let bytes = bytes.filter(|it| it.len() == length);
+        Ok(Self {
+            start,
+            bytes: bytes
+                .ok_or_else(|| damaged(url, "the store lacks this file, or a part of it"))?,
+        })
+    }
+}
+
+/// A row group that is not decoded yet.
+pub(crate) struct Group {
+    url: String,
+    footer: Arc<ParquetMetaData>,
+    number: usize,
+    window: Arc<Window>,
+    /// The positions of its rows in the file.
+    pub(crate) rows: Range<usize>,
+}
+
+impl Group {
+    pub(crate) fn schema(&self) -> &SchemaDescriptor {
+        self.footer.file_metadata().schema_descr()
+    }
+
+    pub(crate) fn column(&self, at: usize) -> Result<Leaf> {
+        let chunk = self.footer.row_group(self.number).column(at);
+        let (mut leaf, rows) = (Leaf::new(chunk.column_descr()), self.rows.len());
+        let pages = SerializedPageReader::new(self.window.clone(), chunk, rows, None);
+        let read = pages.and_then(|it| {
+            leaf.read(get_column_reader(chunk.column_descr_ptr(), Box::new(it)), rows)
+        });
+        read.map(|()| leaf).map_err(|error| damaged(&self.url, error))
+    }
+}
+
+pub(crate) struct Stored<'a> {
+    folder: &'a Folder,
+    url: &'a str,
+    tail: Window,
+    footer: Arc<ParquetMetaData>,
+    /// The number of the next row group, and the checksum of all bytes before it.
+    next: usize,
+    digest: Digest,
+}
+
+fn range_of(chunk: &ColumnChunkMetaData) -> Range<u64> {
+    let start = chunk.dictionary_page_offset().unwrap_or(chunk.data_page_offset()).unsigned_abs();
+    start..start.saturating_add(chunk.compressed_size().unsigned_abs())
+}
+
+impl<'a> Stored<'a> {
+    pub(crate) async fn open(folder: &'a Folder, file: &'a DataFile) -> Result<Self> {
+        let (url, size) = (&*file.file_path, file.file_size_in_bytes.unsigned_abs().max(END_BYTES));
+        let tail =
+            Window::default().other(folder, url, size.saturating_sub(TAIL_BYTES)..size).await?;
+        let end = size - END_BYTES;
+        let length = u32::from_le_bytes(tail.get_bytes(end, 4)?[..].try_into()?);
+        let footer = tail.other(folder, url, end.saturating_sub(length.into())..end).await?;
+        let footer =
+            ParquetMetaDataReader::decode_metadata(&footer.bytes).map_err(|it| damaged(url, it))?;
+        let rows = footer.row_groups().iter().map(|it| i128::from(it.num_rows().cast_unsigned()));
+        if rows.sum::<i128>() != i128::from(file.record_count) {
+            return Err(damaged(url, "it has other rows than its manifest says"));
+        }
+        Ok(Self { folder, url, tail, footer: footer.into(), next: 0, digest: Digest::new(CRC) })
+    }
+
+    pub(crate) fn groups(&self) -> usize {
+        self.footer.num_row_groups()
+    }
+
+    fn note(&self, name: &str) -> Option<&str> {
+        let notes = self.footer.file_metadata().key_value_metadata()?;
+        notes.iter().find(|note| note.key == name)?.value.as_deref()
+    }
+
+    async fn group(&self, number: usize, range: Range<u64>) -> Result<Group> {
+        let before =
+            |end| self.footer.row_groups()[..end].iter().map(|it| it.num_rows() as usize).sum();
+        let window = self.tail.other(self.folder, self.url, range).await?.into();
+        let (url, footer) = (self.url.to_owned(), self.footer.clone());
+        Ok(Group { url, footer, number, window, rows: before(number)..before(number + 1) })
+    }
+
+    /// The next row group. The file's checksum is compared at the last one, so nothing may be committed before.
+    pub(crate) async fn next(&mut self) -> Result<Option<Group>> {
+        let Some(next) = self.footer.row_groups().get(self.next) else { return Ok(None) };
+        let end = next.columns().last().map_or(0, |it| range_of(it).end);
+        let group = self.group(self.next, self.digest.get_amount()..end).await?;
+        self.digest.update(&group.window.bytes);
+        self.next += 1;
+        let found = format!("{end} {}", self.digest.finalize());
+        if self.next == self.groups() && self.note(CHECKSUM) != Some(&found) {
+            return Err(damaged(self.url, "its checksum is wrong"));
+        }
+        Ok(Some(group))
+    }
+
+    /// Fetches one column of a row group alone. It must have a number in each row.
+    pub(crate) async fn numbers(&self, number: usize, path: &str) -> Result<Vec<i64>> {
+        let chunks = self.footer.row_group(number).columns();
+        let at = chunks.iter().position(|it| it.column_path().string() == path);
+        let at = at.ok_or_else(|| damaged(self.url, format!("it lacks the column {path}")))?;
+        let group = self.group(number, range_of(&chunks[at])).await?;
+        let rows = group.rows.len();
+        let leaf = compute(move || group.column(at)).await??;
+        match leaf.numbers.len() == rows
+            && self.note(&sum_note(number, at)).is_none_or(|it| it == leaf.sum())
+        {
+            true => Ok(leaf.numbers),
+            false => Err(damaged(self.url, format!("the checksum of {path} is wrong"))),
+        }
+    }
+}
