@@ -12,7 +12,7 @@ use crate::columns::plan::Plan;
 use crate::commit::{Change, Moment};
 use crate::iceberg::manifest::read_list;
 use crate::mark::{Kind, Position};
-use crate::retention::DAYS;
+use crate::retention::{DAYS, ends};
 use crate::rows::Rows;
 use crate::table::{DAY_MS, Table};
 use crate::testing::read_table;
@@ -247,34 +247,79 @@ async fn a_full_manifest_stays_and_a_new_one_begins() {
     site.assert_has(137).await;
 }
 
-/// `TABLE_DAYS=365` takes a year.
+/// `TABLE_DAYS=365 TABLE_TURNS=24` takes a year with so many commits a day.
 #[tokio::test]
 async fn old_days_share_manifests_and_their_files_go_after_the_retention() {
-    const TURNS: usize = 3;
-    let days = std::env::var("TABLE_DAYS").map_or(20, |it| it.parse().unwrap());
+    let number = |name, usual: usize| std::env::var(name).map_or(usual, |it| it.parse().unwrap());
+    let days = number("TABLE_DAYS", 20);
+    let turns = number("TABLE_TURNS", 3);
+    let mut work = Vec::new();
     let site = Site::new();
     let mut table = site.open().await;
     for _ in 0..days {
         site.now.set((site.now.get() / DAY_MS + 1) * DAY_MS);
-        site.turns(&mut table, TURNS, HOUR).await;
+        let before = (site.memory.requests(), site.memory.moved_bytes());
+        site.turns(&mut table, turns, HOUR).await;
+        work.push([
+            (site.memory.requests() - before.0) as usize,
+            site.memory.moved_bytes() - before.1,
+        ]);
     }
-    site.assert_has(days * TURNS).await;
+    for (at, unit) in ["requests", "bytes"].into_iter().enumerate() {
+        let [early, late] = [1, days - 8]
+            .map(|first| work[first..][..8].iter().map(|it| it[at]).sum::<usize>() / 8 / turns);
+        println!("{unit} for a commit: {early} in the first days, {late} in the last");
+        assert!(late <= 2 * early);
+    }
+    let mut files = Vec::new();
+    for manifest in table.manifests().await.unwrap() {
+        files.extend(table.files(&manifest).await.unwrap());
+    }
+    let daily = files.iter().filter(|it| it.data_file.day() == table.day(site.now.get())).count();
+    println!("one day has {daily} of {} files", files.len());
+    assert_eq!(daily * days, files.len());
+    site.assert_has(days * turns).await;
     assert!(table.manifests().await.unwrap().len() <= 7 * (days.ilog(8) as usize + 1));
     let change =
         Change { properties: [(DAYS.to_owned(), "9".to_owned())].into(), ..table.no_change() };
     table.commit(&change, site.moment()).await.unwrap();
     table.drop_old_days(Moment { expiry: None, ..site.moment() }).await.unwrap();
-    site.assert_has(days * TURNS).await;
+    site.assert_has(days * turns).await;
     table.drop_old_days(site.moment()).await.unwrap();
     while let Some(due) = table.expiry_due(HOUR) {
         site.now.set(due.max(site.now.get()));
         table.expire(HOUR, site.moment()).await.unwrap();
     }
     let rows = read_table(&site.catalog.lake, &table.entry).await.unwrap();
-    assert_eq!(rows[0].1, ((days - 10) * TURNS) as Offset * RECORDS);
+    assert_eq!(rows[0].1, ((days - 10) * turns) as Offset * RECORDS);
     assert_eq!(
         (site.keys("/data/").len(), rows.len()),
-        (10 * TURNS, 10 * TURNS * RECORDS as usize)
+        (10 * daily, 10 * turns * RECORDS as usize)
+    );
+}
+
+#[test]
+fn branches_and_tags_hold_their_snapshots_for_their_own_times() {
+    let snapshots = (1..=6).map(|id| {
+        serde_json::json!({
+            "snapshot-id": id, "parent-snapshot-id": id - 1, "timestamp-ms": id,
+            "sequence-number": id, "manifest-list": "", "summary": {},
+        })
+    });
+    let metadata = serde_json::json!({
+        "current-snapshot-id": 6,
+        "snapshots": Vec::from_iter(snapshots),
+        "refs": {
+            "main": {"snapshot-id": 6, "type": "branch", "max-snapshot-age-ms": 100},
+            "audit": {"snapshot-id": 4, "type": "branch", "min-snapshots-to-keep": 2},
+            "release": {"snapshot-id": 1, "type": "tag", "max-ref-age-ms": 500},
+        },
+    });
+    let metadata = serde_json::from_value(metadata).unwrap();
+    let found = ends(&metadata, 10).unwrap().snapshots;
+    assert_eq!(
+        Vec::from_iter(found.iter().map(|(it, end)| (it.snapshot_id, *end))),
+        [(2, 103), (5, 106), (1, 501)]
     );
 }
 

@@ -11,6 +11,8 @@ from typing import Any
 
 import pyarrow.parquet
 import pytest
+from confluent_kafka import TopicPartition
+from confluent_kafka.admin import AdminClient
 
 from support.dev_lake import Dev
 from support.lake import in_order, status, until_problem
@@ -178,3 +180,30 @@ def test_an_erasure_leaves_no_file_with_the_value_also_after_the_topic(dev: Dev,
     assert "Erased 3 rows" in dev.tables(*erase, "--column=notes", "--containing", "--execute")
     assert dev.readers.rows(name) == [row for row in before if "ann@" not in str(row)]
     assert "bob@" in (left := dev.unpacked(name)) and "ann@" not in left
+
+
+def test_deleted_records_of_an_added_partition_count_as_missed(dev: Dev) -> None:
+    dev.web.create("grown", configs={"iceberg.mode": "bytes"})
+    dev.put("grown", b"first")
+    dev.readers.until_rows("grown", 1)
+    alter = ("-b", dev.address, "--alter", "--topic=grown")
+    tool("configs", *alter, "--add-config=iceberg.mode=off").check_returncode()
+    until("the writer ends", lambda: not status(dev.address, "grown")["writer"])
+    tool("topics", *alter, "--partitions=2").check_returncode()
+    until("it has grown", lambda: len(dev.producer.list_topics("grown", 30).topics["grown"].partitions) == 2)
+    dev.put("grown", b"a", b"b", b"c", partition=1)
+    admin = AdminClient({"bootstrap.servers": dev.address})
+    for deletion in admin.delete_records([TopicPartition("grown", 1, 2)]).values():
+        deletion.result()
+    tool("configs", *alter, "--add-config=iceberg.mode=bytes").check_returncode()
+    until_problem(dev.address, "lacks 2 offsets")
+
+
+def test_doubles_have_the_column_order_that_older_readers_know(dev: Dev) -> None:
+    dev.web.create("shares", configs={"iceberg.mode": "schema"})
+    dev.put("shares", dev.avro("shares", {"share": "double"}, share=0.5))
+    dev.readers.until_rows("shares", 1)
+    [file] = dev.folder("shares").rglob("*.parquet")
+    columns = pyarrow.parquet.read_metadata(file).num_columns
+    # The footer ends with the orders. In Thrift's compact form, these three bytes are TYPE_ORDER.
+    assert file.read_bytes()[:-9].endswith(b"\x1c\0\0" * columns)

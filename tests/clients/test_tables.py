@@ -112,6 +112,8 @@ def test_a_masked_field_reaches_a_table_only_with_the_permission(site: Lake) -> 
         site.run_as("bob", "console-consumer", "--topic", "customers", *posing)
     site.run("configs", "--alter", "--topic", "customers", "--delete-config", "iceberg.unmasked.tags")
     until_problem(site.address, "has earlier rows in which the tag PII is not masked")
+    site.put("customers", [person(schema_id + 20, 3)])
+    until_problem(site.address, "up to five minutes: the topic is masked")
 
 
 def test_the_catalog_has_the_logins_and_the_acls_of_the_cluster(site: Lake) -> None:

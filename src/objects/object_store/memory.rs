@@ -49,6 +49,7 @@ struct Content {
     /// The parts of unfinished multipart uploads, by upload id.
     uploads: BTreeMap<String, Vec<Bytes>>,
     requests: u64,
+    moved_bytes: usize,
 }
 
 impl fmt::Debug for Memory {
@@ -60,8 +61,13 @@ impl fmt::Debug for Memory {
 impl Memory {
     /// An empty store without faults. The clock gives objects their times.
     pub fn new(clock: Clock) -> Self {
-        let content =
-            Content { clock, objects: BTreeMap::new(), uploads: BTreeMap::new(), requests: 0 };
+        let content = Content {
+            clock,
+            objects: BTreeMap::new(),
+            uploads: BTreeMap::new(),
+            requests: 0,
+            moved_bytes: 0,
+        };
         Self { content: Arc::new(Mutex::new(content)), faults: Arc::default() }
     }
 
@@ -114,9 +120,13 @@ impl Memory {
     }
 
     /// The number of attempts at requests so far.
-    #[cfg(test)]
-    pub(crate) fn requests(&self) -> u64 {
+    pub fn requests(&self) -> u64 {
         self.content.lock().requests
+    }
+
+    /// The bytes that were written and read so far.
+    pub fn moved_bytes(&self) -> usize {
+        self.content.lock().moved_bytes
     }
 
     #[cfg(test)]
@@ -169,6 +179,7 @@ impl Memory {
 
 impl Content {
     fn insert(&mut self, key: &str, bytes: Bytes) {
+        self.moved_bytes += bytes.len();
         self.objects.insert(key.to_owned(), (bytes, self.clock.now()));
     }
 
@@ -224,6 +235,7 @@ impl Backend for Memory {
             let Range { start, end } = range.unwrap_or(0..u64::MAX);
             let within = |position: u64| position.min(bytes.len() as u64) as usize;
             let bytes = bytes.slice(within(start)..within(end));
+            content.moved_bytes += bytes.len();
             match bytes.len() <= bytes_max {
                 true => Ok(Found::Object(bytes)),
                 false => Err(Error::too_large(bytes_max)),

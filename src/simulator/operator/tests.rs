@@ -91,6 +91,12 @@ fn planted_upload_without_a_receipt_is_found() {
 }
 
 #[test]
+fn planted_table_without_a_deletion_is_found() {
+    let features = Features { tables: true, compaction: true, ..Features::default() };
+    must_find("table-delete-missing", features, &[Step::Wait; 6], &["the last values are"]);
+}
+
+#[test]
 fn planted_sweep_by_old_disks_is_found() {
     must_find("unknown-run-swept", with_store(), &[Step::RunOldCluster], &["which is missing"]);
 }

@@ -40,6 +40,10 @@ def until_current(address: str, table: str) -> None:
         time.sleep(0.5)
 
 
+def text(value: object) -> str:
+    return value.decode() if isinstance(value, bytes) else str(value)
+
+
 def readers(folder: Path, stack: ExitStack) -> None:
     chdb, polars = map(importlib.import_module, ("chdb", "polars"))
     stack.enter_context(chdir(folder))
@@ -52,8 +56,8 @@ def readers(folder: Path, stack: ExitStack) -> None:
     }
     fields["price"] = {"type": "bytes", "logicalType": "decimal", "precision": 64, "scale": 2}
 
-    def check(name: str, wanted: list[Any]) -> None:
-        query, table = f"SELECT {', '.join(fields)} FROM", node.readers.table(name)
+    def check(name: str, wanted: list[Any], columns: str = ", ".join(fields)) -> None:
+        query, table = f"SELECT {columns} FROM", node.readers.table(name)
         local = f"icebergLocal('{node.folder(name)}', SETTINGS iceberg_use_version_hint = 1)"
         found = {
             "DuckDB": node.readers.sql(f"{query} lake.kafka.{name} WHERE _written > TIMESTAMPTZ '2020-01-01'"),
@@ -65,10 +69,15 @@ def readers(folder: Path, stack: ExitStack) -> None:
             "Spark": spark(f"{query} lake.kafka.{name} WHERE _written > '2020-01-01'"),
         }
         for reader, rows in found.items():
-            texts = [sorted([str(row[it]) for it in fields] for row in its) for its in (rows, wanted)]
+            texts = [sorted([text(row[it]) for it in wanted[0]] for row in its) for its in (rows, wanted)]
             assert texts[0] == texts[1], (name, reader, texts)
         print(f"{name}: {', '.join(found)} find the same {len(wanted)} rows", flush=True)
 
+    for name, mode in ("of_bytes", "bytes"), ("of_json", "schema"):
+        node.web.create(name, configs={"iceberg.mode": mode})
+        node.put(name, b"[1]", b"[2]")
+        until_current(node.address, name)
+        check(name, [{"value": "[1]"}, {"value": "[2]"}], "CAST(value AS VARCHAR(9)) AS value")
     (values := folder / "values").write_text("7\n")
     for mode in "schema", "last":
         node.web.create(name := f"of_{mode}", configs={"iceberg.mode": mode})
@@ -111,18 +120,22 @@ def debezium(folder: Path, stack: ExitStack) -> None:
     database.run(f"create table orders ({', '.join(map(' '.join, columns.items()))})")
 
     def insert(first: int) -> None:
-        row = "n, n || '@example.org', date '1960-01-01' + n * 9, n * -1.01, n / 7.0, clock_timestamp(), now()"
+        # Debezium drops the trailing zeros of a number without a fixed scale.
+        row = "n, n || '@example.org', date '1960-01-01' + n * 9, n * -1.01, trim_scale(n / 7.0), "
+        row += "clock_timestamp(), now()"
         rows = f"select {row} from generate_series({first}, {first + 299}) n"
         database.run(f"insert into orders (id, email, born, price, rate, made, paid) {rows}")
 
     def is_equal() -> bool:
         workers.restart_after_early_commit()
         query = f"set timezone = 'UTC'; select concat_ws('|', {', '.join(columns)}) as line from %s order by id"
-        theirs = subprocess.check_output([*database.client("psql"), "-Atc", query % "orders"], text=True)
+        theirs = subprocess.check_output([*database.client("psql"), "-Atqc", query % "orders"], text=True)
         until_current(site.address, name)
         lake = Readers(f"{web.url}/iceberg")
-        has_columns = set(columns) <= set(lake.table(name).schema().column_names)
-        return has_columns and [it["line"] for it in lake.sql(query % f"lake.kafka.{name}")] == theirs.splitlines()
+        differences = set(columns) - set(lake.table(name).schema().column_names)
+        ours = [] if differences else [it["line"] for it in lake.sql(query % f"lake.kafka.{name}")]
+        print("differences:", sorted(differences or set(ours) ^ set(theirs.splitlines()))[:2], flush=True)
+        return ours == theirs.splitlines()
 
     insert(0)
     connector = {

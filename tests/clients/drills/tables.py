@@ -123,7 +123,8 @@ def orders(node: RegistryNode) -> list[bytes]:
     kinds = ["long", "double"] * 5 + ["string"] * 20
     fields = [{"name": f"f{at}", "type": ["null", kind]} for at, kind in enumerate(kinds)]
     schema = {"type": "record", "name": "Order", "fields": fields}
-    node.web.ok("POST", "/subjects/Order/versions", {"schema": json.dumps(schema)})
+    for topic in ["orders", *(f"many-{number}" for number in range(100))]:
+        node.web.ok("POST", f"/subjects/{topic}-value/versions", {"schema": json.dumps(schema)})
     parsed, chance, records = fastavro.parse_schema(schema), random.Random(0), []
     for _ in range(50_000):
         values: list[Any] = [chance.getrandbits(40) for _ in range(10)]
@@ -182,6 +183,7 @@ def speed(folder: Path, stack: ExitStack) -> None:
             rates = megabytes / (time.monotonic() - began), megabytes / (node.cpu_seconds() - cpu)
             print(f"one table: {rates[0]:.0f} MB/s, {rates[1]:.0f} MB for a second of the node's CPU; {memory()}")
         set_mode(url, "off")
+        until("its writer has ended", lambda: rows() == 0)
         until(
             "it is dropped", lambda: not tool("tables", "-b", node.address, "--drop=kafka.orders", "--execute").stderr
         )
