@@ -84,6 +84,8 @@ impl From<ClientError> for ProducerError {
 
 /// A batch that was sent or has failed.
 pub struct Done<T> {
+    /// When the outcome became known.
+    pub at: Instant,
     /// The tags of the records, in order.
     pub tags: Vec<T>,
     /// The partition of the batch.

@@ -180,7 +180,7 @@ impl<T: Send + 'static> Producer<T> {
                 self.transaction_error.get_or_insert_with(|| error.clone());
             }
         }
-        self.done.push_back(Done { tags, partition, outcome });
+        self.done.push_back(Done { at: Instant::now(), tags, partition, outcome });
     }
 
     /// Fails the batches that are older than `delivery.timeout.ms` and not in flight. Returns whether there were any.

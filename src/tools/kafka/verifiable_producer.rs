@@ -163,7 +163,7 @@ async fn produce(options: Options) -> Result<i32, Exception> {
 /// Prints the outcomes of records. Returns how many were acknowledged.
 fn report(producer: &mut Producer<Sent>, topic: &str) -> u64 {
     let mut acked = 0;
-    while let Some(Done { tags, partition, outcome }) = producer.done() {
+    while let Some(Done { tags, partition, outcome, .. }) = producer.done() {
         let outcome = outcome.map_err(Exception::from);
         for (tag, place) in tags.into_iter().zip(0..) {
             match &outcome {

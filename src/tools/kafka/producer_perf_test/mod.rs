@@ -180,7 +180,7 @@ async fn produce(options: Options) -> Result<(), Exception> {
     for sent in 0..records {
         while let Some(due) = pace.next(sent) {
             producer.poll(Some(due)).await;
-            count_done(&mut producer, &mut stats, &mut steady, millis(start));
+            count_done(&mut producer, &mut stats, &mut steady, start);
         }
         if warmup > 0 && sent == warmup {
             steady = Some(Stats::new(records - warmup, interval, true));
@@ -194,7 +194,7 @@ async fn produce(options: Options) -> Result<(), Exception> {
         if let Err(error) = producer.send(record, tag).await {
             Exception::from(error).report();
         }
-        count_done(&mut producer, &mut stats, &mut steady, millis(start));
+        count_done(&mut producer, &mut stats, &mut steady, start);
         if let Some(duration) = options.transaction {
             let since = *begun.get_or_insert_with(Instant::now);
             if since.elapsed() >= duration {
@@ -208,7 +208,7 @@ async fn produce(options: Options) -> Result<(), Exception> {
         Some(_) => producer.commit().await?,
         None => producer.flush().await,
     }
-    count_done(&mut producer, &mut stats, &mut steady, millis(start));
+    count_done(&mut producer, &mut stats, &mut steady, start);
     progress.end();
     stats.tell_total();
     if let Some(mut steady) = steady {
@@ -238,13 +238,14 @@ fn count_done(
     producer: &mut Producer<Tag>,
     stats: &mut Stats,
     steady: &mut Option<Stats>,
-    now: u32,
+    start: Instant,
 ) {
     while let Some(done) = producer.done() {
         if let Err(error) = done.outcome {
             Exception::from(error).report();
             continue;
         }
+        let now = u32::try_from((done.at - start).as_millis()).unwrap_or(u32::MAX);
         // Consecutive records with the same send time and length are counted together.
         for run in done.tags.chunk_by(|one, other| one == other) {
             let Some(&tag) = run.first() else { continue };
