@@ -36,8 +36,8 @@ pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::ne
     WebPkiSupportedAlgorithms { all: all.leak(), mapping: mapping.leak() }
 });
 
-/// The *ring* crypto provider. rustls prefers one with post-quantum key exchange, but the only such provider takes
-/// longer to build than the rest of this program.
+/// The *ring* crypto provider. rustls prefers one with post-quantum key exchange, but `aws-lc-rs` encrypts no
+/// faster, and adds minutes to the first build.
 #[allow(deprecated)]
 pub(super) fn provider() -> CryptoProvider {
     ring::default_provider()
