@@ -16,7 +16,6 @@ use crate::producers::{
     marker,
 };
 use crate::reference::bytes_elsewhere;
-use crate::write_buffer::WriteBuffer;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
 use vltava_protocol::wire::records::{Batch, BatchHeader, NO_TIMESTAMP, TimestampType, split};
@@ -102,7 +101,7 @@ impl Log {
         let mut summary = AppendSummary::default();
         // No other replica can supply records that the leader lacks, so any gap in its log is accepted.
         self.accept_gap();
-        self.buffer = WriteBuffer::spare();
+        self.buffer.take_spare();
         let done = self.append_all(appends, leader_epoch, now, &mut summary);
         self.buffer.recycle();
         let done = self.without_refusal(done, appends);

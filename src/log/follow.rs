@@ -9,7 +9,6 @@ use crate::encryption::is_encrypted;
 use crate::epochs::Epochs;
 use crate::producers::Origin;
 use crate::reference::bytes_elsewhere;
-use crate::write_buffer::WriteBuffer;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset};
 use vltava_protocol::wire::records::{BatchHeader, NO_TIMESTAMP, RecordsError, split};
@@ -45,7 +44,7 @@ impl Log {
         if self.followed_epoch != leader_epoch_max {
             self.followed_from = self.log_end_offset();
         }
-        self.buffer = WriteBuffer::spare();
+        self.buffer.take_spare();
         // If a batch is refused, the collected ones are dropped, except for those that a roll has written already.
         // These are in the log, in order, and the leader continues after them.
         let first = self.collect(records, leader_epoch_max, now).and_then(|first| {

@@ -11,6 +11,7 @@ use std::io;
 use crate::files::File;
 use vltava_protocol::types::Offset;
 use vltava_protocol::wire::records::{Batch, BatchHeader, RecordsError};
+use vltava_runtime::system::Loan;
 
 /// The read size in bytes when only batch headers are scanned.
 const HEADER_WINDOW: usize = 4 << 10;
@@ -74,6 +75,8 @@ pub struct Scanner<'a> {
     buffer_at: u64,
     /// Whether the buffer keeps all bytes of the walk.
     keeps_all: bool,
+    /// It holds the pages that the buffer was filled from.
+    loan: Option<&'a mut dyn Loan>,
 }
 
 impl<'a> Scanner<'a> {
@@ -91,6 +94,7 @@ impl<'a> Scanner<'a> {
             filled: 0,
             buffer_at: position,
             keeps_all: false,
+            loan: None,
         }
     }
 
@@ -105,8 +109,8 @@ impl<'a> Scanner<'a> {
     }
 
     /// For a walk whose batches are needed afterwards: [`Scanner::into_buffer`] then begins with them.
-    pub(crate) fn keeping_in(self, buffer: Vec<u8>) -> Self {
-        Self { buffer, keeps_all: true, ..self }
+    pub(crate) fn keeping_in(self, buffer: Vec<u8>, loan: Option<&'a mut dyn Loan>) -> Self {
+        Self { buffer, loan, keeps_all: true, ..self }
     }
 
     pub(crate) fn into_buffer(self) -> Vec<u8> {
@@ -171,6 +175,9 @@ impl<'a> Scanner<'a> {
             self.buffer.resize(end, 0);
         }
         let position = self.buffer_at + self.filled as u64;
+        if let Some(loan) = &mut self.loan {
+            loan.hold(position, end - self.filled);
+        }
         self.filled += self.file.read_at(&mut self.buffer[self.filled..end], position)?;
         self.buffer[..self.filled].get(from..from + len).ok_or(Bad::Short)
     }

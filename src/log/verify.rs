@@ -1,7 +1,7 @@
 //! Checks records as they are read for a client, so that no reader gets bytes that were damaged on the disk.
 //!
 //! A fetch only finds out where its batches are. They are read when they are sent or copied, a piece at a time, and
-//! checked in that buffer: so the bytes that leave are the bytes that were checked.
+//! checked in that buffer. The socket gets that buffer, or the very pages that it was filled from.
 //!
 //! The length of a response is sent before its records, so damage that shows then can only end the connection. It also
 //! makes the segment *suspect*, and reads of a suspect segment are checked at once. The client that asks again gets the
@@ -12,6 +12,7 @@
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
@@ -23,6 +24,7 @@ use crate::scan::{Bad, Found, Scanner};
 use crate::segment::Segment;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Offset;
+use vltava_runtime::system::{Loan, system};
 
 /// The size from which a piece takes no further batch. It stays in the processor's cache until it is sent.
 pub const PIECE_BYTES: usize = 256 << 10;
@@ -43,6 +45,8 @@ pub(super) struct ValidEnd {
 pub(super) struct Findings {
     is_suspect: AtomicBool,
     has_transactions: AtomicBool,
+    can_lend: OnceLock<bool>,
+    was_truncated: AtomicBool,
     /// The bytes whose batches were last searched for transactions.
     searched: Mutex<Range<u64>>,
 }
@@ -56,8 +60,15 @@ impl Findings {
         self.has_transactions.load(Ordering::Acquire)
     }
 
-    /// For a truncation, after which other batches take the positions.
-    pub(super) fn forget_search(&self) {
+    /// Whether sockets may get the pages of the segment's file. Never after a truncation, which would change them.
+    pub(super) fn lends(&self, file: &std::fs::File) -> bool {
+        !self.was_truncated.load(Ordering::SeqCst)
+            && *self.can_lend.get_or_init(|| system().can_lend(file))
+    }
+
+    /// Called before other batches take the positions.
+    pub(super) fn note_truncation(&self) {
+        self.was_truncated.store(true, Ordering::SeqCst);
         *self.searched.lock() = 0..0;
     }
 
@@ -87,10 +98,11 @@ impl Origin {
         range: Range<u64>,
         room: usize,
         buffer: &mut Vec<u8>,
+        loan: Option<&mut dyn Loan>,
     ) -> io::Result<usize> {
         let segment = &*self.segment;
         let mut check = Check { segment, file, to: range.end, offsets: &self.offsets, sound: None };
-        let (end, bad) = check.piece(range.start, room, buffer)?;
+        let (end, bad) = check.piece(range.start, room, buffer, loan)?;
         let Some(why) = bad else { return Ok((end - range.start) as usize) };
         let path = segment.path(names::LOG);
         let text = format!("{} must be read again from byte {end}: {why}", path.display());
@@ -142,7 +154,7 @@ impl Segment {
         let (file, mut buffer) = (self.file()?, Vec::new());
         let mut check = Check { segment: self, file: &*file, to, offsets, sound: None };
         while from < to {
-            let piece = check.piece(from, PIECE_BYTES, &mut buffer);
+            let piece = check.piece(from, PIECE_BYTES, &mut buffer, None);
             match piece.map_err(|error| Error::io(self.path(names::LOG).display())(error))? {
                 (end, None) => from = end,
                 // Serve the batches before the damage; only a reader of the following records gets the error.
@@ -176,11 +188,13 @@ impl Check<'_> {
         from: u64,
         room: usize,
         buffer: &mut Vec<u8>,
+        loan: Option<&mut dyn Loan>,
     ) -> io::Result<(u64, Option<Bad>)> {
         // A truncation lowers the size before it publishes the new end, and cuts the file after that.
         let (size, stop) = (self.segment.size().max(self.to), self.to.min(from + room as u64));
         let scanner = Scanner::batches(self.file, from, size, self.segment.base_offset());
-        let mut scanner = scanner.stopping_at(stop).keeping_in(std::mem::take(buffer));
+        let mut scanner =
+            scanner.stopping_at(stop).keeping_in(std::mem::take(buffer), loan.map(|it| it as _));
         let (mut end, mut candidate) = (from, None::<ValidEnd>);
         let bad = loop {
             let next = scanner.next_header();

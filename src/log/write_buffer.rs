@@ -10,12 +10,13 @@
 //! The crc does not cover the offset, so a batch gets its offset without a new crc. Only `LogAppendTime` changes bytes
 //! that the crc covers. Encrypted batches are always copied.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::io::IoSlice;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use crate::append::Appended;
 use crate::encryption::{DataKey, Nonces, OVERHEAD};
@@ -30,7 +31,7 @@ const KEPT_MAX: usize = 4 << 20;
 
 thread_local! {
     /// The logs of a thread share one buffer, because only one of them writes at a time.
-    static SPARE: Cell<WriteBuffer> = Cell::default();
+    static SPARE: RefCell<WriteBuffer> = RefCell::default();
 }
 
 #[derive(Debug)]
@@ -127,7 +128,7 @@ impl WriteBuffer {
         if self.is_encrypted() { (batches * OVERHEAD) as u64 } else { 0 }
     }
 
-    pub(super) fn slices(&self) -> Vec<IoSlice<'_>> {
+    pub(super) fn slices(&self) -> SmallVec<[IoSlice<'_>; 4]> {
         let slices = self.pieces.iter().map(|piece| match piece {
             Piece::Copied(range) => IoSlice::new(&self.copied[range.clone()]),
             Piece::Body(body) => IoSlice::new(body),
@@ -135,18 +136,18 @@ impl WriteBuffer {
         slices.collect()
     }
 
-    /// A buffer for one write.
-    pub(super) fn spare() -> Self {
-        SPARE.take()
+    /// Takes the thread's memory for one write.
+    pub(super) fn take_spare(&mut self) {
+        SPARE.with_borrow_mut(|spare| std::mem::swap(self, spare));
     }
 
     /// Gives the buffer's memory to the next write of this thread.
     pub(super) fn recycle(&mut self) {
-        let mut buffer = std::mem::take(self);
-        if buffer.copied.capacity() <= KEPT_MAX {
-            buffer.clear();
-            SPARE.set(buffer);
+        if self.copied.capacity() > KEPT_MAX {
+            *self = Self::default();
         }
+        self.clear();
+        SPARE.with_borrow_mut(|spare| std::mem::swap(self, spare));
     }
 
     pub(super) fn clear(&mut self) {

@@ -85,6 +85,10 @@ impl File for DiskFile {
         fill(buffer, position, |rest, at| system().read_cached(&self.0, rest, at))
     }
 
+    fn load(&self, position: u64, end: u64) -> Option<bool> {
+        system().load(&self.0, position, end)
+    }
+
     fn write_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
         self.0.write_all_at(bytes, position)
     }
@@ -118,6 +122,10 @@ impl File for DiskFile {
             return Ok(());
         }
         system().allocate(&self.0, position, len)
+    }
+
+    fn recall(&self, position: u64) -> io::Result<()> {
+        system().recall(&self.0, position)
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {

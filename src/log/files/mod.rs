@@ -55,6 +55,11 @@ pub trait File: Send + Sync + fmt::Debug {
         self.read_at(buffer, position)
     }
 
+    /// See [`vltava_runtime::system::System::load`].
+    fn load(&self, _position: u64, _end: u64) -> Option<bool> {
+        None
+    }
+
     /// Writes all of `bytes` at `position`.
     fn write_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
         self.pwritev(&mut [IoSlice::new(bytes)], position)
@@ -72,6 +77,11 @@ pub trait File: Send + Sync + fmt::Debug {
 
     /// Cuts the file (or extends it with zeros) to `len` bytes, and gives back the room that is reserved after them.
     fn truncate(&self, len: u64) -> io::Result<()>;
+
+    /// Keeps a later truncation at `position` from changing bytes that sockets have not sent yet.
+    fn recall(&self, _position: u64) -> io::Result<()> {
+        Ok(())
+    }
 
     /// The size in bytes.
     fn len(&self) -> io::Result<u64>;

@@ -88,16 +88,20 @@ pub(crate) fn wait_for(file: &dyn File, position: u64, len: usize) -> io::Result
     samples(position, len).try_for_each(|at| file.read_at(&mut [0], at).map(drop))
 }
 
-/// Starts the read-ahead for a reader of these bytes. True if the following bytes were not cached: then the reader is
+/// Reads ahead for a reader of these bytes. True if the following bytes were not cached: then the reader is
 /// in old records, and the pages that it has passed are evicted before they push out the newest records.
-pub(crate) fn read_ahead(file: &dyn File, position: u64, len: usize) -> bool {
+///
+/// A reader that `returns` here for each fetch needs only the next one, whose headers are read before that.
+pub(crate) fn read_ahead(file: &dyn File, position: u64, len: usize, returns: bool) -> bool {
     let end = position + len as u64;
     let ahead = end + (len as u64 * 4).min(AHEAD_BYTES_MAX);
-    let is_old = file
-        .read_cached_at(&mut [0], ahead)
-        .is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock);
+    let next = ahead.min(end + len as u64 + STEP_BYTES);
+    let loaded = file.load(position, if returns { next } else { ahead });
+    let is_old = loaded.unwrap_or_else(|| {
+        file.read_cached_at(&mut [0], ahead).is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock)
+    });
     if let Some(file) = file.as_std().filter(|_| is_old) {
-        for from in (position..ahead).step_by(STEP_BYTES as usize) {
+        for from in (position..ahead).step_by(STEP_BYTES as usize).filter(|_| loaded.is_none()) {
             system().advise(file, from, NonZeroU64::new(STEP_BYTES), Advice::WillNeed);
         }
         let passed = |at: u64| at.saturating_sub(BEHIND_BYTES) / FOLIO_BYTES * FOLIO_BYTES;

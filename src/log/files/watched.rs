@@ -320,6 +320,11 @@ impl File for WatchedFile {
         })
     }
 
+    fn load(&self, position: u64, end: u64) -> Option<bool> {
+        let _running = self.begin(Call::Read).ok()?;
+        self.file.load(position, end)
+    }
+
     fn pwritev(&self, slices: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
         let _running = self.begin(Call::Write)?;
         let Some(room) = self.holder.map(|at| self.failures.room(at)) else {
@@ -361,6 +366,11 @@ impl File for WatchedFile {
             Err(error) if is_disk_full(&error) => Err(error),
             result => self.heed(result),
         }
+    }
+
+    fn recall(&self, position: u64) -> io::Result<()> {
+        let _running = self.begin(Call::Long)?;
+        self.heed(self.file.recall(position))
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {

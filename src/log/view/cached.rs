@@ -55,7 +55,7 @@ impl PartitionView {
         for slice in &mut found.slices {
             if let Some(file) = slice.file() {
                 // The check has loaded the records themselves.
-                is_old = page_cache::read_ahead(&**file, slice.position, slice.len);
+                is_old = page_cache::read_ahead(&**file, slice.position, slice.len, false);
             }
             slice.copy_if_small(copy_max)?;
         }
@@ -71,7 +71,7 @@ impl PartitionView {
         let mut is_old = false;
         for slice in self.read_range(range, false)?.slices {
             if let Some(file) = slice.file() {
-                is_old = page_cache::read_ahead(&**file, slice.position, slice.len);
+                is_old = page_cache::read_ahead(&**file, slice.position, slice.len, true);
                 page_cache::wait_for(&**file, slice.position, slice.len)?;
             }
         }

@@ -9,6 +9,10 @@ use crate::files::{File, read_exact_at};
 use crate::segment::Place;
 use crate::verify::Origin;
 use vltava_protocol::error::Error;
+use vltava_runtime::system::{Loan, system};
+
+/// Below this size, the further system calls of a loan cost more than a copy.
+const LENT_BYTES_MIN: usize = 64 << 10;
 
 /// A run of whole batches, in a file or in memory.
 #[derive(Clone, Debug)]
@@ -91,13 +95,40 @@ impl RecordsSlice {
     /// # Errors
     /// `InvalidData` if they must not be served. Another read of the log then gives the right answer.
     pub fn read_piece(&self, from: usize, room: usize, buffer: &mut Vec<u8>) -> io::Result<usize> {
+        self.read_holding(from, room, buffer, None)
+    }
+
+    /// Like [`RecordsSlice::read_piece`], and also gives the pages that were checked, if a socket may have them.
+    pub fn lend_piece(
+        &self,
+        from: usize,
+        room: usize,
+        buffer: &mut Vec<u8>,
+    ) -> io::Result<(usize, Option<Box<dyn Loan + '_>>)> {
+        let lending = || {
+            let file = self.file()?.as_std().filter(|_| self.len - from >= LENT_BYTES_MIN)?;
+            self.origin.as_ref()?.segment.findings.lends(file).then_some(file)
+        };
+        let mut loan = lending().and_then(|file| system().loan(file, self.position + from as u64));
+        let len = self.read_holding(from, room, buffer, loan.as_deref_mut().map(|it| it as _))?;
+        // A truncation may have begun meanwhile.
+        Ok((len, loan.filter(|_| lending().is_some())))
+    }
+
+    fn read_holding(
+        &self,
+        from: usize,
+        room: usize,
+        buffer: &mut Vec<u8>,
+        loan: Option<&mut dyn Loan>,
+    ) -> io::Result<usize> {
         let range = self.position + from as u64..self.position + self.len as u64;
         let file = &**self.file().ok_or(io::ErrorKind::Unsupported)?;
         let Some(origin) = &self.origin else {
             buffer.resize(self.len - from, 0);
             return read_exact_at(file, buffer, range.start).map(|()| buffer.len());
         };
-        let len = origin.read(file, range, room, buffer)?;
+        let len = origin.read(file, range, room, buffer, loan)?;
         if !self.is_encrypted() && origin.segment.place().data_keys.in_use() {
             let why = "the log has turned out to be encrypted";
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));

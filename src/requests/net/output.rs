@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -107,8 +108,13 @@ impl Output {
             }
             // The bytes before a piece leave with it.
             let at = usize::from(matches!(self.chunks[0], Chunk::Bytes(_)));
-            if self.poll_piece(at, cx)?.is_pending() && at == 0 {
-                return Poll::Pending;
+            match self.poll_piece(at, stream, cx)? {
+                Poll::Pending if at == 0 => return Poll::Pending,
+                Poll::Ready(lent @ 1..) => {
+                    self.sent(lent);
+                    continue;
+                }
+                _ => {}
             }
             let sent = ready!(self.poll_write(Pin::new(stream), cx))?;
             if sent == 0 {
@@ -124,16 +130,22 @@ impl Output {
         Poll::Ready(Ok(()))
     }
 
-    /// If the chunk at `at` is in a file, queues its next piece in front of it.
-    fn poll_piece(&mut self, at: usize, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if let Some(Chunk::File(pieces)) = self.chunks.get_mut(at) {
-            let piece = Chunk::Shared(ready!(pieces.poll_next(cx))?);
-            match pieces.is_done() {
-                true => self.chunks[at] = piece,
-                false => self.chunks.insert(at, piece),
-            }
+    /// If the chunk at `at` is in a file, queues its next piece in front of it. Gives the bytes that are sent already.
+    fn poll_piece(
+        &mut self,
+        at: usize,
+        stream: &Stream,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<usize>> {
+        let mut chunks = self.chunks.iter_mut();
+        let head = chunks.by_ref().take(at).find_map(|it| it.bytes()).unwrap_or_default();
+        let Some(Chunk::File(pieces)) = chunks.next() else { return Poll::Ready(Ok(0)) };
+        let (piece, sent) = ready!(pieces.poll_next(stream.as_tcp().map(AsFd::as_fd), head, cx))?;
+        match pieces.is_done() {
+            true => self.chunks[at] = Chunk::Shared(piece),
+            false => self.chunks.insert(at, Chunk::Shared(piece)),
         }
-        Poll::Ready(Ok(()))
+        Poll::Ready(Ok(sent))
     }
 
     fn poll_write(

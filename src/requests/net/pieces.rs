@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::io;
+use std::os::fd::BorrowedFd;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -38,14 +39,32 @@ impl Pieces {
     }
 
     /// The next whole batches. After an error the response cannot be completed.
-    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Bytes>> {
+    ///
+    /// A plain `socket` may get `head` and the batches at once. The number says how many of those bytes it has taken.
+    pub(super) fn poll_next(
+        &mut self,
+        socket: Option<BorrowedFd<'_>>,
+        head: &[u8],
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<(Bytes, usize)>> {
         let (slice, from) = (&self.slice, self.read);
-        let cached = || cached_only(|| Piece::spare().fill(slice, from));
-        let piece = match self.loading.is_none().then(cached).flatten() {
-            Some(piece) => piece?,
+        let mut piece = Piece::spare();
+        let read = || match socket {
+            Some(_) => slice.lend_piece(from, PIECE_BYTES, &mut piece.buffer),
+            None => Ok((slice.read_piece(from, PIECE_BYTES, &mut piece.buffer)?, None)),
+        };
+        let mut sent = 0;
+        let piece = match self.loading.is_none().then(|| cached_only(read)).flatten() {
+            Some(read) => {
+                let (len, loan) = read?;
+                piece.len = len;
+                sent =
+                    loan.zip(socket).map_or(0, |(mut loan, socket)| loan.send(socket, head, len));
+                piece
+            }
             None => {
                 let loading = self.loading.get_or_insert_with(|| {
-                    let (slice, piece) = (slice.clone(), Piece::spare());
+                    let slice = slice.clone();
                     spawn_blocking(move || piece.fill(&slice, from))
                 });
                 let loaded = ready!(Pin::new(loading).poll(cx));
@@ -54,7 +73,7 @@ impl Pieces {
             }
         };
         self.read += piece.len;
-        Poll::Ready(Ok(Bytes::from_owner(piece)))
+        Poll::Ready(Ok((Bytes::from_owner(piece), sent)))
     }
 }
 

@@ -12,7 +12,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FallocateFlags, OFlags};
 use rustix::io::{Errno, ReadWriteFlags};
 
-use super::{Advice, FileSystem, System, Usage};
+use super::{Advice, FileSystem, Loan, System, Usage, pipes};
 use vltava_protocol::clock::Clock;
 
 pub(super) struct Linux;
@@ -25,6 +25,21 @@ pub(super) fn is_turned_off() -> bool {
 }
 
 impl System for Linux {
+    fn load(&self, file: &File, position: u64, end: u64) -> Option<bool> {
+        pipes::load(file, position, end)
+    }
+
+    fn can_lend(&self, file: &File) -> bool {
+        pipes::can_lend(file)
+    }
+
+    fn loan<'a>(&self, file: &'a File, position: u64) -> Option<Box<dyn Loan + 'a>> {
+        pipes::loan(file, position)
+    }
+
+    fn recall(&self, file: &File, position: u64) -> io::Result<()> {
+        if pipes::can_lend(file) { pipes::recall(file, position) } else { Ok(()) }
+    }
     fn read_cached(&self, file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let buffers = &mut [IoSliceMut::new(buffer)];
         match rustix::io::preadv2(file, buffers, position, ReadWriteFlags::NOWAIT) {

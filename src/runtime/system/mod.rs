@@ -6,6 +6,8 @@
 
 #[cfg(target_os = "linux")]
 mod linux;
+#[cfg(target_os = "linux")]
+mod pipes;
 #[cfg(test)]
 mod tests;
 
@@ -64,8 +66,38 @@ pub struct Usage {
     pub open_files: Option<f64>,
 }
 
+/// Pages of the page cache that are read for a check, and then given to a socket without a second copy.
+pub trait Loan {
+    /// Holds the pages of the next bytes before they are read, as far as they are cached and there is room.
+    fn hold(&mut self, position: u64, len: usize);
+
+    /// Sends `head` and up to `len` of the held bytes, as far as the socket takes them now, and returns their number.
+    /// An ordinary write of the rest reports any error.
+    fn send(&mut self, socket: BorrowedFd<'_>, head: &[u8], len: usize) -> usize;
+}
+
 /// An operating system.
 pub trait System: Sync {
+    /// Waits until the bytes up to `end` are in the page cache, and says whether it lacks some of the following ones.
+    /// None if the system has no better way than [`Advice::WillNeed`].
+    fn load(&self, _file: &File, _position: u64, _end: u64) -> Option<bool> {
+        None
+    }
+
+    /// Whether sockets may get the pages of this file.
+    fn can_lend(&self, _file: &File) -> bool {
+        false
+    }
+
+    /// Begins a loan of the pages from `position` on, unless too many are under way.
+    fn loan<'a>(&self, _file: &'a File, _position: u64) -> Option<Box<dyn Loan + 'a>> {
+        None
+    }
+
+    /// Gives a file a new page at `position`. A truncation there would clear a part of the one that a socket may hold.
+    fn recall(&self, _file: &File, _position: u64) -> io::Result<()> {
+        Ok(())
+    }
     /// Reads without waiting for the disk. Errors: `WouldBlock` if the bytes are not in the page cache; `Unsupported`
     /// if the system cannot tell.
     fn read_cached(&self, _file: &File, _buffer: &mut [u8], _position: u64) -> io::Result<usize> {
