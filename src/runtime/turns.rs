@@ -34,6 +34,13 @@ pub async fn pause_if_due() {
     }
 }
 
+/// Like [`pause_if_due`], in a request with so many partitions. A few need no look at the clock.
+pub async fn pause_among(partitions: usize) {
+    if partitions > 16 {
+        pause_if_due().await;
+    }
+}
+
 type Waiting = Pin<Box<dyn Future<Output = Result<OwnedSemaphorePermit, AcquireError>>>>;
 
 /// A task's place in the queue for long work on its thread.

@@ -30,7 +30,7 @@ pub fn frame<R: Request>(
     correlation_id: i32,
     client_id: Option<&str>,
 ) -> Result<Bytes, EncodeError> {
-    let mut writer = Writer::new();
+    let mut writer = Writer::with_capacity(512);
     writer.put(&[0; LENGTH_BYTES]);
     write(&mut writer, request, version, correlation_id, client_id)?;
     let mut frame = writer.into_buffer();

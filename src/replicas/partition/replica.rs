@@ -415,7 +415,7 @@ impl Replica {
         self.open.load(Ordering::Acquire).then(|| self.view.clone())
     }
 
-    /// Calls `work` with the log in the partition's actor. For rare operations.
+    /// Calls `work` with the log in the partition's actor.
     ///
     /// # Errors
     /// As for [`Replica::view`].
@@ -428,7 +428,10 @@ impl Replica {
             // An error means that the caller is gone.
             let _ = reply.send(log.map(work));
         });
-        self.actor.ask(WithLog(work)).await.map_err(|_| ErrorCode::NotLeaderOrFollower)?;
+        // `ask` costs three more allocations and a reply. An actor that is down drops the channel.
+        if let Err(Refused::Full(message)) = self.actor.try_send(WithLog(work)) {
+            Box::pin(self.actor.ask(message)).await.map_err(|_| ErrorCode::NotLeaderOrFollower)?;
+        }
         answer.await.map_err(|_| ErrorCode::NotLeaderOrFollower)?
     }
 

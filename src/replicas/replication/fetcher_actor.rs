@@ -16,6 +16,8 @@ use std::time::Duration;
 use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{Actor, ActorContext, AsyncContext, Context};
 use arc_swap::ArcSwap;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
@@ -169,6 +171,8 @@ impl Fetching {
         target.mark_changed();
         // Reuse one timer: one per request would cost a system call. It is only moved later after it has fired.
         let (mut timer, mut timer_at) = (pin!(tokio::time::sleep(Duration::ZERO)), None);
+        // A task for each append would cost more than the append.
+        let mut appending = FuturesUnordered::new();
         loop {
             // The sender is in `spec`, so the channel is open.
             if target.has_changed().unwrap_or(false) {
@@ -181,7 +185,14 @@ impl Fetching {
             if std::mem::replace(&mut self.log_failures, failures) != failures {
                 self.machine.locate_all(self.now());
             }
-            self.begin_work();
+            for job in self.machine.take_jobs() {
+                let (spec, counts) = (self.spec.clone(), self.counts.clone());
+                match job.task {
+                    Task::Append { .. } => appending.push(work(spec, counts, job)),
+                    _ => drop(self.working.spawn_local(relayed(work(spec, counts, job)))),
+                }
+            }
+            self.ask_leader();
             let now = self.now();
             let recount = self.discount_stuck(now);
             self.link.proceed(&mut self.machine, now);
@@ -200,9 +211,16 @@ impl Fetching {
                 // The next iteration of the loop reads the new target.
                 _ = target.changed() => target.mark_changed(),
                 Some(done) = self.working.join_next(), if !self.working.is_empty() => {
-                    self.done(done);
+                    self.done(done, self.now());
                     while let Some(done) = self.working.try_join_next() {
-                        self.done(done);
+                        self.done(done, self.now());
+                    }
+                }
+                Some(done) = appending.next(), if !appending.is_empty() => {
+                    let now = self.now();
+                    self.done(Ok(done), now);
+                    while let Some(Some(done)) = appending.next().now_or_never() {
+                        self.done(Ok(done), now);
                     }
                 }
                 step = self.link.step() => {
@@ -228,11 +246,8 @@ impl Fetching {
         self.machine.is_full().then_some(now + RECOUNT_MS)
     }
 
-    /// Starts the log jobs that the fetcher's state machine has queued.
-    fn begin_work(&mut self) {
-        for job in self.machine.take_jobs() {
-            self.working.spawn_local(relayed(work(self.spec.clone(), self.counts.clone(), job)));
-        }
+    /// Sends the questions that the fetcher's state machine has for the leader.
+    fn ask_leader(&mut self) {
         self.ask_targets();
         let astray = self.machine.take_astray();
         if astray.is_empty() {
@@ -270,8 +285,7 @@ impl Fetching {
         self.working.spawn_local(async move { Done::Targets(asking.await) });
     }
 
-    fn done(&mut self, done: Result<Done, JoinError>) {
-        let now = self.now();
+    fn done(&mut self, done: Result<Done, JoinError>, now: Millis) {
         match done {
             Ok(Done::Job { id, epoch, result, pause }) => {
                 self.machine.done(id, epoch, result, pause, now);
@@ -396,7 +410,7 @@ async fn change_log(
 ) -> Result<Position, Failure> {
     let repairs = matches!(task, Task::Locate) && replica.is_under_repair();
     let damaged = match repairs {
-        true => Some(find_damage(&spec.clock, replica, leader_epoch).await),
+        true => Some(Box::pin(find_damage(&spec.clock, replica, leader_epoch)).await),
         false => None,
     };
     // The records of a cut expire by its time, so a clock that is behind must not give that.
@@ -441,7 +455,7 @@ async fn change_log(
         Ok((position, has_deleted, DueSync::begin(log, now)))
     };
     let changed = match is_aside {
-        true => replica.with_log_blocking(work).await,
+        true => Box::pin(replica.with_log_blocking(work)).await,
         false => replica.with_log(work).await,
     };
     let (position, has_deleted, sync) = changed.map_err(Failure::Refused)??;
@@ -451,7 +465,7 @@ async fn change_log(
     if has_deleted {
         // The next fetch reports the new start, and the leader may then answer DeleteRecords. On a full disk the
         // replica must go on all the same.
-        let _ = replica.store_start(&spec.logs).await;
+        let _ = Box::pin(replica.store_start(&spec.logs)).await;
     }
     Ok(position)
 }

@@ -84,7 +84,7 @@ impl Follower {
             match topics.last_mut().filter(|last| last.topic_id == id.topic_id) {
                 Some(topic) => topic.partitions.push(partition),
                 None => topics.push(FetchTopic {
-                    topic: asked.topic.to_string(),
+                    topic: if version < 13 { asked.topic.to_string() } else { String::new() },
                     topic_id: id.topic_id,
                     partitions: vec![partition],
                     ..Default::default()

@@ -25,7 +25,7 @@ impl DueSync {
         {
             return Ok(());
         }
-        let synced = replica.with_log_blocking(move |log| sync_if_due(log, now)).await?;
+        let synced = Box::pin(replica.with_log_blocking(move |log| sync_if_due(log, now))).await?;
         if synced.as_ref().is_err_and(Error::is_shortage) {
             replica.note_failed_write();
         }

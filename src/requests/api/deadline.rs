@@ -66,7 +66,12 @@ struct Alarm {
 
 impl Alarm {
     fn poll(&mut self, cx: &Context<'_>) -> Poll<()> {
-        if Instant::now() >= self.at {
+        // The timer removes an alarm when it is due, so only the first poll needs the clock.
+        let is_due = match self.ticket {
+            Some(ticket) => !ALARMS.with_borrow(|it| it.waiting.contains_key(&(self.at, ticket))),
+            None => Instant::now() >= self.at,
+        };
+        if is_due {
             return Poll::Ready(());
         }
         ALARMS.with_borrow_mut(|alarms| {

@@ -333,7 +333,11 @@ fn encode<R: Request>(head: Head, response: &R::Response) -> Result<Outgoing, En
 
 /// Begins a frame: room for the length, and the response header.
 pub(crate) fn begin_frame<R: Request>(head: Head) -> Result<Writer, EncodeError> {
-    let mut writer = Writer::with_capacity(256);
+    begin_frame_with_room::<R>(head, 256)
+}
+
+fn begin_frame_with_room<R: Request>(head: Head, bytes: usize) -> Result<Writer, EncodeError> {
+    let mut writer = Writer::with_capacity(bytes);
     writer.put(&[0; 4]);
     let header = ResponseHeader { correlation_id: head.correlation_id, ..Default::default() };
     header.encode(&mut writer, R::KEY.response_header_version(head.version))?;

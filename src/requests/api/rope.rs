@@ -6,11 +6,11 @@
 
 use std::io;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 
 use super::answer::{Outgoing, Part};
 use super::context::Head;
-use super::{begin_frame, end_frame};
+use super::{begin_frame_with_room, end_frame};
 use vltava_log::view::RecordsSlice;
 use vltava_protocol::wire::codec::{EncodeError, Writer};
 use vltava_protocol::wire::message::{Message, Request};
@@ -20,6 +20,9 @@ pub(super) const COPY_BYTES_MAX: usize = 16 * 1024;
 /// The limit for copied bytes in one response. Otherwise a client could fetch ten thousand partitions, read nothing,
 /// and keep all the copies in memory.
 pub(super) const COPIED_BYTES_MAX: usize = 1 << 20;
+
+/// Room for the fields of a response, or of one of its partitions.
+const FIELDS_BYTES: usize = 64;
 
 /// A response frame under construction, as a list of pieces. The last piece is still being written.
 pub(super) struct Rope {
@@ -34,27 +37,16 @@ pub(super) struct Rope {
     copied_bytes: usize,
 }
 
-/// The records of one slice.
-pub(super) enum Loaded {
-    Copied(Bytes),
-    Shared(Bytes),
-    File(RecordsSlice),
-}
-
-impl Loaded {
-    const fn len(&self) -> usize {
-        match self {
-            Self::Copied(bytes) | Self::Shared(bytes) => bytes.len(),
-            Self::File(piece) => piece.len,
-        }
-    }
-}
-
 impl Rope {
-    /// Begins the frame of a response to an `R`.
-    pub(super) fn begin<R: Request>(head: Head) -> Result<Self, EncodeError> {
+    /// Begins the frame of a response to an `R`, with room for partitions whose records have these `sizes`.
+    pub(super) fn begin<R: Request>(
+        head: Head,
+        sizes: impl IntoIterator<Item = usize>,
+    ) -> Result<Self, EncodeError> {
         let (version, flexible) = (head.version, R::Response::is_flexible(head.version));
-        let mut writer = begin_frame::<R>(head)?;
+        let copied = sizes.into_iter().take_while(|size| *size <= COPY_BYTES_MAX);
+        let room = copied.fold(FIELDS_BYTES, |room, size| room + size + FIELDS_BYTES);
+        let mut writer = begin_frame_with_room::<R>(head, room.min(COPIED_BYTES_MAX))?;
         writer.set_flexible(flexible);
         Ok(Self { pieces: Vec::new(), writer, flexible, version, copied_bytes: 0 })
     }
@@ -75,23 +67,29 @@ impl Rope {
         }
     }
 
-    /// Reads the small slices. Large ones are sent from their files. Empty if there are no bytes at all.
-    pub(super) fn load(&mut self, slices: &[RecordsSlice]) -> io::Result<Vec<Loaded>> {
-        let slices = slices.iter().filter(|slice| slice.len > 0);
-        slices.map(|slice| load(slice, &mut self.copied_bytes)).collect()
+    /// Reads the small slices. Large ones are sent from their files. Leaves no empty slice, and after an error none.
+    pub(super) fn load(&self, slices: &mut Vec<RecordsSlice>) -> io::Result<()> {
+        slices.retain(|slice| slice.len > 0);
+        let mut copied_bytes = self.copied_bytes;
+        let small = slices.iter_mut().filter(|slice| is_copied(slice.len, &mut copied_bytes));
+        let loaded = small.filter(|slice| slice.bytes().is_none()).try_for_each(|slice| {
+            let mut bytes = Vec::new();
+            slice.read_into(&mut bytes).map(|()| *slice = RecordsSlice::in_memory(bytes.into()))
+        });
+        loaded.inspect_err(|_| slices.clear())
     }
 
-    /// Writes records with their length.
-    pub(super) fn records(&mut self, slices: Vec<Loaded>) {
-        self.count(slices.iter().map(Loaded::len).sum());
+    /// Writes loaded records with their length.
+    pub(super) fn records(&mut self, slices: Vec<RecordsSlice>) {
+        self.count(slices.iter().map(|slice| slice.len).sum());
         for slice in slices {
-            let part = match slice {
-                Loaded::Copied(bytes) => {
-                    self.writer.put(&bytes);
+            let part = match slice.bytes() {
+                Some(bytes) if is_copied(slice.len, &mut self.copied_bytes) => {
+                    self.writer.put(bytes);
                     continue;
                 }
-                Loaded::Shared(bytes) => Part::Shared(bytes),
-                Loaded::File(file) => Part::File(file),
+                Some(bytes) => Part::Shared(bytes.clone()),
+                None => Part::File(slice),
             };
             let mut done = std::mem::replace(&mut self.writer, Writer::with_capacity(64));
             self.writer.resume_errors(done.take_errors());
@@ -104,6 +102,9 @@ impl Rope {
     /// Ends the frame.
     pub(super) fn finish(mut self) -> Outgoing {
         let errors = self.writer.take_errors();
+        if self.pieces.is_empty() {
+            return Outgoing { errors, ..end_frame(self.writer.into_buffer(), 0).into() };
+        }
         self.pieces.push(Part::Bytes(self.writer.into_buffer()));
         let more_bytes = self.pieces.iter().skip(1).map(Part::len).sum();
         let mut pieces = self.pieces.into_iter();
@@ -115,20 +116,9 @@ impl Rope {
     }
 }
 
-/// Reads a small slice. A large one is sent from its file.
-fn load(slice: &RecordsSlice, copied_bytes: &mut usize) -> io::Result<Loaded> {
-    let is_large = slice.len > COPY_BYTES_MAX || *copied_bytes + slice.len > COPIED_BYTES_MAX;
-    if let Some(bytes) = slice.bytes().filter(|_| is_large) {
-        return Ok(Loaded::Shared(bytes.clone()));
-    }
-    if is_large {
-        return Ok(Loaded::File(slice.clone()));
-    }
-    *copied_bytes += slice.len;
-    if let Some(bytes) = slice.bytes() {
-        return Ok(Loaded::Copied(bytes.clone()));
-    }
-    let mut bytes = Vec::new();
-    slice.read_into(&mut bytes)?;
-    Ok(Loaded::Copied(bytes.into()))
+/// Whether a slice of `len` bytes is copied into the frame. Counts it if so.
+fn is_copied(len: usize, copied_bytes: &mut usize) -> bool {
+    let fits = len <= COPY_BYTES_MAX && *copied_bytes + len <= COPIED_BYTES_MAX;
+    *copied_bytes += if fits { len } else { 0 };
+    fits
 }

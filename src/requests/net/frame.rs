@@ -40,7 +40,9 @@ pub(crate) fn take(input: &mut BytesMut, max_bytes: usize) -> Result<Option<Byte
         return Ok(None);
     }
     input.advance(4);
-    Ok(Some(input.split_to(size).freeze()))
+    // Splitting would allocate.
+    let frame = if size == input.len() { std::mem::take(input) } else { input.split_to(size) };
+    Ok(Some(frame.freeze()))
 }
 
 /// The end of the frame at the front, by its length. The length's own bytes are included.

@@ -4,6 +4,7 @@
 //! before: a recycled one (`memory`), so that nothing grows, is copied, or must be cleared by the kernel. Room is never
 //! made for an announced length alone: otherwise the buffer grows with the bytes that arrive.
 
+use std::cell::RefCell;
 use std::io;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
@@ -23,6 +24,11 @@ const LARGE_FROM: usize = 128 * 1024;
 /// An announced size is believed up to `BELIEVED_BYTES` once `BELIEVED_FROM` bytes have arrived.
 const BELIEVED_FROM: usize = 32 << 10;
 const BELIEVED_BYTES: usize = 2 << 20;
+
+thread_local! {
+    /// The room for a first read. Copying its few bytes costs less than allocating this much for each request.
+    static FIRST_READ: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES_MIN]);
+}
 
 /// A frame that is being received into its own buffer.
 struct Large {
@@ -115,6 +121,14 @@ impl Input {
             let read = room.filled().len();
             *filled += read;
             return Poll::Ready(Ok(read));
+        }
+        if self.small.is_empty() {
+            return FIRST_READ.with_borrow_mut(|buffer| {
+                let mut room = ReadBuf::new(buffer);
+                ready!(Pin::new(stream).poll_read(cx, &mut room))?;
+                self.small = room.filled().into();
+                Poll::Ready(Ok(self.small.len()))
+            });
         }
         let room = self.room_wanted();
         self.small.reserve(room);

@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{Actor, AsyncContext, Context, Handler};
+use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
 use super::append::{Acks, Append, AppendResult};
@@ -202,8 +203,8 @@ impl PartitionActor {
                 return appends.into_iter().for_each(|append| append.refuse(code));
             }
         };
-        let mut group = Vec::with_capacity(appends.len());
-        let mut replies = Vec::with_capacity(appends.len());
+        let mut group = SmallVec::<[_; 1]>::with_capacity(appends.len());
+        let mut replies = SmallVec::<[_; 1]>::with_capacity(appends.len());
         let now = self.spec.clock.now();
         let mut questions = Vec::new();
         let replica = &self.spec.replica;

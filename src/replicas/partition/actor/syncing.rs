@@ -59,8 +59,10 @@ impl PartitionActor {
     /// Starts the timer for the sync that `flush.ms` asks for.
     pub(in crate::partition) fn wait_for_flush(&mut self, ctx: &mut Context<Self>) {
         let State::Open(log) = &self.state else { return };
-        let due_in = log.flush_due_in(self.spec.clock.now()).filter(|_| !self.flush_timer);
-        let Some(due_in) = due_in else { return };
+        if self.flush_timer || log.settings().flush_ms == Millis::MAX {
+            return;
+        }
+        let Some(due_in) = log.flush_due_in(self.spec.clock.now()) else { return };
         self.flush_timer = true;
         ctx.run_later(
             Duration::from_millis(due_in.min(FLUSH_LOOK_MS).unsigned_abs()),

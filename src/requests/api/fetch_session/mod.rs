@@ -303,7 +303,7 @@ impl Shard {
     fn begin(
         &mut self,
         request: SessionRequest,
-        partitions: Vec<Wanted>,
+        mut partitions: Vec<Wanted>,
         forgotten: &[(TopicRef, PartitionId)],
         connection: &Arc<()>,
         now: Millis,
@@ -330,7 +330,9 @@ impl Shard {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
         let before = session.weight;
-        session.change(partitions, forgotten);
+        session.change(partitions.drain(..), forgotten);
+        // The plan takes this memory, and may wait for long.
+        partitions.shrink_to(session.len());
         let after = session.weight;
         if after != before {
             self.weight.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
@@ -342,7 +344,7 @@ impl Shard {
         }
         session.epoch = next_epoch(session.epoch);
         let mut plan = Plan {
-            wanted: Vec::new(),
+            wanted: partitions,
             interests: Vec::new(),
             news: session.news.clone(),
             level: Level::Urgent,

@@ -142,7 +142,7 @@ impl Session {
     /// Adds, changes and removes the partitions that a later request names.
     pub(super) fn change(
         &mut self,
-        partitions: Vec<Wanted>,
+        partitions: impl Iterator<Item = Wanted>,
         forgotten: &[(TopicRef, PartitionId)],
     ) {
         for wanted in partitions {
@@ -206,6 +206,8 @@ impl Session {
         more.sort_unstable_by_key(|slot| {
             self.partitions[*slot as usize].as_ref().map(|it| it.turn)
         });
+        plan.wanted.reserve(more.len());
+        plan.interests.reserve(more.len());
         for &slot in &*more {
             if let Some(known) = &mut self.partitions[slot as usize] {
                 plan.wanted.push(known.wanted.clone());

@@ -31,6 +31,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::fetch_follower::Follower;
 use super::fetch_read::{Limits, Read};
@@ -51,7 +52,7 @@ use vltava_protocol::wire::messages::fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, FetchableTopicResponse, PartitionData,
 };
 use vltava_quotas::Kind;
-use vltava_runtime::turns::pause_if_due;
+use vltava_runtime::turns::pause_among;
 
 /// The high watermark of a partition that was not read.
 const NO_OFFSET: Offset = -1;
@@ -82,14 +83,14 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         if limits.streams() && !call.session.stream.works() {
             return refuse(&call, fetch_stream::ENDED);
         }
-        pause_if_due().await;
+        pause_among(wanted.len() + forgotten.len()).await;
         let now = call.context.clock.monotonic();
         // The session's epoch changes before anything is read, so that a repeated request is detected.
         let (sessions, connection) = (&call.context.fetch_sessions, &call.session.alive);
         let begun = sessions.begin(session, wanted, &forgotten, connection, now);
         drop(forgotten);
         match begun {
-            Ok(plan) => serve(&call, limits, session, plan, explains_gaps).await,
+            Ok(mut plan) => serve(&call, &limits, session, &mut plan, explains_gaps).await,
             Err(code) => {
                 call.session.stream.break_off();
                 refuse(&call, code)
@@ -100,19 +101,19 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
 
 async fn serve(
     call: &Call,
-    limits: Limits,
+    limits: &Limits,
     session: SessionRequest,
-    mut plan: Plan,
+    plan: &mut Plan,
     explains_gaps: bool,
 ) -> Answer {
-    pause_if_due().await;
+    pause_among(plan.wanted.len()).await;
     if limits.follower.is_none()
         && let Some(throttle_ms) = owed(call)
     {
-        return throttled_response(call, &plan, throttle_ms);
+        return throttled_response(call, plan, throttle_ms);
     }
-    let reads = fetch_rounds::gather(call, &mut plan, &limits).await;
-    let mut reads = clearance::clear_all(call, &limits, &plan.wanted, reads).await;
+    let reads = fetch_rounds::gather(call, plan, limits).await;
+    let mut reads = clearance::clear_all(call, limits, &plan.wanted, reads).await;
     if explains_gaps {
         reads.explain_gaps(&plan.wanted);
     }
@@ -120,21 +121,20 @@ async fn serve(
         charge(call, reads.iter().map(Read::bytes).sum());
         note_topics(call, &plan.wanted, reads.iter());
     }
-    pause_if_due().await;
+    pause_among(plan.wanted.len()).await;
     let replication = limits.follower.is_some().then_some(&call.context.metrics.replication);
     reads.iter().for_each(|read| read.count(replication));
-    let outcomes: Vec<_> = reads.iter().map(Read::outcome).collect();
-    if limits.streams() {
-        call.session.stream.answered(outcomes.iter().any(|outcome| outcome.error));
-    }
-    pause_if_due().await;
-    let now = call.context.clock.monotonic();
-    let (session_id, included) =
-        call.context.fetch_sessions.finish(&mut plan, session, &outcomes, now);
+    let (session_id, included) = {
+        let outcomes: SmallVec<[_; 8]> = reads.iter().map(Read::outcome).collect();
+        if limits.streams() {
+            call.session.stream.answered(outcomes.iter().any(|outcome| outcome.error));
+        }
+        call.context.fetch_sessions.finish(plan, session, &outcomes, call.context.clock.monotonic())
+    };
     let answer = fetch_answer::build(call, session_id, &plan.wanted, reads, &included).await;
     // A plan without a session ends its subscriptions when it is dropped.
     while plan.interests.pop().is_some() {
-        pause_if_due().await;
+        pause_among(plan.wanted.len()).await;
     }
     answer
 }
@@ -153,8 +153,15 @@ fn note_topics<'a>(call: &Call, wanted: &[Wanted], reads: impl Iterator<Item = &
     }
 }
 
+fn has_quotas(call: &Call) -> bool {
+    [Kind::Fetch, Kind::Request].into_iter().any(|kind| call.context.quotas.enabled(kind))
+}
+
 /// The throttle time of a client that is over its quota because of earlier fetches. It gets no records until then.
 pub(in crate::api) fn owed(call: &Call) -> Option<Millis> {
+    if !has_quotas(call) {
+        return None;
+    }
     let (quotas, now) = (&call.context.quotas, call.context.clock.monotonic());
     let kinds = [Kind::Fetch, Kind::Request];
     let owed = kinds.map(|kind| (kind, quotas.owed(kind, call.quota_client(), now)));
@@ -165,6 +172,9 @@ pub(in crate::api) fn owed(call: &Call) -> Option<Millis> {
 
 /// Charges the bytes and the thread time to the client's quotas. The client is throttled at its next fetch.
 pub(in crate::api) fn charge(call: &Call, bytes: usize) {
+    if !has_quotas(call) {
+        return;
+    }
     let (quotas, now) = (&call.context.quotas, call.context.clock.monotonic());
     if quotas.enabled(Kind::Fetch) {
         quotas.record(Kind::Fetch, call.quota_client(), bytes as f64, now);

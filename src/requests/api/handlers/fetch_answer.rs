@@ -14,6 +14,7 @@
 //! written, exactly so many bytes must follow. A file that has become shorter ends the connection (see `net::output`).
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::clearance::Cleared;
 use super::fetch_read::Read;
@@ -28,7 +29,7 @@ use vltava_protocol::wire::codec::{EncodeError, Wire};
 use vltava_protocol::wire::messages::fetch::{
     FetchRequest, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
 };
-use vltava_runtime::turns::pause_if_due;
+use vltava_runtime::turns::pause_among;
 
 /// Encodes the partitions that are marked in `included`.
 pub(in crate::api) async fn build(
@@ -38,15 +39,16 @@ pub(in crate::api) async fn build(
     reads: Cleared<Vec<Read>>,
     included: &[bool],
 ) -> Answer {
-    let mut shown: Vec<(&Wanted, Read)> = wanted
+    let mut reads = reads.into_inner();
+    let mut shown: SmallVec<[_; 7]> = wanted
         .iter()
-        .zip(reads.into_inner())
+        .zip(&mut reads)
         .zip(included)
         .filter(|(_, included)| **included)
         .map(|(shown, _)| shown)
         .collect();
     let nodes = if call.version >= 16 { tell_leaders(call, &mut shown) } else { Vec::new() };
-    match encode(call.head(), session_id, shown, nodes).await {
+    match encode(call.head(), session_id, &mut shown, nodes).await {
         Ok(outgoing) => Answer::Frame(outgoing),
         Err(error) => {
             tracing::error!(version = call.version, %error, "fetch response cannot be encoded");
@@ -56,7 +58,7 @@ pub(in crate::api) async fn build(
 }
 
 /// Fills in the current leader of each partition that another node leads, and returns those nodes' endpoints (KIP-951).
-fn tell_leaders(call: &Call, shown: &mut [(&Wanted, Read)]) -> Vec<NodeEndpoint> {
+fn tell_leaders(call: &Call, shown: &mut [(&Wanted, &mut Read)]) -> Vec<NodeEndpoint> {
     let image = call.context.image.load();
     let mut leaders: Vec<NodeId> = Vec::new();
     for (wanted, read) in shown {
@@ -82,34 +84,24 @@ fn tell_leaders(call: &Call, shown: &mut [(&Wanted, Read)]) -> Vec<NodeEndpoint>
 async fn encode(
     head: Head,
     session_id: i32,
-    mut shown: Vec<(&Wanted, Read)>,
+    shown: &mut [(&Wanted, &mut Read)],
     nodes: Vec<NodeEndpoint>,
 ) -> Result<Outgoing, EncodeError> {
     let version = head.version;
-    let mut rope = Rope::begin::<FetchRequest>(head)?;
+    let mut rope = Rope::begin::<FetchRequest>(head, shown.iter().map(|(_, read)| read.bytes()))?;
     rope.writer.i32(0); // throttle time
     if version >= 7 {
         rope.writer.i16(0);
         rope.writer.i32(session_id);
     }
     // Partitions of the same topic in a row share its header.
-    let mut topics = 0;
-    for (place, (wanted, _)) in shown.iter().enumerate() {
-        if place == 0 || shown[place - 1].0.topic != wanted.topic {
-            topics += 1;
-        }
-    }
-    rope.count(topics);
-    let mut rest = shown.drain(..).peekable();
-    while let Some((wanted, read)) = rest.next() {
-        let mut group = vec![read];
-        while let Some((_, read)) = rest.next_if(|(next, _)| next.topic == wanted.topic) {
-            group.push(read);
-        }
-        topic(&mut rope, &wanted.topic)?;
+    rope.count(shown.chunk_by(|one, next| one.0.topic == next.0.topic).count());
+    let count = shown.len();
+    for group in shown.chunk_by_mut(|one, next| one.0.topic == next.0.topic) {
+        topic(&mut rope, &group[0].0.topic)?;
         rope.count(group.len());
-        for read in group {
-            pause_if_due().await;
+        for (_, read) in group {
+            pause_among(count).await;
             partition(&mut rope, read)?;
         }
         rope.no_tags();
@@ -134,23 +126,20 @@ fn topic(rope: &mut Rope, topic: &TopicRef) -> Result<(), EncodeError> {
 
 /// Encodes a partition with empty records, then replaces those by the real length and the records. They are at the end,
 /// or before the number of tagged fields, which `data` never has beside records.
-fn partition(rope: &mut Rope, read: Read) -> Result<(), EncodeError> {
+fn partition(rope: &mut Rope, read: &mut Read) -> Result<(), EncodeError> {
     let removals = read.removals.as_ref().map(|removals| (tag::REMOVALS, removals.encode()));
     let tags = [
         read.sent.map(|sent| (tag::STREAM, sent.encode())),
         read.complete_from.map(|offset| (tag::COMPLETE_FROM, offset.to_be_bytes().to_vec())),
         removals,
     ];
-    let (data, slices) = read.into_parts();
+    let Read { data, slices, .. } = read;
     // Loaded before the length is written, so that a read error becomes the partition's error.
-    let (data, slices) = match rope.load(&slices) {
-        Ok(loaded) => (data, loaded),
-        Err(error) => {
-            tracing::error!(partition = data.partition_index, %error, "records cannot be read");
-            (unreadable(&data), Vec::new())
-        }
-    };
-    let mut data = PartitionData { records: Some(Bytes::new()), ..data };
+    if let Err(error) = rope.load(slices) {
+        tracing::error!(partition = data.partition_index, %error, "records cannot be read");
+        *data = unreadable(data);
+    }
+    data.records = Some(Bytes::new());
     // Clients up to Fetch v5 do not know KAFKA_STORAGE_ERROR, and would give up.
     if rope.version <= 5 && data.error_code == ErrorCode::KafkaStorageError.code() {
         data.error_code = ErrorCode::NotLeaderOrFollower.code();
@@ -172,7 +161,7 @@ fn partition(rope: &mut Rope, read: Read) -> Result<(), EncodeError> {
     let tail = if rope.flexible { 2 } else { 4 };
     let written = rope.writer.len();
     rope.writer.buffer().truncate(written - tail);
-    rope.records(slices);
+    rope.records(std::mem::take(slices));
     if !rope.flexible {
         return Ok(());
     }
@@ -326,7 +315,7 @@ mod tests {
                 let Answer::Frame(schema) = frame::<FetchRequest>(head, &response) else {
                     panic!("the schema writes it")
                 };
-                let shown = wanted.iter().zip(reads).collect();
+                let shown = &mut Vec::from_iter(wanted.iter().zip(&mut reads));
                 let hand = encode(head, session_id, shown, nodes).await.unwrap();
                 assert!(flat(hand) == flat(schema), "version {version}, {shape:?}");
             }
@@ -341,7 +330,7 @@ mod tests {
             let head = Head { version, correlation_id: 7 };
             let data = PartitionData { error_code: storage.code(), ..Default::default() };
             let wanted = wanted_of(TopicRef::Name("t".into()), 0);
-            let shown = vec![(&wanted, Read::of(data, Vec::new()))];
+            let shown = &mut [(&wanted, &mut Read::of(data, Vec::new()))];
             let answer = encode(head, 0, shown, Vec::new()).await.unwrap();
             let answer = Bytes::from(flat(answer)).slice(LENGTH_BYTES..);
             let answer = exchange::decode::<FetchRequest>(answer, version).unwrap();

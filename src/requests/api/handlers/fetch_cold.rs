@@ -78,7 +78,7 @@ pub(super) async fn open(
             Ok(None)
         }
         Some((State::Ended, _)) | None => {
-            replica.device().unless_stuck(replica.view()).await?.map(Some)
+            Box::pin(replica.device().unless_stuck(replica.view())).await?.map(Some)
         }
     }
 }
@@ -115,6 +115,6 @@ pub(super) async fn read(
             });
             Ok(None)
         }
-        None => replica.load(range, copy_max).await.map(|(found, _)| Some(found)),
+        None => Box::pin(replica.load(range, copy_max)).await.map(|(found, _)| Some(found)),
     }
 }

@@ -43,7 +43,7 @@ impl Follower {
         unanswered: Option<u8>,
     ) -> Self {
         let is_same = |epoch| broker_epoch == i64::from(NONE) || broker_epoch == epoch;
-        let image = call.context.image();
+        let image = call.context.image.load();
         let broker = image.cluster.broker(id);
         let is_eligible = broker.is_some_and(|broker| broker.is_active() && is_same(broker.epoch));
         Self { id, broker_epoch, is_eligible, session, unanswered }
@@ -97,11 +97,11 @@ impl Follower {
     /// Whether the leader needs no further progress report from this follower until the partition changes.
     pub(in crate::api) fn is_settled(
         &self,
-        call: &Call,
         replica: &Replica,
         log_end: Offset,
+        now: Millis,
     ) -> bool {
-        replica.is_settled(self.id, log_end, call.context.clock.monotonic())
+        replica.is_settled(self.id, log_end, now)
     }
 
     /// How long the records of a partition are withheld from the follower, in ms; 0 if it may have them.
@@ -134,6 +134,7 @@ impl Follower {
         replica: &Arc<Replica>,
         wanted: &Wanted,
         (leader_epoch, leader_end): (LeaderEpoch, Offset),
+        now: Millis,
     ) -> Result<(), ErrorCode> {
         let progress = Progress {
             follower: self.id,
@@ -150,9 +151,9 @@ impl Follower {
         if missing.is_some_and(|it| (0..it.end).contains(&wanted.log_start_offset))
             && self.is_in_sync(replica)
         {
-            replica.resign_for_start(call.context.clock.monotonic());
+            replica.resign_for_start(now);
         }
-        match replica.follower_fetched(&progress, call.context.clock.monotonic()) {
+        match replica.follower_fetched(&progress, now) {
             Ok(proposes) => {
                 if proposes {
                     call.context.partitions.note_proposal(replica.id);
@@ -249,7 +250,6 @@ mod tests {
                     &wanted,
                     &limits,
                     Room { left: 1_000, min_one: true, from_memory: false },
-                    None,
                 )
                 .await
                 .leader_end()

@@ -151,6 +151,11 @@ impl Read {
         Self { slices, ..Self::without_records(data) }
     }
 
+    /// The result for a partition that was not read yet.
+    pub(super) fn blank(partition: i32) -> Self {
+        Self::without_records(PartitionData { partition_index: partition, ..Default::default() })
+    }
+
     fn without_records(data: PartitionData) -> Self {
         Self {
             data,
@@ -281,8 +286,22 @@ impl Read {
         }
     }
 
-    pub(in crate::api) fn into_parts(self) -> (PartitionData, Vec<RecordsSlice>) {
-        (self.data, self.slices)
+    /// Becomes the result of reading a partition's local log, or its error. It is too large to be passed around.
+    pub(super) async fn fill(
+        &mut self,
+        replica: &Arc<Replica>,
+        wanted: &Wanted,
+        limits: &Limits,
+        room: Room,
+        loader: Option<Loader<'_>>,
+    ) {
+        *self = Self::blank(wanted.partition);
+        if let Err(code) = try_read(self, replica, wanted, limits, room, loader).await {
+            *self = Self::refused(replica, wanted.partition, code);
+        }
+        if limits.follower.is_some() && !self.is_urgent() {
+            fetch_follower::explain_start(replica, wanted, self);
+        }
     }
 }
 
@@ -350,46 +369,46 @@ pub(in crate::api) async fn read(
     wanted: &Wanted,
     limits: &Limits,
     room: Room,
-    loader: Option<Loader<'_>>,
 ) -> Read {
-    let read = try_read(replica, wanted, limits, room, loader).await;
-    let mut read = read.unwrap_or_else(|code| Read::refused(replica, wanted.partition, code));
-    if limits.follower.is_some() && !read.is_urgent() {
-        fetch_follower::explain_start(replica, wanted, &mut read);
-    }
+    let mut read = Read::blank(wanted.partition);
+    read.fill(replica, wanted, limits, room, None).await;
     read
 }
 
 /// Reads one partition. Checks the leader first, then a diverging log, then the offset, like Kafka's `readRecords`.
 async fn try_read(
+    read: &mut Read,
     replica: &Arc<Replica>,
     wanted: &Wanted,
     limits: &Limits,
     room: Room,
     mut loader: Option<Loader<'_>>,
-) -> Result<Read, ErrorCode> {
+) -> Result<(), ErrorCode> {
     let leader_epoch = replica.check_reader(wanted.leader_epoch, limits.from_any_replica)?;
     let from = wanted.fetch_offset;
     let Some(view) = fetch_cold::open(replica, &mut loader).await? else {
-        let data = PartitionData { partition_index: wanted.partition, ..Default::default() };
-        return Ok(Read { rest: Rest::Opening, ..Read::without_records(data) });
+        read.rest = Rest::Opening;
+        return Ok(());
     };
-    let mut data = PartitionData {
-        partition_index: wanted.partition,
-        high_watermark: match limits.follower {
-            Some(_) => view.high_watermark_for_follower(from),
-            None => view.high_watermark(),
-        },
-        last_stable_offset: view.last_stable_offset(),
-        log_start_offset: view.log_start_offset(),
-        ..Default::default()
+    read.data.high_watermark = match limits.follower {
+        Some(_) => view.high_watermark_for_follower(from),
+        None => view.high_watermark(),
     };
-    let traffic = Some(replica.traffic().clone());
+    read.data.last_stable_offset = view.last_stable_offset();
+    read.data.log_start_offset = view.log_start_offset();
+    read.traffic = Some(replica.traffic().clone());
     if let Some(diverging) = diverging(wanted, &view)? {
-        data.diverging_epoch = diverging;
-        return Ok(Read { traffic, ..Read::without_records(data) });
+        read.data.diverging_epoch = diverging;
+        return Ok(());
     }
     let up_to = view.offset(limits.watch());
+    read.data.aborted_transactions = limits.read_committed.then(Vec::new);
+    (read.leader_epoch, read.end) = (leader_epoch, Some(up_to));
+    // Each response with records is followed by a request that finds none.
+    if from == up_to && from == view.log_end_offset() && !limits.streams() {
+        (read.rest, read.next_offset, read.gap_end) = (Rest::Nothing, from, from);
+        return Ok(());
+    }
     let max_bytes = max_bytes(replica, &view, wanted, limits, room);
     let range = ReadRange { from, up_to, max_bytes, min_one: room.min_one };
     let copy_max = if limits.max_bytes - room.left < COPIED_BYTES_MAX { COPY_BYTES_MAX } else { 0 };
@@ -401,33 +420,31 @@ async fn try_read(
     let found = match found {
         Ok(Some(found)) => found,
         Ok(None) => {
-            data.aborted_transactions = limits.read_committed.then(Vec::new);
-            let (end, rest) = (Some(up_to), Rest::Loading);
-            return Ok(Read { leader_epoch, end, traffic, rest, ..Read::without_records(data) });
+            read.rest = Rest::Loading;
+            return Ok(());
         }
-        Err(error) => return unread(replica, (data, from), up_to, limits, error),
+        Err(error) => return unread(read, replica, from, limits, error),
     };
-    data.aborted_transactions = match limits.read_committed {
-        true => Some(aborted(replica, &found, from).await?),
-        false => None,
-    };
+    if limits.read_committed {
+        read.data.aborted_transactions = Some(aborted(replica, &found, from).await?);
+    }
     let is_cut = found.next_offset < up_to;
-    let counted = match is_cut {
+    read.counted = match is_cut {
         true => found.len().max(usize::try_from(wanted.max_bytes).unwrap_or(0)),
         false => found.len(),
     };
-    let is_behind = is_cut
+    read.is_behind = is_cut
         && !found.slices.is_empty()
         && view.segments().last().is_some_and(|active| active.base_offset() > from);
-    let rest = if found.is_empty() && !is_cut { Rest::Nothing } else { Rest::Unknown };
-    let gap_end = if found.is_empty() { found.next_offset } else { NONE.into() };
-    let sent = limits.streams().then(|| sent(&view, found.next_offset));
-    let mut empty = Read { sent, next_offset: found.next_offset, ..Read::without_records(data) };
+    read.rest = if found.is_empty() && !is_cut { Rest::Nothing } else { Rest::Unknown };
+    read.gap_end = if found.is_empty() { found.next_offset } else { NONE.into() };
+    read.sent = limits.streams().then(|| sent(&view, found.next_offset));
+    read.next_offset = found.next_offset;
     if let Some(follower) = limits.follower.filter(|_| !found.is_empty()) {
-        follower.explain_gaps(replica, from, found.compacted_to, &mut empty);
+        follower.explain_gaps(replica, from, found.compacted_to, read);
     }
-    let (slices, end) = (found.slices, Some(up_to));
-    Ok(Read { slices, counted, is_behind, gap_end, leader_epoch, end, traffic, rest, ..empty })
+    read.slices = found.slices;
+    Ok(())
 }
 
 /// The most bytes that one partition may add to the response.
@@ -453,27 +470,28 @@ fn sent(view: &PartitionView, end: Offset) -> Sent {
     Sent { end, epoch: view.epoch_for_offset(end - 1).unwrap_or(NONE) }
 }
 
-/// The result for a partition whose local log cannot give the records at `from`. Remote storage may have them.
+/// Completes the result for a partition whose local log cannot give the records at `from`.
 fn unread(
+    read: &mut Read,
     replica: &Replica,
-    (mut data, from): (PartitionData, Offset),
-    up_to: Offset,
+    from: Offset,
     limits: &Limits,
     error: Error,
-) -> Result<Read, ErrorCode> {
-    let source = match error.code() {
+) -> Result<(), ErrorCode> {
+    read.leader_epoch = NONE;
+    read.source = match error.code() {
         code @ ErrorCode::OffsetMovedToTieredStorage if limits.follower.is_some() => {
-            data.error_code = code.code();
-            return Ok(Read::without_records(data));
+            read.data.error_code = code.code();
+            read.data.aborted_transactions = PartitionData::default().aborted_transactions;
+            (read.end, read.traffic) = (None, None);
+            Source::Local
         }
         ErrorCode::OffsetMovedToTieredStorage => Source::Remote,
         ErrorCode::CorruptMessage if replica.is_tiered() => Source::Damaged(Box::new(error)),
         ErrorCode::CorruptMessage => return Err(replica.report_damage(from, &error)),
         _ => return Err(log_error(replica, &error)),
     };
-    data.aborted_transactions = limits.read_committed.then(Vec::new);
-    let traffic = Some(replica.traffic().clone());
-    Ok(Read { source, end: Some(up_to), traffic, ..Read::without_records(data) })
+    Ok(())
 }
 
 /// The aborted transactions among the records that were found from the offset `from` on.
@@ -490,7 +508,8 @@ async fn aborted(
         // Use the blocking pool: an unverified transaction index is first compared with its batches, which is slow.
         None => {
             let found = found.clone();
-            let asked = replica.device().run(move || found.aborted_transactions(from)).await?;
+            let asked =
+                Box::pin(replica.device().run(move || found.aborted_transactions(from))).await?;
             asked.map_err(|error| log_error(replica, &error))?
         }
     };

@@ -11,19 +11,21 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
+use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::fetch_access::{find, refused};
 use super::fetch_cold::Loader;
-use super::fetch_read::{self, Limits, Read, Rest, Room, decrypted, nearby};
-use super::fetch_remote::RemoteReads;
+use super::fetch_read::{Limits, Read, Rest, Room, decrypted, nearby};
+use super::fetch_remote::{RemoteReads, Source};
 use crate::api::context::Call;
 use crate::api::deadline;
 use crate::api::fetch_session::{Interest, Plan, Wanted};
 use vltava_log::news::{News, Slot, Subscription};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::Millis;
 use vltava_replicas::partition::replica::Replica;
-use vltava_runtime::turns::pause_if_due;
+use vltava_runtime::turns::pause_among;
 
 /// How long a response without records waits for records that are being loaded from disk, whatever `max_wait_ms` says.
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -39,7 +41,7 @@ struct Rounds<'a> {
     /// The results so far, in the plan's order.
     reads: Vec<Read>,
     /// For each partition in the fetch plan, the state of its permission check and follower report.
-    steps: Vec<Steps>,
+    steps: SmallVec<[Steps; 16]>,
 }
 
 /// The steps that are done only once per request for a partition.
@@ -61,14 +63,15 @@ pub(in crate::api) async fn gather(call: &Call, plan: &mut Plan, limits: &Limits
         is_incremental: plan.is_incremental(),
         remote: RemoteReads::default(),
         is_first: true,
-        reads: Vec::with_capacity(plan.wanted.len()),
-        steps: Vec::with_capacity(plan.wanted.len()),
+        reads: Vec::with_capacity(plan.wanted.len().max(4)),
+        steps: SmallVec::new(),
     };
     let begun = Instant::now();
     let mut has_waited = false;
     let is_pressed = || limits.streams() && call.session.stream.is_pressed();
+    let mut now = call.context.clock.monotonic();
     loop {
-        rounds.read(plan).await;
+        rounds.read(plan, now).await;
         let Some(end) = rounds.wait_end(plan, begun).filter(|_| !is_pressed()) else {
             return decrypted(rounds.reads).await;
         };
@@ -81,7 +84,8 @@ pub(in crate::api) async fn gather(call: &Call, plan: &mut Plan, limits: &Limits
             false => rounds.news.poll_urgent(cx),
         }));
         deadline::until(end, rounds.remote.ended_or(news)).await;
-        call.context.fetch_sessions.extend(plan, call.context.clock.monotonic());
+        now = call.context.clock.monotonic();
+        call.context.fetch_sessions.extend(plan, now);
     }
 }
 
@@ -105,7 +109,7 @@ impl Rounds<'_> {
     }
 
     /// Reads the partitions of the fetch plan once.
-    async fn read(&mut self, plan: &mut Plan) {
+    async fn read(&mut self, plan: &mut Plan, now: Millis) {
         let new = &plan.wanted[self.steps.len()..];
         if !new.is_empty() {
             let refused = refused(self.call, new, self.limits.follower.is_some()).await;
@@ -115,36 +119,34 @@ impl Rounds<'_> {
         self.remote.begin_round();
         let mut room = Room { left: self.limits.max_bytes, min_one: true, from_memory: false };
         let mut looks = 0;
+        self.reads.resize_with(plan.wanted.len(), || Read::blank(0));
         for (at, (wanted, (slot, interest))) in
             plan.wanted.iter().zip(&mut plan.interests).enumerate()
         {
-            let is_quiet = self.reads.get(at).is_some_and(|read| match read.rest {
+            let is_quiet = match self.reads[at].rest {
                 Rest::Nothing => true,
                 Rest::Opening | Rest::Loading => interest.is_loading(),
                 Rest::Unknown => false,
-            });
+            };
             if is_quiet && !interest.has_changed(plan.level) {
                 continue;
             }
-            pause_if_due().await;
+            pause_among(plan.wanted.len()).await;
             let found = match self.steps[at].refusal {
                 Some(code) => Err(code),
                 None => find(self.call, wanted, self.limits.follower.is_some()),
             };
-            let read = match found {
+            match found {
                 Ok(replica) => {
-                    let mut read = self.look(&replica, wanted, (*slot, interest), room).await;
-                    read.topic = replica.id.topic_id;
-                    self.report(&replica, wanted, at, read)
+                    self.look(&replica, wanted, at, (*slot, interest), room).await;
+                    self.reads[at].topic = replica.id.topic_id;
+                    self.report(&replica, wanted, at, now);
                 }
-                Err(code) => Read::failed(wanted.partition, code),
-            };
+                Err(code) => self.reads[at] = Read::failed(wanted.partition, code),
+            }
+            let read = &self.reads[at];
             room.min_one &= read.slices.is_empty();
             room.left = room.left.saturating_sub(read.bytes());
-            match self.reads.get_mut(at) {
-                Some(earlier) => *earlier = read,
-                None => self.reads.push(read),
-            }
             looks += 1;
         }
         self.call.context.metrics.fetched_partitions.fetch_add(looks, Ordering::Relaxed);
@@ -156,12 +158,15 @@ impl Rounds<'_> {
         &mut self,
         replica: &Arc<Replica>,
         wanted: &Wanted,
+        at: usize,
         (slot, interest): (Slot, &mut Interest),
         room: Room,
-    ) -> Read {
+    ) {
+        let read = &mut self.reads[at];
         let (call, limits) = (self.call, self.limits);
         if limits.follower.is_some_and(|follower| follower.would_store_in_clear(call, replica)) {
-            return Read::failed(wanted.partition, ErrorCode::PolicyViolation);
+            *read = Read::failed(wanted.partition, ErrorCode::PolicyViolation);
+            return;
         }
         let (waiters, watch) = (replica.waiters(), limits.watch());
         interest.subscription.take_if(|known| !known.is_for(waiters, watch));
@@ -169,38 +174,49 @@ impl Rounds<'_> {
         let subscribe = || Subscription::new(waiters, watch, &self.news, slot);
         let subscription = interest.subscription.get_or_insert_with(subscribe);
         subscription.begin_read();
-        if let Some(read) = nearby(call, replica, wanted, limits) {
-            return read;
+        if let Some(referral) = nearby(call, replica, wanted, limits) {
+            *read = referral;
+            return;
         }
         let loader = Loader { load: &mut interest.load, news: &self.news, slot };
         let loader = self.is_incremental.then_some(loader);
-        let read = match limits.follower.map_or(0, |follower| follower.wait_ms(call, replica)) {
-            0 => fetch_read::read(replica, wanted, limits, room, loader).await,
-            // A follower beyond the quota gets no records, and waits.
-            wait_ms => {
-                let read = fetch_read::read(replica, wanted, limits, Room::default(), loader).await;
-                let until = Instant::now() + Duration::from_millis(wait_ms.unsigned_abs());
-                Read { counted: 0, withheld: Some(until), ..read }
-            }
-        };
+        // A follower beyond the quota gets no records, and waits.
+        let wait_ms = limits.follower.map_or(0, |follower| follower.wait_ms(call, replica));
+        read.fill(
+            replica,
+            wanted,
+            limits,
+            if wait_ms == 0 { room } else { Room::default() },
+            loader,
+        )
+        .await;
+        if wait_ms != 0 {
+            read.counted = 0;
+            read.withheld = Some(Instant::now() + Duration::from_millis(wait_ms.unsigned_abs()));
+        }
         if let Some(follower) = limits.follower {
             follower.charge(call, replica, read.bytes());
         }
         if let Some(end) = read.end {
             subscription.end_read(end);
         }
-        self.remote.complete((call, limits), (replica, wanted), (room.left, room.min_one), read)
+        if !matches!(read.source, Source::Local)
+            || !read.slices.is_empty() && limits.follower.is_none() && replica.is_diskless()
+        {
+            let local = std::mem::replace(read, Read::blank(wanted.partition));
+            *read = self.remote.complete(
+                (call, limits),
+                (replica, wanted),
+                (room.left, room.min_one),
+                local,
+            );
+        }
     }
 
     /// Tells the leader how far a follower is, and finds out whether the leader needs more from it.
-    fn report(
-        &mut self,
-        replica: &Arc<Replica>,
-        wanted: &Wanted,
-        at: usize,
-        mut read: Read,
-    ) -> Read {
-        let Some(follower) = self.limits.follower else { return read };
+    fn report(&mut self, replica: &Arc<Replica>, wanted: &Wanted, at: usize, now: Millis) {
+        let Some(follower) = self.limits.follower else { return };
+        let read = &mut self.reads[at];
         // Only a request that has just arrived brings a follower in sync: its log may have failed during the wait.
         let may_report = self.is_first || follower.is_in_sync(replica);
         let mut log_end = wanted.fetch_offset;
@@ -209,15 +225,14 @@ impl Rounds<'_> {
                 log_end = self.call.session.stream.read(replica.id, wanted).unwrap_or(log_end);
             } else if may_report
                 && !std::mem::replace(&mut self.steps[at].has_reported, true)
-                && let Err(code) = follower.report(self.call, replica, wanted, leader)
+                && let Err(code) = follower.report(self.call, replica, wanted, leader, now)
             {
-                read = Read::failed(wanted.partition, code);
+                *read = Read::failed(wanted.partition, code);
             }
         }
         read.is_awaited = follower.is_awaited(replica);
-        if read.rest == Rest::Nothing && !follower.is_settled(self.call, replica, log_end) {
+        if read.rest == Rest::Nothing && !follower.is_settled(replica, log_end, now) {
             read.rest = Rest::Unknown;
         }
-        read
     }
 }

@@ -130,7 +130,13 @@ impl State {
             if !is_within || diverging(wanted, &view)?.is_some() {
                 return Err(ENDED);
             }
-            follower.report(call, &replica, wanted, (epoch, end))?;
+            follower.report(
+                call,
+                &replica,
+                wanted,
+                (epoch, end),
+                call.context.clock.monotonic(),
+            )?;
         }
         Ok(())
     }

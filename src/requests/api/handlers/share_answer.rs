@@ -114,7 +114,7 @@ async fn encode(
     topics: BTreeMap<TopicId, BTreeMap<i32, Row>>,
     nodes: &[NodeEndpoint],
 ) -> Result<Outgoing, EncodeError> {
-    let mut rope = Rope::begin::<ShareFetchRequest>(head)?;
+    let mut rope = Rope::begin::<ShareFetchRequest>(head, [])?;
     let version = head.version;
     rope.writer.i32(frame.throttle_time_ms);
     rope.writer.i16(0);
@@ -137,14 +137,13 @@ async fn encode(
 }
 
 /// Encodes a partition without records, then inserts the records.
-fn partition(rope: &mut Rope, (mut data, slices): Row) -> Result<(), EncodeError> {
+fn partition(rope: &mut Rope, (mut data, mut slices): Row) -> Result<(), EncodeError> {
     // Loaded before the length is written, so that a read error becomes the partition's error.
-    let slices = rope.load(&slices).unwrap_or_else(|error| {
+    if let Err(error) = rope.load(&mut slices) {
         tracing::error!(partition = data.partition_index, %error, "records cannot be read");
         data.error_code = ErrorCode::KafkaStorageError.code();
         data.acquired_records.clear();
-        Vec::new()
-    });
+    }
     let acquired = std::mem::take(&mut data.acquired_records);
     data.write(&mut rope.writer, rope.version)?;
     // The encoding ends with three bytes: empty records, empty acquired records, no tags.

@@ -308,8 +308,7 @@ async fn read_backlog(call: &Call, place: &mut Place, order: &Order) -> Option<(
     call.context.metrics.fetched_partitions.fetch_add(1, Ordering::Relaxed);
     let room = Room { left: order.max_bytes.min(BACKLOG_BYTES), min_one: true, from_memory: false };
     let read =
-        fetch_read::read(&replica, &place.wanted(from, room.left), &order.limits(), room, None)
-            .await;
+        fetch_read::read(&replica, &place.wanted(from, room.left), &order.limits(), room).await;
     place.from = Some(from);
     (read.next_offset >= end).then(|| place.read = Some(read))
 }
@@ -338,7 +337,7 @@ async fn read_all(
         let read = match call.context.replica(&place.id) {
             Ok(replica) => {
                 let room = Room { left: bytes_each, min_one: found == 0, from_memory: false };
-                let read = fetch_read::read(&replica, &wanted, &limits, room, None).await;
+                let read = fetch_read::read(&replica, &wanted, &limits, room).await;
                 let wanted = Wanted { max_bytes: wanted.max_bytes.min(REMOTE_BYTES_MAX), ..wanted };
                 remote.complete(
                     (call, &limits),
