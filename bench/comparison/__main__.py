@@ -1,8 +1,9 @@
 """Measures programs in turns, with the same clients. A cell has the median of the blocks, and their range.
 
 Each sample gets new nodes below TMPDIR, which must be on a disk with 10 GB of room. Run nothing beside it. The nodes
-have the settings of config/broker.properties and controller.properties. Only `production` and `synced` keep the line
-that syncs each record, which Kafka's users seldom have.
+have the settings of config/broker.properties and controller.properties. Only `synced` keeps the line that syncs each
+record, which Kafka's users seldom have. Each load is repeated until its cost has stopped falling. A † marks a cell in
+whose load the machine had no idle time: it shows the machine's limit, and not the cost or latency at that rate.
 """
 
 import argparse
@@ -35,7 +36,7 @@ def cell(values: list[float]) -> str:
 
 def print_table(measure: str, sides: dict[str, str], options: argparse.Namespace) -> None:
     rows: dict[str, dict[str, list[float]]] = defaultdict(lambda: {name: [] for name in sides})
-    names = list(sides)
+    names, overloaded = list(sides), set()
     for block in range(options.blocks):
         first = block % len(names)
         for name in names[first:] + names[:first]:
@@ -45,10 +46,13 @@ def print_table(measure: str, sides: dict[str, str], options: argparse.Namespace
             ):
                 for row, value in MEASURES[measure](nodes):
                     rows[row][name].append(value)
+                    if not nodes.had_idle_time:
+                        overloaded.add((row, name))
                     print(f"{measure}, {name}: {row}: {number(value)}", file=sys.stderr)
     print(f"{MEASURES[measure].__doc__}\n\n| `{measure}` | {' | '.join(sides)} |\n|---{'|---' * len(sides)}|")
     for row, values in rows.items():
-        print(f"| {row} | {' | '.join(map(cell, values.values()))} |")
+        cells = (cell(its) + " †" * ((row, name) in overloaded) for name, its in values.items())
+        print(f"| {row} | {' | '.join(cells)} |")
     print(flush=True)
 
 
@@ -64,7 +68,7 @@ def main() -> None:
     parser.add_argument("--only", action="append", choices=MEASURES, help="one measure; can be repeated")
     parser.add_argument("--set", action="append", type=pair, default=[], metavar="KEY=VALUE", help="for all nodes")
     parser.add_argument("--blocks", type=int, default=3, help="the samples of each program (default: 3)")
-    parser.add_argument("--warm-up", type=float, default=60, metavar="SECONDS", help="of Kafka's JVM (default: 60)")
+    parser.add_argument("--warm-up", type=float, default=60, metavar="SECONDS", help="Kafka's least (default: 60)")
     options = parser.parse_args()
     ours = os.environ.get("VLTAVA", str(TOP / "target/release/vltava"))
     sides = dict(options.sides) or {"Kafka": KAFKA, "Vltava": ours}

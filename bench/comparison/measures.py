@@ -30,6 +30,12 @@ def start(nodes: Sample, count: int, *, is_split: bool = False, **more: Any) -> 
     nodes.load("ready", t="ready", rf=count)
 
 
+def keeping(size: int) -> dict[str, int]:
+    """Settings that leave each partition a segment or two of this size, so that no warm-up fills the disk."""
+    times = {"log.retention.check.interval.ms": 5_000, "log.segment.delete.delay.ms": 1_000}
+    return {"log.segment.bytes": size, "log.retention.bytes": size, **times}
+
+
 def with_cpu(nodes: Sample, verb: str, **options: object) -> tuple[Any, float]:
     before = nodes.cpu_seconds()
     return nodes.load(verb, **options), nodes.cpu_seconds() - before
@@ -66,16 +72,33 @@ def steady(nodes: Sample, name: str, rate: int, **options: object) -> Rows:
 @measure
 def one_node(nodes: Sample) -> Rows:
     """One node and one partition, records of 1 KB. Each block has four samples of consuming."""
+    nodes.settings |= keeping(1 << 30)
     start(nodes, 1)
-    nodes.warm_up(lambda: nodes.load("flood", t="warm", n=40_000, rate=20_000, readers=1, linger=0))
+    nodes.warm_up(lambda: nodes.load("flood", t="warm", n=400_000, rate=0))
     yield from throughput(nodes, "produce", "flood", 600_000, t="plain")
+    nodes.warm_up(lambda: nodes.load("drain", t="plain", n=600_000))
     for _ in range(4):
         yield from throughput(nodes, "consume", "drain", 600_000, t="plain")
     for _ in range(4):
         nodes.evict("plain")
         yield from throughput(nodes, "consume from the disk", "drain", 600_000, t="plain")
+    nodes.warm_up(lambda: nodes.load("flood", t="warm", n=200_000, rate=0, codec="zstd"))
     yield from throughput(nodes, "produce with zstd", "flood", 300_000, t="packed", codec="zstd")
+    nodes.warm_up(lambda: nodes.load("flood", t="warm", n=10_000, rate=5_000, readers=1, linger=0))
     yield from latencies("to a consumer, 1,000/s", nodes.load("latency", t="single", n=5_000)["e2e"])
+
+
+@measure
+def live(nodes: Sample) -> Rows:
+    """One node and one partition, with three consumers of the newest records. The CPU includes the producing."""
+    nodes.settings |= keeping(1 << 30)
+    start(nodes, 1)
+    options: dict[str, Any] = {"size": 1_000, "readers": 3}
+    nodes.warm_up(lambda: nodes.load("flood", n=150_000, rate=50_000, **options))
+    for megabytes in (10, 25, 50, 100):
+        found, cpu = with_cpu(nodes, "flood", n=5_000 * megabytes, rate=1_000 * megabytes, **options)
+        yield f"{megabytes} MB/s: CPU-s/GB", cpu / (5 * megabytes / 1e3)
+        yield from latencies(f"{megabytes} MB/s", found["produce"])
 
 
 @measure
@@ -164,9 +187,10 @@ def administration(nodes: Sample) -> Rows:
 
 @measure
 def production(nodes: Sample) -> Rows:
-    """Three nodes and replicas, TLS for clients and replication, `flush.messages=1`, four producers, two consumers."""
+    """Three nodes and replicas, TLS for clients and replication, 24 partitions, four producers, two consumers."""
     options: dict[str, Any] = {"p": 24, "rf": 3, "producers": 4, "readers": 2, **nodes.secure()}
-    nodes.format(combined(3), is_synced=True)
+    nodes.settings |= keeping(64 << 20)
+    nodes.format(combined(3))
     nodes.start()
     nodes.load("ready", t="ready", **options)
     nodes.warm_up(lambda: nodes.load("flood", n=100_000, rate=0, **options))
@@ -183,6 +207,7 @@ def narrow(nodes: Sample) -> Rows:
     counts = nodes.system_calls(lambda: nodes.load("flood", n=9_000, size=512, rate=3_000, rf=3, **options))
     for name, count in zip(("system calls", "reads of files"), counts or (), strict=False):
         yield f"{name} a record", count / 9_000
+    yield from steady(nodes, "300 records/s", 300, **options)
 
 
 @measure
@@ -242,10 +267,9 @@ def distance(nodes: Sample) -> Rows:
 def zones(nodes: Sample) -> Rows:
     """Three nodes and replicas in the zones of one region, 1,000 single records a second. The clients are near."""
     options = {"t": "small", "size": 512, "rate": 1_000, "p": 24, "rf": 3, "producers": 20, "linger": 0, "staggered": 1}
-    near_us, warm_up_seconds = 0.0, nodes.warm_up_seconds
+    near_us = 0.0
     for ms in (0, 0.5, 1, 2):
         start(nodes, 3, round_trip_ms=ms)
-        nodes.warm_up_seconds = warm_up_seconds
         nodes.warm_up(lambda: nodes.load("flood", n=2_000, **options))
         found, cpu = with_cpu(nodes, "flood", n=4_000, **options)
         p50_us = found["produce"]["p50_us"]

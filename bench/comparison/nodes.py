@@ -5,10 +5,14 @@ import os
 import re
 import shutil
 import signal
+import statistics
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -31,6 +35,11 @@ def shipped(roles: str, is_synced: bool) -> dict[str, object]:
     return {key: value for key, value in re.findall(r"(?m)^([\w.]+)=(.*)$", text) if key not in unwanted}
 
 
+def idle_seconds() -> float:
+    """Of all cores together, with their waits for disks."""
+    return sum(map(int, Path("/proc/stat").read_text().split()[4:6])) / os.sysconf("SC_CLK_TCK")
+
+
 class Sample:
     """A cluster of one program. Brokers have the ids from 1 on."""
 
@@ -43,6 +52,8 @@ class Sample:
         self.protocol = "PLAINTEXT"
         # The address of the first broker behind its delay, if the brokers are apart.
         self.far = ("", 0)
+        # Whether the last load has left any.
+        self.had_idle_time = True
 
     def secure(self) -> dict[str, object]:
         """Gives clients and replication TLS. Returns the option for the loads."""
@@ -68,6 +79,10 @@ class Sample:
             "share.coordinator.state.topic.min.isr": min(count, 2),
             "group.initial.rebalance.delay.ms": 0,
         }
+        if round_trip_ms and self.program == KAFKA:
+            # Its small default buffers would limit a long link. These values leave them to the kernel.
+            sides = ("socket.send", "socket.receive", "replica.socket.receive")
+            settings |= {f"{side}.buffer.bytes": -1 for side in sides}
         folder = Path(tempfile.mkdtemp(dir=self.folder))
         self.cluster = Nodes(folder, roles, settings | self.settings, listener="BROKER")
         for id_, server in self.cluster.servers.items():
@@ -105,7 +120,15 @@ class Sample:
         return load
 
     def load(self, verb: str, **options: object) -> Any:
-        return result(self.spawn(verb, **options))
+        load, times = self.spawn(verb, **options), [(time.monotonic(), idle_seconds())]
+        while load.returncode is None:
+            with suppress(subprocess.TimeoutExpired):
+                load.wait(0.25)
+            times.append((time.monotonic(), idle_seconds()))
+        shares = [(after[1] - before[1]) / (after[0] - before[0]) for before, after in pairwise(times)]
+        # `flood` begins with two idle seconds.
+        self.had_idle_time = statistics.median(shares[8:] or shares) > 0.05 * (os.cpu_count() or 1)
+        return result(load)
 
     def share(self, topic: str, group: str, count: int) -> None:
         """Has a new share group read `count` records from the start of a topic."""
@@ -121,11 +144,15 @@ class Sample:
         assert "WARNING" not in printed, printed
 
     def warm_up(self, work: Callable[[], object]) -> None:
-        """Does the work once, and for a new Kafka until its JVM has had time to compile."""
-        end, self.warm_up_seconds = time.monotonic() + self.warm_up_seconds, 0
-        work()
-        while time.monotonic() < end:
-            work()
+        """Repeats the work until two periods in a row have not made it 3 % cheaper. Vltava's period is one round."""
+        costs: list[float] = []
+        while len(costs) < 3 or min(costs[-2:]) < 0.97 * min(costs[:-2]):
+            end, cpu, rounds = time.monotonic() + self.warm_up_seconds / 3, self.cpu_seconds(), 0
+            while not rounds or time.monotonic() < end:
+                work()
+                rounds += 1
+            costs.append((self.cpu_seconds() - cpu) / rounds)
+        print("warm-up, seconds of CPU a round:", *(f"{it:.3g}" for it in costs), file=sys.stderr)
 
     def cpu_seconds(self) -> float:
         return sum(node.cpu_seconds() for node in self.cluster.servers.values())
