@@ -173,8 +173,10 @@ pub(crate) const TABLES: Program = Program::new("vltava tables",
     "Lists the Iceberg tables of the cluster's topics, with their lag and their problems.")
     .examples(&[
         ("How far the tables are", "vltava tables -b localhost:9092"),
-        ("Erase a customer's rows", "vltava tables --erase kafka.orders --column email --values people.txt --execute"),
-        ("Keep rows for 90 days", "vltava tables --alter kafka.orders --set vltava.retention.days=90 --execute"),
+        ("Erase a customer's rows",
+            "vltava tables -b localhost:9092 --erase kafka.orders --column email --values people.txt --execute"),
+        ("Keep rows for 90 days",
+            "vltava tables -b localhost:9092 --alter kafka.orders --set vltava.retention.days=90 --execute"),
         ("Forget the table of a deleted topic", "vltava tables -b localhost:9092 --drop kafka.orders --execute"),
     ])
     .options(&[
