@@ -65,11 +65,13 @@ impl World {
             let named =
                 table.problems.iter().find_map(|it| it.text.split_once("metadata file is "));
             let (Some(before), Some((_, file))) = (&table.entry, named) else { continue };
-            if version_in(file) > version_in(before.metadata.as_deref().unwrap_or_default()) {
+            let present = before.metadata.as_deref().unwrap_or_default();
+            // Both have the same version if the cluster has stopped between a commit and its hint.
+            if file != present && version_in(file) >= version_in(present) {
                 let after = Entry { metadata: Some(file.to_owned()), ..before.clone() };
                 let change = swap(&table.name, Some(before), Some(&after));
                 let outcome = settings::alter(&mut client.cluster, change).await;
-                self.event_log.note(format!("{} goes on from {file}: {outcome:?}", table.name));
+                self.event_log.note(format!("{file} replaces {present}: {outcome:?}"));
             }
         }
     }

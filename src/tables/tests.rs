@@ -199,6 +199,26 @@ async fn a_copy_of_the_cluster_leaves_a_table_alone_that_has_gone_on() {
 }
 
 #[tokio::test]
+async fn a_cluster_that_stopped_before_its_hint_can_go_on_from_the_commit_of_its_copy() {
+    let site = Site::new();
+    let mut table = site.open().await;
+    site.turns(&mut table, 2, HOUR).await;
+    let copy = Site::of(site.memory.clone(), table.entry.clone());
+    let key = &site.keys("version-hint")[0];
+    let hint = site.memory.object(key);
+    site.turns(&mut table, 1, HOUR).await;
+    site.memory.set_object(key, hint);
+    let mut other = copy.open().await;
+    other.commit(&other.no_change(), copy.moment()).await.unwrap();
+    assert_eq!(other.mark.sequence, table.mark.sequence);
+    let refusal = Table::open(&site.catalog, "t").await.err().unwrap().to_string();
+    assert!(refusal.ends_with(other.entry.metadata.as_ref().unwrap()), "{refusal}");
+    site.catalog.entries.replace(other.entry);
+    site.turns(&mut site.open().await, 2, HOUR).await;
+    site.assert_has(4).await;
+}
+
+#[tokio::test]
 async fn a_hint_that_has_missed_the_last_commit_is_written_again() {
     let site = Site::new();
     let mut table = site.open().await;
