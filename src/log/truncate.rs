@@ -73,7 +73,7 @@ impl Log {
         let newest = last.newest_below(offset, size)?;
         let producers = self.producers_at(&segments, end, now)?;
         last.set_size(size);
-        last.findings.note_truncation();
+        last.findings.forget_search();
         self.begin_active(last.clone(), now);
         self.view.set_segments(segments);
         // A truncation below the log start offset moves the start back to the new end, as in Kafka.

@@ -46,7 +46,6 @@ pub(super) struct Findings {
     is_suspect: AtomicBool,
     has_transactions: AtomicBool,
     can_lend: OnceLock<bool>,
-    was_truncated: AtomicBool,
     /// The bytes whose batches were last searched for transactions.
     searched: Mutex<Range<u64>>,
 }
@@ -60,15 +59,13 @@ impl Findings {
         self.has_transactions.load(Ordering::Acquire)
     }
 
-    /// Whether sockets may get the pages of the segment's file. Never after a truncation, which would change them.
+    /// Whether sockets may get the pages of the segment's file.
     pub(super) fn lends(&self, file: &std::fs::File) -> bool {
-        !self.was_truncated.load(Ordering::SeqCst)
-            && *self.can_lend.get_or_init(|| system().can_lend(file))
+        *self.can_lend.get_or_init(|| system().can_lend(file))
     }
 
-    /// Called before other batches take the positions.
-    pub(super) fn note_truncation(&self) {
-        self.was_truncated.store(true, Ordering::SeqCst);
+    /// For a truncation, after which other batches take the positions.
+    pub(super) fn forget_search(&self) {
         *self.searched.lock() = 0..0;
     }
 

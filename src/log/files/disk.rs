@@ -124,8 +124,8 @@ impl File for DiskFile {
         system().allocate(&self.0, position, len)
     }
 
-    fn recall(&self, position: u64) -> io::Result<()> {
-        system().recall(&self.0, position)
+    fn cut(&self, len: u64) -> io::Result<()> {
+        system().cut(&self.0, len)
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {

@@ -78,9 +78,9 @@ pub trait File: Send + Sync + fmt::Debug {
     /// Cuts the file (or extends it with zeros) to `len` bytes, and gives back the room that is reserved after them.
     fn truncate(&self, len: u64) -> io::Result<()>;
 
-    /// Keeps a later truncation at `position` from changing bytes that sockets have not sent yet.
-    fn recall(&self, _position: u64) -> io::Result<()> {
-        Ok(())
+    /// Like [`File::truncate`], for bytes that readers may have got. Sockets keep those that they have not sent yet.
+    fn cut(&self, len: u64) -> io::Result<()> {
+        self.truncate(len)
     }
 
     /// The size in bytes.

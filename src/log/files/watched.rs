@@ -368,9 +368,9 @@ impl File for WatchedFile {
         }
     }
 
-    fn recall(&self, position: u64) -> io::Result<()> {
+    fn cut(&self, len: u64) -> io::Result<()> {
         let _running = self.begin(Call::Long)?;
-        self.heed(self.file.recall(position))
+        self.heed(self.file.cut(len))
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {

@@ -50,11 +50,7 @@ impl Segment {
     /// Cuts the file of records at `size`, and with `syncs` makes that durable.
     pub(crate) fn cut(self: &Arc<Self>, size: u64, syncs: bool) -> io::Result<()> {
         let file = self.file()?;
-        // The cut must also work on a full disk.
-        if let Err(error) = file.recall(size) {
-            tracing::warn!(%error, "a truncation may change records that are being sent");
-        }
-        file.truncate(size)?;
+        file.cut(size)?;
         if syncs { file.fdatasync() } else { Ok(()) }
     }
 

@@ -1,17 +1,11 @@
 //! Records that the disk has changed are not served. These tests flip every bit of a log's files of records.
 
-use std::io::{Read as _, Write as _};
-use std::os::fd::AsFd as _;
-use std::os::unix::net::UnixStream;
-
 use super::*;
 use crate::cache::Limits;
-use crate::files::disk::Disk;
 use crate::files::memory::Quirks;
 use crate::files::page_cache::cached_only;
 use crate::manager::LogManager;
 use crate::names;
-use vltava_runtime::system::system;
 
 const BATCHES: i64 = 12;
 
@@ -250,36 +244,4 @@ fn a_short_read_from_the_page_cache_is_a_miss_and_not_the_end_of_the_file() {
     };
     assert!(early_ends(Some("short-read-is-end")) > 0, "no read was short");
     assert_eq!(early_ends(None), 0);
-}
-
-/// A socket holds the page in which the cut falls, on systems that lend pages.
-#[test]
-fn a_truncation_changes_no_bytes_that_a_socket_has_taken() {
-    let root = tempfile::tempdir().unwrap();
-    let options = OpenOptions { now: NOW, ..OpenOptions::default() };
-    let settings = Arc::new(LogSettings { segment_bytes: 1 << 20, ..small() });
-    let mut log = Log::open(
-        Arc::new(Disk),
-        &root.path().join("t-0"),
-        TopicPartition::new("t", 0),
-        settings,
-        &options,
-    )
-    .unwrap();
-    append_many(&mut log, 7, &batch(1, 10_000, NOW));
-    let found = log.view().read(0, usize::MAX, true, Offset::MAX).unwrap();
-    let slice = &found.slices[0];
-    let mut checked = Vec::new();
-    let (mut socket, mut peer) = UnixStream::pair().unwrap();
-    let (len, loan) = slice.lend_piece(0, 1 << 15, &mut checked).unwrap();
-    let lent = loan.map_or(0, |mut loan| loan.send(socket.as_fd(), &[], len));
-    assert_eq!(lent == len, system().can_lend(slice.file().unwrap().as_std().unwrap()));
-    log.truncate_to(1, NOW).unwrap();
-    let mut received = vec![0; len];
-    std::thread::scope(|scope| {
-        scope.spawn(|| socket.write_all(&checked[lent..len]).unwrap());
-        peer.read_exact(&mut received).unwrap();
-    });
-    assert!(received == checked[..len]);
-    assert_eq!(served(&log).unwrap(), [(0, checked[..len / 4].to_vec())]);
 }

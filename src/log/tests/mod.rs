@@ -32,6 +32,7 @@ mod indexes;
 mod interrupted;
 mod journal;
 mod kafka;
+mod lending;
 mod manager;
 mod model;
 mod recent;

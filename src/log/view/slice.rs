@@ -105,14 +105,14 @@ impl RecordsSlice {
         room: usize,
         buffer: &mut Vec<u8>,
     ) -> io::Result<(usize, Option<Box<dyn Loan + '_>>)> {
-        let lending = || {
+        let lend = || {
             let file = self.file()?.as_std().filter(|_| self.len - from >= LENT_BYTES_MIN)?;
-            self.origin.as_ref()?.segment.findings.lends(file).then_some(file)
+            let may_lend = self.origin.as_ref()?.segment.findings.lends(file);
+            may_lend.then(|| system().loan(file, self.position + from as u64))?
         };
-        let mut loan = lending().and_then(|file| system().loan(file, self.position + from as u64));
+        let mut loan = lend();
         let len = self.read_holding(from, room, buffer, loan.as_deref_mut().map(|it| it as _))?;
-        // A truncation may have begun meanwhile.
-        Ok((len, loan.filter(|_| lending().is_some())))
+        Ok((len, loan))
     }
 
     fn read_holding(

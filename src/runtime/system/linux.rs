@@ -37,9 +37,10 @@ impl System for Linux {
         pipes::loan(file, position)
     }
 
-    fn recall(&self, file: &File, position: u64) -> io::Result<()> {
-        if pipes::can_lend(file) { pipes::recall(file, position) } else { Ok(()) }
+    fn cut(&self, file: &File, len: u64) -> io::Result<()> {
+        pipes::cut(file, len)
     }
+
     fn read_cached(&self, file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let buffers = &mut [IoSliceMut::new(buffer)];
         match rustix::io::preadv2(file, buffers, position, ReadWriteFlags::NOWAIT) {

@@ -94,10 +94,11 @@ pub trait System: Sync {
         None
     }
 
-    /// Gives a file a new page at `position`. A truncation there would clear a part of the one that a socket may hold.
-    fn recall(&self, _file: &File, _position: u64) -> io::Result<()> {
-        Ok(())
+    /// Truncates a file whose pages may have been lent, without changing those.
+    fn cut(&self, file: &File, len: u64) -> io::Result<()> {
+        file.set_len(len)
     }
+
     /// Reads without waiting for the disk. Errors: `WouldBlock` if the bytes are not in the page cache; `Unsupported`
     /// if the system cannot tell.
     fn read_cached(&self, _file: &File, _buffer: &mut [u8], _position: u64) -> io::Result<usize> {

@@ -2,14 +2,20 @@
 //!
 //! `sendfile` would look the pages up again after their check, and might get others from the disk. Pages in a pipe
 //! stay in the cache, so the check reads the same ones. A mapping would save that read, but makes disk errors signals.
+//!
+//! A truncation clears the rest of the page in which it falls, also if a socket holds that. So [`cut`] first gives the
+//! file another page, and no loan that overlaps with it sends anything.
 
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd as _, BorrowedFd, OwnedFd};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::path::Path;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
-use rustix::fs::{FsWord, fstatfs};
+use rustix::fs::{AtFlags, FsWord, StatxFlags, fstatfs, statx};
 use rustix::net::SendFlags;
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 
@@ -25,6 +31,14 @@ const OUTLOOK_BYTES: u64 = 32 << 20;
 const EXT4: FsWord = 0xef53;
 const XFS: FsWord = 0x5846_5342;
 const NONBLOCK: SpliceFlags = SpliceFlags::NONBLOCK;
+/// The folder through which an open file is opened once more, for direct writes.
+const OPEN_FILES: &str = "/proc/self/fd";
+/// How often a cut tries to see its page gone. A reader may bring a new one in at once.
+const RECALLS_MAX: usize = 16;
+
+/// The cuts of all files. A log that is opened again has other handles for the same files.
+static CUTS_BEGUN: AtomicU64 = AtomicU64::new(0);
+static CUTS_ENDED: AtomicU64 = AtomicU64::new(0);
 
 /// Pipes count against a limit of the user, so the threads share a few. They are empty between two loans.
 static SHARED: [Mutex<Option<Shared>>; 16] = [const { Mutex::new(None) }; 16];
@@ -51,6 +65,8 @@ struct Piped<'a> {
     /// The position after the bytes that are held.
     end: u64,
     held: usize,
+    /// The cuts that had ended before the first page was held.
+    cuts: u64,
 }
 
 pub(super) fn loan(file: &File, position: u64) -> Option<Box<dyn Loan + '_>> {
@@ -58,7 +74,8 @@ pub(super) fn loan(file: &File, position: u64) -> Option<Box<dyn Loan + '_>> {
     if shared.is_none() {
         *shared = Some((Pipe::new().ok()?, File::options().write(true).open("/dev/null").ok()?));
     }
-    Some(Box::new(Piped { file, shared, end: position, held: 0 }))
+    let cuts = CUTS_ENDED.load(Ordering::SeqCst);
+    Some(Box::new(Piped { file, shared, end: position, held: 0, cuts }))
 }
 
 impl Loan for Piped<'_> {
@@ -73,7 +90,8 @@ impl Loan for Piped<'_> {
     }
 
     fn send(&mut self, socket: BorrowedFd<'_>, head: &[u8], len: usize) -> usize {
-        let Some((pipe, _)) = self.shared.as_ref().filter(|_| self.held > 0) else { return 0 };
+        let may_send = self.held > 0 && CUTS_BEGUN.load(Ordering::SeqCst) == self.cuts;
+        let Some((pipe, _)) = self.shared.as_ref().filter(|_| may_send) else { return 0 };
         if !head.is_empty() {
             let sent = rustix::net::send(socket, head, SendFlags::MORE).unwrap_or(0);
             if sent < head.len() {
@@ -96,9 +114,14 @@ impl Drop for Piped<'_> {
     }
 }
 
-/// Only on ext4: XFS lets `splice` wait for a writer, and [`recall`] needs direct writes.
+/// Only on ext4, because XFS lets `splice` wait for a writer. [`cut`] needs direct writes, which `data=journal` lacks.
 pub(super) fn can_lend(file: &File) -> bool {
-    is_cached(file, 0, 1).is_some() && fstatfs(file).is_ok_and(|it| it.f_type == EXT4)
+    static CAN_REOPEN: LazyLock<bool> = LazyLock::new(|| Path::new(OPEN_FILES).exists());
+    let unit = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN);
+    unit.is_ok_and(|it| (1..=BLOCK_BYTES).contains(&(it.stx_dio_offset_align as usize)))
+        && fstatfs(file).is_ok_and(|it| it.f_type == EXT4)
+        && is_cached(file, 0, 1).is_some()
+        && *CAN_REOPEN
 }
 
 /// Only an unbroken run of reads makes the kernel use large pages. Hints and probes get small ones, at three times the
@@ -131,17 +154,33 @@ fn is_cached(file: &File, position: u64, len: usize) -> Option<bool> {
     (code == 0).then_some(counts[0] == (position + len as u64).div_ceil(page) - position / page)
 }
 
+/// Truncates a file, and leaves the pages alone that sockets hold. Fails rather than change them.
+pub(super) fn cut(file: &File, len: u64) -> io::Result<()> {
+    let size = file.metadata()?.len();
+    if size <= len || !can_lend(file) {
+        return file.set_len(len);
+    }
+    CUTS_BEGUN.fetch_add(1, Ordering::SeqCst);
+    let done = recall(file, len, size).and_then(|()| file.set_len(len));
+    CUTS_ENDED.fetch_add(1, Ordering::SeqCst);
+    done
+}
+
 /// Writes the block at `position` again, unchanged. A direct write takes pages out of the cache even if they are held.
-pub(super) fn recall(file: &File, position: u64) -> io::Result<()> {
+fn recall(file: &File, position: u64, size: u64) -> io::Result<()> {
     let mut room = [0; 2 * BLOCK_BYTES];
     let aligned = room.as_ptr().align_offset(BLOCK_BYTES);
     let block = &mut room[aligned..][..BLOCK_BYTES];
     let start = position - position % BLOCK_BYTES as u64;
-    let left = file.metadata()?.len().saturating_sub(start);
-    if start + left <= position {
-        return Ok(());
+    for _ in 0..RECALLS_MAX {
+        // A page that is held is always in the cache. This also spares a damaged block the read.
+        if is_cached(file, start, 1) == Some(false) {
+            return Ok(());
+        }
+        file.read_exact_at(&mut block[..BLOCK_BYTES.min((size - start) as usize)], start)?;
+        let path = format!("{OPEN_FILES}/{}", file.as_raw_fd());
+        let direct = File::options().write(true).custom_flags(libc::O_DIRECT).open(path)?;
+        direct.write_all_at(block, start)?;
     }
-    file.read_exact_at(&mut block[..left.min(BLOCK_BYTES as u64) as usize], start)?;
-    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    File::options().write(true).custom_flags(libc::O_DIRECT).open(path)?.write_all_at(block, start)
+    Err(io::Error::other("the page at the new end cannot be taken out of the page cache"))
 }
