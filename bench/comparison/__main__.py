@@ -16,6 +16,7 @@ from collections import defaultdict
 from contextlib import closing
 from pathlib import Path
 
+from comparison import plot
 from comparison.measures import APART, LONG, MEASURES
 from comparison.nodes import KAFKA, Sample
 from support import TOP, apache_kafka
@@ -54,6 +55,8 @@ def print_table(measure: str, sides: dict[str, str], options: argparse.Namespace
         cells = (cell(its) + " †" * ((row, name) in overloaded) for name, its in values.items())
         print(f"| {row} | {' | '.join(cells)} |")
     print(flush=True)
+    if measure == "live" and options.plot:
+        options.plot.write_text(plot.draw(rows))
 
 
 def pair(text: str) -> tuple[str, str]:
@@ -68,7 +71,8 @@ def main() -> None:
     parser.add_argument("--only", action="append", choices=MEASURES, help="one measure; can be repeated")
     parser.add_argument("--set", action="append", type=pair, default=[], metavar="KEY=VALUE", help="for all nodes")
     parser.add_argument("--blocks", type=int, default=3, help="the samples of each program (default: 3)")
-    parser.add_argument("--warm-up", type=float, default=60, metavar="SECONDS", help="Kafka's least (default: 60)")
+    parser.add_argument("--warm-up", type=float, default=100, metavar="SECONDS", help="Kafka's least (default: 100)")
+    parser.add_argument("--plot", type=Path, metavar="FILE", help="draw the latencies of `live` into this SVG")
     options = parser.parse_args()
     ours = os.environ.get("VLTAVA", str(TOP / "target/release/vltava"))
     sides = dict(options.sides) or {"Kafka": KAFKA, "Vltava": ours}

@@ -144,10 +144,12 @@ class Sample:
         assert "WARNING" not in printed, printed
 
     def warm_up(self, work: Callable[[], object]) -> None:
-        """Repeats the work until two periods in a row have not made it 3 % cheaper. Vltava's period is one round."""
+        """Repeats the work until its last periods have not made it 3 % cheaper. Vltava's period is one round."""
         costs: list[float] = []
-        while len(costs) < 3 or min(costs[-2:]) < 0.97 * min(costs[:-2]):
-            end, cpu, rounds = time.monotonic() + self.warm_up_seconds / 3, self.cpu_seconds(), 0
+        # A busy JVM can go for two periods without a gain, long before its compiler is done.
+        last = 4 if self.program == KAFKA else 2
+        while len(costs) <= last or min(costs[-last:]) < 0.97 * min(costs[:-last]):
+            end, cpu, rounds = time.monotonic() + self.warm_up_seconds / (last + 1), self.cpu_seconds(), 0
             while not rounds or time.monotonic() < end:
                 work()
                 rounds += 1
