@@ -56,11 +56,13 @@ def serving_threads() -> int:
     return 4 * (zlib.crc32(test.encode()) % 2)
 
 
-def stored_records(folder: Path | str) -> bytes:
-    """The bytes of all segments below a folder. A node that runs may rename directories and remove files meanwhile."""
+def stored_records(*folders: Path | str, pattern: str = "**/*") -> bytes:
+    """The bytes of all segments below the folders. A node that runs may rename and remove files meanwhile."""
     while True:
         try:
-            return b"".join(file.read_bytes() for file in Path(folder).rglob("*.log"))
+            files = sorted(file for folder in folders for file in Path(folder).glob(pattern))
+            # Compaction takes the old segments away while the new one is still named `.swap`.
+            return b"".join(file.read_bytes() for file in files if file.name.endswith((".log", ".log.swap")))
         except FileNotFoundError:
             continue
 

@@ -2,7 +2,7 @@
 
 from confluent_kafka import Producer
 
-from support.node import until
+from support.node import stored_records, until
 from support.tiered_cluster import Cluster, Topic
 from support.web import tool
 
@@ -29,10 +29,7 @@ def transactional(nodes: Cluster) -> Producer:
 
 
 def stored(nodes: Cluster, topic: Topic, broker: int) -> bytes:
-    try:
-        return b"".join(file.read_bytes() for file in nodes.segments(topic, broker))
-    except FileNotFoundError:
-        return stored(nodes, topic, broker)
+    return stored_records(*nodes.log_dirs(broker), pattern=f"{topic.name}-{topic.partition}/*")
 
 
 def restart(nodes: Cluster, topic: Topic, broker: int) -> None:
