@@ -12,7 +12,6 @@
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
@@ -24,7 +23,7 @@ use crate::scan::{Bad, Found, Scanner};
 use crate::segment::Segment;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Offset;
-use vltava_runtime::system::{Loan, system};
+use vltava_runtime::system::Loan;
 
 /// The size from which a piece takes no further batch. It stays in the processor's cache until it is sent.
 pub const PIECE_BYTES: usize = 256 << 10;
@@ -45,7 +44,6 @@ pub(super) struct ValidEnd {
 pub(super) struct Findings {
     is_suspect: AtomicBool,
     has_transactions: AtomicBool,
-    can_lend: OnceLock<bool>,
     /// The bytes whose batches were last searched for transactions.
     searched: Mutex<Range<u64>>,
 }
@@ -57,11 +55,6 @@ impl Findings {
 
     pub(super) fn has_transactions(&self) -> bool {
         self.has_transactions.load(Ordering::Acquire)
-    }
-
-    /// Whether sockets may get the pages of the segment's file.
-    pub(super) fn lends(&self, file: &std::fs::File) -> bool {
-        *self.can_lend.get_or_init(|| system().can_lend(file))
     }
 
     /// For a truncation, after which other batches take the positions.

@@ -11,7 +11,7 @@ use super::live::until;
 /// The system calls that write or sync.
 const WRITES: &str = "pwrite64,pwritev,fsync,fdatasync";
 /// The other calls on files that may wait for a disk. `preadv2` is only used to read from the page cache.
-const OTHERS: &str = "%file,%fstat,%statfs,pread64,ftruncate,fallocate,getdents64,fadvise64";
+const OTHERS: &str = "%file,%%stat,%%statfs,pread64,ftruncate,fallocate,getdents64,fadvise64";
 
 /// `strace` on a node, until this is dropped.
 struct Trace(Child);

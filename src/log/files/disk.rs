@@ -14,6 +14,7 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 
 use super::{Entry, File, Files, Volume};
+use crate::names;
 use vltava_protocol::types::Millis;
 use vltava_runtime::blocking::DropAside;
 use vltava_runtime::system::system;
@@ -45,17 +46,23 @@ impl Disk {
 
     /// Opens a file for reading alone, which needs no right to write it.
     pub fn open_to_read(path: &Path) -> io::Result<Arc<dyn File>> {
-        fs::File::open(path).map(opened)
+        fs::File::open(path).map(|file| opened(file, path))
     }
 }
 
 /// A file on the disk.
 #[derive(Debug)]
-struct DiskFile(DropAside<fs::File>);
+struct DiskFile {
+    file: DropAside<fs::File>,
+    /// Asked when the file is opened, because the answer may wait for the disk.
+    can_lend: bool,
+}
 
-fn opened(file: fs::File) -> Arc<dyn File> {
+fn opened(file: fs::File, path: &Path) -> Arc<dyn File> {
     system().keep_access_time(&file);
-    Arc::new(DiskFile(DropAside::new(file)))
+    let has_records = path.file_name().is_some_and(|it| it.to_string_lossy().contains(names::LOG));
+    let can_lend = has_records && system().can_lend(&file);
+    Arc::new(DiskFile { file: DropAside::new(file), can_lend })
 }
 
 /// Reads until `buffer` is full or the file ends.
@@ -78,26 +85,26 @@ fn fill(
 
 impl File for DiskFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        fill(buffer, position, |rest, at| self.0.read_at(rest, at))
+        fill(buffer, position, |rest, at| self.file.read_at(rest, at))
     }
 
     fn read_cached_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        fill(buffer, position, |rest, at| system().read_cached(&self.0, rest, at))
+        fill(buffer, position, |rest, at| system().read_cached(&self.file, rest, at))
     }
 
     fn load(&self, position: u64, end: u64) -> Option<bool> {
-        system().load(&self.0, position, end)
+        system().load(&self.file, position, end)
     }
 
     fn write_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
-        self.0.write_all_at(bytes, position)
+        self.file.write_all_at(bytes, position)
     }
 
     fn pwritev(&self, mut slices: &mut [IoSlice<'_>], mut position: u64) -> io::Result<()> {
         IoSlice::advance_slices(&mut slices, 0);
         while !slices.is_empty() {
             let some = &slices[..slices.len().min(SLICES_MAX)];
-            match rustix::io::pwritev(&*self.0, some, position) {
+            match rustix::io::pwritev(&*self.file, some, position) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
                     position += written as u64;
@@ -114,36 +121,40 @@ impl File for DiskFile {
         if is_temporary() {
             return Ok(());
         }
-        self.0.sync_data()
+        self.file.sync_data()
     }
 
     fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
         if is_temporary() {
             return Ok(());
         }
-        system().allocate(&self.0, position, len)
+        system().allocate(&self.file, position, len)
     }
 
     fn cut(&self, len: u64) -> io::Result<()> {
-        system().cut(&self.0, len)
+        system().cut(&self.file, len)
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+        self.file.set_len(len)
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len())
     }
 
     fn as_std(&self) -> Option<&fs::File> {
-        Some(&self.0)
+        Some(&self.file)
+    }
+
+    fn can_lend(&self) -> bool {
+        self.can_lend
     }
 }
 
 impl Files for Disk {
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        fs::OpenOptions::new().read(true).write(true).open(path).map(opened)
+        fs::OpenOptions::new().read(true).write(true).open(path).map(|file| opened(file, path))
     }
 
     /// Reads a whole file. Needs no write permission, so that tools can read the files of a node.
@@ -158,7 +169,7 @@ impl Files for Disk {
             .create(true)
             .truncate(true)
             .open(path)
-            .map(opened)
+            .map(|file| opened(file, path))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -253,7 +264,7 @@ impl Files for Disk {
             .open(path)?;
         // Java takes the same kind of lock, so this node and an Apache Kafka cannot use the directory at the same time.
         match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Some(opened(file))),
+            Ok(()) => Ok(Some(opened(file, path))),
             Err(Errno::AGAIN | Errno::ACCESS) => Ok(None),
             Err(error) => Err(error.into()),
         }

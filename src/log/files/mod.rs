@@ -95,6 +95,11 @@ pub trait File: Send + Sync + fmt::Debug {
     fn as_std(&self) -> Option<&std::fs::File> {
         None
     }
+
+    /// Whether sockets may get the file's pages. Does not wait for the disk.
+    fn can_lend(&self) -> bool {
+        false
+    }
 }
 
 /// A file system.

@@ -386,6 +386,10 @@ impl File for WatchedFile {
     fn as_std(&self) -> Option<&std::fs::File> {
         self.file.as_std()
     }
+
+    fn can_lend(&self) -> bool {
+        self.file.can_lend()
+    }
 }
 
 #[cfg(test)]

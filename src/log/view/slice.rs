@@ -105,12 +105,10 @@ impl RecordsSlice {
         room: usize,
         buffer: &mut Vec<u8>,
     ) -> io::Result<(usize, Option<Box<dyn Loan + '_>>)> {
-        let lend = || {
-            let file = self.file()?.as_std().filter(|_| self.len - from >= LENT_BYTES_MIN)?;
-            let may_lend = self.origin.as_ref()?.segment.findings.lends(file);
-            may_lend.then(|| system().loan(file, self.position + from as u64))?
-        };
-        let mut loan = lend();
+        let is_worth_it = self.origin.is_some() && self.len - from >= LENT_BYTES_MIN;
+        let file = self.file().filter(|file| is_worth_it && file.can_lend());
+        let mut loan =
+            file.and_then(|file| system().loan(file.as_std()?, self.position + from as u64));
         let len = self.read_holding(from, room, buffer, loan.as_deref_mut().map(|it| it as _))?;
         Ok((len, loan))
     }

@@ -84,7 +84,7 @@ pub trait System: Sync {
         None
     }
 
-    /// Whether sockets may get the pages of this file.
+    /// Whether sockets may get the pages of this file. May wait for the disk.
     fn can_lend(&self, _file: &File) -> bool {
         false
     }
