@@ -5,6 +5,8 @@ use std::fs::read_to_string;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
+use vltava_runtime::system::system;
+
 use super::cluster::Cluster;
 use super::live::until;
 
@@ -13,7 +15,7 @@ const WRITES: &str = "pwrite64,pwritev,fsync,fdatasync";
 /// The other calls on files that may wait for a disk. `preadv2` is only used to read from the page cache.
 const OTHERS: &str = "%file,%%stat,%%statfs,pread64,ftruncate,fallocate,getdents64,fadvise64";
 
-/// `strace` on a node, until this is dropped.
+/// `strace` on a node or a thread, until this is dropped.
 struct Trace(Child);
 
 impl Trace {
@@ -30,7 +32,6 @@ impl Trace {
 
     fn attach(process: u32, arguments: &[&str]) -> Option<Self> {
         let strace = Command::new("strace")
-            .arg("-f")
             .args(arguments)
             .args(["-p", &process.to_string()])
             .stderr(Stdio::piped())
@@ -61,7 +62,7 @@ fn a_slow_disk_stops_neither_records_nor_metadata() {
     // It leads the metadata quorum and some of the partitions.
     let active = cluster.active_controller();
     let (calls, delay) = (format!("trace={WRITES}"), format!("inject={WRITES}:delay_enter=100000"));
-    let arguments = ["-o", "/dev/null", "-e", &calls, "-e", &delay];
+    let arguments = ["-f", "-o", "/dev/null", "-e", &calls, "-e", &delay];
     let Some(slow) = Trace::begin(cluster.process_id(active), &arguments) else { return };
     let load = cluster.load("t");
     for topic in ["a", "b", "c"] {
@@ -97,7 +98,8 @@ fn threads_that_serve_sockets_make_no_call_that_may_wait_for_a_disk() {
     let leader = cluster.leaders("old")[0];
     let (process, file) = (cluster.process_id(leader), cluster.dir(leader).join("calls"));
     let (calls, output) = (format!("trace={WRITES},{OTHERS}"), file.display().to_string());
-    let Some(trace) = Trace::begin(process, &["-y", "-o", &output, "-e", &calls]) else { return };
+    let arguments = ["-f", "-y", "-o", &output, "-e", &calls];
+    let Some(trace) = Trace::begin(process, &arguments) else { return };
 
     let read = ["--topic", "old", "--from-beginning", "--max-messages", "3000", "--group", "g"];
     assert!(cluster.tool("console-consumer", &read, "").contains("3000 messages"));
@@ -123,4 +125,19 @@ fn threads_that_serve_sockets_make_no_call_that_may_wait_for_a_disk() {
     for call in ["pwritev(", "pread64(", "openat("] {
         assert!(others.iter().any(|(_, line)| line.contains(call)), "no {call}…) was seen");
     }
+}
+
+#[test]
+fn a_truncation_fails_if_the_kernel_cannot_say_whether_sockets_may_hold_its_pages() {
+    let file = tempfile::tempfile().unwrap();
+    file.set_len(10_000).unwrap();
+    let can_lend = system().can_lend(&file);
+    let stat = read_to_string("/proc/thread-self/stat").unwrap_or_default();
+    let thread = stat.split(' ').next().and_then(|it| it.parse().ok()).unwrap_or(0);
+    let arguments = ["-o", "/dev/null", "-e", "inject=fstatfs:error=EIO"];
+    let Some(trace) = Trace::begin(thread, &arguments) else { return };
+    let has_failed = system().cut(&file, 100).is_err();
+    drop(trace);
+    assert!(has_failed || !can_lend);
+    assert_eq!(file.metadata().unwrap().len(), if has_failed { 10_000 } else { 100 });
 }

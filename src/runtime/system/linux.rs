@@ -30,7 +30,7 @@ impl System for Linux {
     }
 
     fn can_lend(&self, file: &File) -> bool {
-        pipes::can_lend(file)
+        pipes::can_lend(file).unwrap_or(false)
     }
 
     fn loan<'a>(&self, file: &'a File, position: u64) -> Option<Box<dyn Loan + 'a>> {

@@ -115,13 +115,14 @@ impl Drop for Piped<'_> {
 }
 
 /// Only on ext4, because XFS lets `splice` wait for a writer. [`cut`] needs direct writes, which `data=journal` lacks.
-pub(super) fn can_lend(file: &File) -> bool {
+pub(super) fn can_lend(file: &File) -> io::Result<bool> {
     static CAN_REOPEN: LazyLock<bool> = LazyLock::new(|| Path::new(OPEN_FILES).exists());
-    let unit = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN);
-    unit.is_ok_and(|it| (1..=BLOCK_BYTES).contains(&(it.stx_dio_offset_align as usize)))
-        && fstatfs(file).is_ok_and(|it| it.f_type == EXT4)
-        && is_cached(file, 0, 1).is_some()
-        && *CAN_REOPEN
+    // This comes first, so that an old kernel or sandbox, which may refuse `statx`, gets a no and not an error.
+    if is_cached(file, 0, 1).is_none() || !*CAN_REOPEN {
+        return Ok(false);
+    }
+    let unit = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN)?.stx_dio_offset_align;
+    Ok((1..=BLOCK_BYTES).contains(&(unit as usize)) && fstatfs(file)?.f_type == EXT4)
 }
 
 /// Only an unbroken run of reads makes the kernel use large pages. Hints and probes get small ones, at three times the
@@ -157,7 +158,7 @@ fn is_cached(file: &File, position: u64, len: usize) -> Option<bool> {
 /// Truncates a file, and leaves the pages alone that sockets hold. Fails rather than change them.
 pub(super) fn cut(file: &File, len: u64) -> io::Result<()> {
     let size = file.metadata()?.len();
-    if size <= len || !can_lend(file) {
+    if size <= len || !can_lend(file)? {
         return file.set_len(len);
     }
     CUTS_BEGUN.fetch_add(1, Ordering::SeqCst);
