@@ -126,8 +126,9 @@ class Sample:
                 load.wait(0.25)
             times.append((time.monotonic(), idle_seconds()))
         shares = [(after[1] - before[1]) / (after[0] - before[0]) for before, after in pairwise(times)]
-        # `flood` begins with two idle seconds.
-        self.had_idle_time = statistics.median(shares[8:] or shares) > 0.05 * (os.cpu_count() or 1)
+        # `flood` begins with two idle seconds. A single question is too short for the kernel's counts.
+        idle = statistics.median(shares[8:] or shares)
+        self.had_idle_time = len(shares) == 1 or idle > 0.05 * (os.cpu_count() or 1)
         return result(load)
 
     def share(self, topic: str, group: str, count: int) -> None:
