@@ -56,7 +56,17 @@ def test_a_tutorial_prints_what_its_page_shows(tmp_path: Path, pages: list[str])
     # The nodes end with the first process of the namespace.
     own = ["unshare", "--map-root-user", "--net", "--pid", "--kill-child", "sh", "-c", 'ip link set lo up; exec "$@"']
     reader = [sys.executable, "-m", "support.tutorial", *(f"{TOP}/docs/{page}.md" for page in pages)]
-    subprocess.run([*own, "-", *reader], cwd=tmp_path, env=variables, timeout=600, check=True)
+    done = subprocess.run([*own, "-", *reader], cwd=tmp_path, env=variables, timeout=600, check=False)
+    # A node that ends in the background says why only in its log.
+    assert done.returncode == 0, "\n".join(f"{log.name}: {log.read_text()[-1000:]}" for log in tmp_path.glob("*.log"))
+
+
+def test_the_manual_chooses_no_port_that_an_outgoing_connection_may_hold() -> None:
+    files = [TOP / "README.md", *TOP.glob("docs/*.md"), *TOP.glob("config/platforms/**/*.*")]
+    ports = {(file.name, int(port)) for file in files for port in re.findall(r"localhost:(\d+)", file.read_text())}
+    assert ports
+    # Linux gives the ports from 32768 on to outgoing connections.
+    assert not {(name, port) for name, port in ports if port >= 32768}
 
 
 def test_each_release_has_a_row_and_a_lower_version_than_this_one() -> None:
