@@ -12,12 +12,17 @@ from pathlib import Path
 import pytest
 
 from support import (
+    released_applied,
     released_cluster,
     released_commands,
     released_data,
+    released_history,
     released_killed,
+    released_last_values,
     released_offers,
+    released_removals,
     released_saved,
+    released_switch,
     released_tables,
 )
 from support.released_cluster import DataCluster
@@ -28,6 +33,13 @@ from support.released_offers import RELEASES, TOP, Controller, Offers, lacking, 
 @pytest.fixture(scope="module", params=sorted(folder.name for folder in RELEASES.iterdir()))
 def release(request: pytest.FixtureRequest) -> Path:
     return RELEASES / str(request.param)
+
+
+def releases_with(archive: str) -> list[str]:
+    """The releases that have an archive. There must be one: pytest would skip a test without parameters."""
+    names = sorted(file.parent.name for file in RELEASES.glob(f"*/{archive}"))
+    assert names, f"no release has {archive}"
+    return names
 
 
 def promised(release: Path, kind: str) -> Offers:
@@ -127,7 +139,7 @@ def test_the_backup_is_restored_whole(release: Path, tmp_path: Path) -> None:
     assert restored == read_lines(release / "contents-of-backup.txt")
 
 
-@pytest.mark.parametrize("name", sorted(file.parent.name for file in RELEASES.glob(f"*/{released_cluster.ARCHIVE}")))
+@pytest.mark.parametrize("name", releases_with(released_cluster.ARCHIVE))
 def test_the_cluster_is_served_whole_and_goes_on(name: str, tmp_path: Path) -> None:
     released_cluster.unpack(RELEASES / name, tmp_path)
     with closing(DataCluster(tmp_path).start()) as cluster:
@@ -136,16 +148,41 @@ def test_the_cluster_is_served_whole_and_goes_on(name: str, tmp_path: Path) -> N
         released_cluster.go_on(cluster)
 
 
-@pytest.mark.parametrize("name", sorted(file.parent.name for file in RELEASES.glob(f"*/{released_saved.ARCHIVE}")))
+@pytest.mark.parametrize("name", releases_with(released_saved.ARCHIVE))
 def test_a_saved_cluster_keeps_its_masks_roles_and_wrapped_keys(name: str, tmp_path: Path) -> None:
     released_saved.check(RELEASES / name, tmp_path)
 
 
-@pytest.mark.parametrize("name", sorted(file.parent.name for file in RELEASES.glob(f"*/{released_killed.ARCHIVE}")))
+@pytest.mark.parametrize("name", releases_with(released_killed.ARCHIVE))
 def test_a_killed_node_keeps_its_journal_and_what_can_be_undone(name: str, tmp_path: Path) -> None:
     released_killed.check(RELEASES / name, tmp_path)
 
 
-@pytest.mark.parametrize("name", sorted(file.parent.name for file in RELEASES.glob(f"*/{released_tables.ARCHIVE}")))
+@pytest.mark.parametrize("name", releases_with(released_tables.ARCHIVE))
 def test_a_recovered_node_keeps_its_table_and_the_offsets_of_a_deleted_topic(name: str, tmp_path: Path) -> None:
     released_tables.check(RELEASES / name, tmp_path)
+
+
+@pytest.mark.parametrize("name", releases_with(released_last_values.ARCHIVE))
+def test_tables_of_last_values_replace_and_delete_the_rows_of_old_keys(name: str, tmp_path: Path) -> None:
+    released_last_values.check(RELEASES / name, tmp_path)
+
+
+@pytest.mark.parametrize("name", releases_with(released_history.ARCHIVE))
+def test_the_history_keeps_its_events_and_gets_new_ones(name: str, tmp_path: Path) -> None:
+    released_history.check(RELEASES / name, tmp_path)
+
+
+@pytest.mark.parametrize("name", releases_with(released_switch.ARCHIVE))
+def test_switched_clusters_keep_their_stages_and_fences_and_switch_back(name: str, tmp_path: Path) -> None:
+    released_switch.check(RELEASES / name, tmp_path)
+
+
+@pytest.mark.parametrize("name", releases_with(released_applied.ARCHIVE))
+def test_apply_finds_no_drift_and_prunes_only_what_each_owner_has_applied(name: str, tmp_path: Path) -> None:
+    released_applied.check(RELEASES / name, tmp_path)
+
+
+@pytest.mark.parametrize("name", releases_with(released_removals.ARCHIVE))
+def test_logs_remember_their_removed_tombstones_and_missing_segments(name: str, tmp_path: Path) -> None:
+    released_removals.check(RELEASES / name, tmp_path)

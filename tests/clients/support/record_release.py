@@ -11,12 +11,17 @@ from contextlib import closing
 from pathlib import Path
 
 from support import (
+    released_applied,
     released_cluster,
     released_commands,
     released_data,
+    released_history,
     released_killed,
+    released_last_values,
     released_offers,
+    released_removals,
     released_saved,
+    released_switch,
     released_tables,
 )
 from support.released_cluster import DataCluster
@@ -40,6 +45,17 @@ HEADS = {
     "contents-of-cluster": "The contents of the nodes and the store in cluster.tar.xz, as the release serves them.",
 }
 PACKED_BYTES_MAX = 300_000
+# Each of these modules can `write` the `PARTS` of its `ARCHIVE`, and `check` that a program goes on with them.
+SELF_CHECKING = [
+    released_tables,
+    released_saved,
+    released_killed,
+    released_last_values,
+    released_history,
+    released_switch,
+    released_applied,
+    released_removals,
+]
 
 
 def pack(folder: Path, parts: list[str], archive: Path) -> None:
@@ -88,15 +104,11 @@ def record(release: Path, checkout: Path, folder: Path) -> None:
     # A test of the release has shown that it encodes these samples. Those of 0.3.0 were added later.
     if not (release / "json.txt").exists():
         shutil.copy(checkout / "tests/golden/json.txt", release)
-    released_tables.write(folder / "tables")
-    pack(folder / "tables", released_tables.PARTS, release / released_tables.ARCHIVE)
-    released_tables.check(release, folder / "tables-again")
-    released_saved.write(folder / "saved")
-    pack(folder / "saved", released_saved.PARTS, release / released_saved.ARCHIVE)
-    released_saved.check(release, folder / "saved-again")
-    released_killed.write(folder / "killed")
-    pack(folder / "killed", released_killed.PARTS, release / released_killed.ARCHIVE)
-    released_killed.check(release, folder / "killed-again")
+    for module in SELF_CHECKING:
+        written = folder / module.__name__
+        module.write(written)
+        pack(written, module.PARTS, release / module.ARCHIVE)
+        module.check(release, folder / f"{module.__name__}-again")
     released_data.write(folder / "written")
     pack(folder / "written", ["data", "backup"], release / "data.tar.xz")
     released_cluster.write(folder / "cluster")
