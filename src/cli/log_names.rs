@@ -13,6 +13,8 @@ const MOVED: &[(&str, &str)] = &[
     ("api::mirrors", "mirrors"),
     ("api::schemas", "registry_actor"),
     ("cli", "tools"),
+    ("client", "operations"),
+    ("client::mirrors::switch", "operations::switch"),
     ("container", "config::container"),
     ("coordinator", "replicas::coordinator_runtime"),
     ("encryption", "log::encryption"),
@@ -97,6 +99,8 @@ mod tests {
             ("vltava_replicas::partition::actor", "vltava::partition::actor"),
             ("vltava_broker::lifecycle_actor", "vltava::broker::lifecycle_actor"),
             ("vltava_observers::audit::actor", "vltava::audit::actor"),
+            ("vltava_operations::undo", "vltava::client::undo"),
+            ("vltava_operations::switch::steps", "vltava::client::mirrors::switch::steps"),
             ("vltava_groups::join", "vltava::group::join"),
             ("vltava_log::encryption::batch", "vltava::encryption::batch"),
         ] {

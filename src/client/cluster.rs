@@ -163,7 +163,7 @@ impl Cluster {
     }
 
     /// Whether there is an open connection to a node of the latest metadata.
-    pub(crate) fn is_connected(&self, id: NodeId) -> bool {
+    pub fn is_connected(&self, id: NodeId) -> bool {
         self.nodes.get(&id).is_some_and(|node| self.connected(&node.address()).is_some())
     }
 
@@ -293,7 +293,7 @@ impl Cluster {
 
     /// Sends a request to these nodes of the latest metadata, all at once. Each has `limit` to connect and to answer.
     /// The connections to those that fail are closed, so that later requests go to the others.
-    pub(crate) async fn ask_each<R: Request>(
+    pub async fn ask_each<R: Request>(
         &mut self,
         ids: &[NodeId],
         request: &R,

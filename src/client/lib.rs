@@ -22,9 +22,6 @@
 //! * `security.rs`: its TLS and login.
 //! * `cluster.rs` finds leaders and coordinators, and retries.
 //! * `admin/`: typed administration, a file for each subject, such as `admin/topics.rs`.
-//! * `health/` surveys a cluster, and judges it.
-//! * `undo/` plans an undo.
-//! * `why/` explains the lag of a group.
 
 pub mod admin;
 pub mod cluster;
@@ -35,7 +32,6 @@ pub mod events;
 mod failure;
 pub mod fetch;
 pub mod healer;
-pub mod health;
 pub mod identity;
 pub mod internal_topic;
 pub mod membership;
@@ -54,9 +50,7 @@ pub mod survey;
 pub mod tables;
 pub mod tenants;
 pub mod traffic;
-pub mod undo;
 pub mod usage;
-pub mod why;
 
 pub mod testing;
 #[cfg(test)]

@@ -108,7 +108,7 @@ pub async fn of_brokers(
 }
 
 /// As [`of_brokers`], for these brokers, and also the services with which nothing is wrong.
-pub(crate) async fn with_services(
+pub async fn with_services(
     cluster: &mut Cluster,
     brokers: &[NodeId],
     partitions: Vec<DescribableLogDirTopic>,

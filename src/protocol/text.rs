@@ -65,6 +65,26 @@ pub fn in_brackets(items: impl IntoIterator<Item = impl ToString>) -> String {
     format!("[{}]", Vec::from_iter(items.into_iter().map(|item| item.to_string())).join(", "))
 }
 
+/// A span of time in its largest unit: `40 s`, `12 min`.
+pub fn span(ms: Millis) -> String {
+    match ms.max(0) / 1000 {
+        0 => format!("{} ms", ms.max(0)),
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7_200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// Quotes a word for a shell.
+pub fn quoted(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:/@=,".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
 /// The Levenshtein distance between two names; 99 if it is certain to be large.
 pub fn distance(left: &str, right: &str) -> usize {
     if left.len().abs_diff(right.len()) > 3 {

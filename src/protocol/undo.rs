@@ -1,4 +1,4 @@
-//! The values of `vltava undo`, which are stored and sent as JSON. `client::undo` explains how they work together.
+//! The values of `vltava undo`, which are stored and sent as JSON. `operations::undo` explains how they work together.
 //!
 //! An [`Act`] passes the controller, and is stored in the metadata. A [`Note`] lies on a broker's disk, beside the
 //! records that it describes.

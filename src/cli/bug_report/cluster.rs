@@ -4,8 +4,9 @@ use serde_json::{Map, Value, json};
 
 use super::{Report, shown};
 use vltava_client::admin::settings::{self, Scope};
-use vltava_client::{ClientError, Cluster, events, health, identity, mirrors};
+use vltava_client::{ClientError, Cluster, events, identity, mirrors};
 use vltava_config::keys::Kind;
+use vltava_operations::health;
 use vltava_protocol::events::{Event, HIDDEN, Question};
 use vltava_protocol::text::{counted, in_brackets};
 use vltava_protocol::types::Millis;

@@ -15,7 +15,7 @@ use vltava_protocol::wire::messages::describe_configs::DescribeConfigsResult;
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
 
 /// The most topics per request to start or preview mirroring: the broker queries the source before it responds.
-pub(super) const STARTS_MAX: usize = 100;
+pub const STARTS_MAX: usize = 100;
 
 /// The result of each topic.
 pub type Results<T = ()> = BTreeMap<String, Result<T, ClientError>>;

@@ -2,7 +2,6 @@
 
 pub mod many;
 pub mod questions;
-pub mod switch;
 
 use std::collections::BTreeMap;
 
@@ -50,7 +49,11 @@ pub struct Start {
     pub replication_factor: Option<i16>,
 }
 
-async fn send(cluster: &mut Cluster, resource: AlterConfigsResource) -> Result<(), ClientError> {
+/// Sends one change of a link, a mirror or a switch to the cluster.
+pub async fn send(
+    cluster: &mut Cluster,
+    resource: AlterConfigsResource,
+) -> Result<(), ClientError> {
     require_vltava(cluster).await?;
     let request = alter_request(vec![resource]);
     let response = cluster.ask(&request).await?.responses.into_iter().next();

@@ -1,4 +1,4 @@
-//! A broker's part in a switch between clusters: the answers to [`Question`]. `client::mirrors::switch` has the order
+//! A broker's part in a switch between clusters: the answers to [`Question`]. `operations::switch` has the order
 //! of the steps.
 //!
 //! `ends` tells how far partitions are, `producers` moves transactional ids, `logins` checks whether clients can

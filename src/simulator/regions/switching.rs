@@ -16,8 +16,8 @@ use super::orders::{LINK, Order};
 use super::{Regions, TOPIC};
 use crate::counts::Event;
 use crate::world::World;
-use vltava_client::mirrors::switch::{self, Switcher};
 use vltava_metadata::{mirrors, switches};
+use vltava_operations::switch::{self, Switcher};
 use vltava_protocol::mirrors::switch::{Stage, Terms};
 use vltava_runtime::task;
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::argparse::Parsed;
 use crate::help::commands::cluster::CLUSTER_STATUS as TOOL;
 use crate::{complain, say, tool};
-use vltava_client::health::{Level, Seen, examine};
 use vltava_client::{ClientError, Cluster};
+use vltava_operations::health::{Level, Seen, examine};
 
 /// The exit code when the cluster could not be seen whole, and for a command line that is not understood.
 const UNKNOWN: i32 = 3;

@@ -14,7 +14,7 @@ use crate::argparse::Parsed;
 use crate::help::commands::replicas::DRAIN as TOOL;
 use crate::{complain, say};
 use vltava_client::Cluster;
-use vltava_client::health::Seen;
+use vltava_operations::health::Seen;
 use vltava_planner::layout::Layout;
 use vltava_planner::{Goal, Plan};
 use vltava_protocol::types::NodeId;

@@ -14,7 +14,7 @@ use crate::argparse::Parsed;
 use crate::help::commands::nodes::ROLL as TOOL;
 use crate::{complain, say};
 use vltava_client::Cluster;
-use vltava_client::health::{Level, Seen};
+use vltava_operations::health::{Level, Seen};
 use vltava_protocol::types::NodeId;
 
 /// Runs the command and returns the exit code.

@@ -1,6 +1,6 @@
 //! Sizes and spans of time for people.
 
-pub(crate) use vltava_client::why::span;
+pub(crate) use vltava_protocol::text::span;
 
 /// A size in decimal units, as disks and networks have them: `3.2 GB`.
 pub(crate) fn size(bytes: u64) -> String {

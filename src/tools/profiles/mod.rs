@@ -21,7 +21,7 @@ use crate::help::{Opt, Program};
 use crate::tool::{self, Properties, property};
 use crate::{complain, convention, guesses, secrets, user_file};
 use file::Profile;
-use vltava_client::why::quoted;
+use vltava_protocol::text::quoted;
 use vltava_protocol::types::Address;
 
 /// The property with the addresses of the brokers.

@@ -10,10 +10,11 @@ use super::fault::Fault;
 use super::lag::Lag;
 use super::topics::offsets;
 use crate::members;
+use vltava_client::Cluster;
 use vltava_client::admin::groups::{self, Group, Member, listed};
 use vltava_client::admin::topics;
 use vltava_client::offsets::{EARLIEST, LATEST, committed};
-use vltava_client::{Cluster, why};
+use vltava_operations::why;
 use vltava_protocol::types::TopicPartition;
 use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
 

@@ -13,7 +13,7 @@ use super::topics::found;
 use vltava_client::Cluster;
 use vltava_client::admin::transactions;
 use vltava_client::cluster::CoordinatorKind;
-use vltava_client::why::{TRANSACTION_USUAL_MS, sees_all_transactions};
+use vltava_operations::why::{TRANSACTION_USUAL_MS, sees_all_transactions};
 use vltava_protocol::types::{
     Millis, NodeId, Offset, PartitionId, TRANSACTION_TIMEOUT_MAX_MS, TopicPartition,
 };

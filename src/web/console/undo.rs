@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::fault::Fault;
 use vltava_client::Cluster;
-use vltava_client::undo::{Names, Plan, Survey};
+use vltava_operations::undo::{Names, Plan, Survey};
 use vltava_security::vocabulary::in_words;
 
 #[derive(Deserialize)]

@@ -6,7 +6,7 @@ pub(super) mod progress;
 #[cfg(test)]
 mod tests;
 
-pub(super) use vltava_client::why::span;
+pub(super) use vltava_protocol::text::span;
 use vltava_protocol::types::Millis;
 
 const MINUTE_MS: Millis = 60_000;

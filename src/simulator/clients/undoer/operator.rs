@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::clients::Client;
-use vltava_client::undo::{Entry, Names, Plan, Survey};
 use vltava_client::{ClientError, Cluster};
+use vltava_operations::undo::{Entry, Names, Plan, Survey};
 use vltava_runtime::together::together;
 
 /// The attempts to undo one act.

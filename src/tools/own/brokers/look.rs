@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_client::admin::log_dirs;
 use vltava_client::admin::settings::{self, BROKER};
-use vltava_client::health::{self, Seen};
 use vltava_client::{ClientError, Cluster};
+use vltava_operations::health::{self, Seen};
 use vltava_planner::layout::{Broker, Layout, Partition};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};

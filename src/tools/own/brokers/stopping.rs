@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use vltava_client::health::Seen;
+use vltava_operations::health::Seen;
 use vltava_planner::layout::Layout;
 use vltava_protocol::problems::{Code, Severity};
 use vltava_protocol::types::{NodeId, TopicPartition};

@@ -10,7 +10,7 @@ use crate::own::brokers::stopping;
 use crate::own::command::{FAILED, Failure, list};
 use crate::own::units;
 use crate::say;
-use vltava_client::health::Seen;
+use vltava_operations::health::Seen;
 use vltava_planner::layout::Layout;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::NodeId;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::order::Member;
-use vltava_client::health::{self, Level, Seen};
 use vltava_client::{Cluster, Connection};
+use vltava_operations::health::{self, Level, Seen};
 use vltava_protocol::types::NodeId;
 
 const PAUSE: Duration = Duration::from_millis(500);

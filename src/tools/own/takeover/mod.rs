@@ -31,7 +31,7 @@ use commands::Commands;
 use plan::{Plan, Software, Survey};
 use replacing::Takeover;
 use vltava_client::Cluster;
-use vltava_client::health::Seen;
+use vltava_operations::health::Seen;
 
 /// The timeout for finding the cluster's obstacles. Without a quorum some requests hang.
 const LOOK_MAX: Duration = Duration::from_secs(60);

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use vltava_client::why::{Answer, Cause, quoted};
 use vltava_config::OPA_AUTHORIZER;
 use vltava_metadata::Image;
+use vltava_operations::why::{Answer, Cause};
 use vltava_protocol::acl::{Acl, TAGS, tag_resource};
 use vltava_protocol::principal::{GROUP, Groups, Principal, is_group_or_role};
+use vltava_protocol::text::quoted;
 use vltava_protocol::types::Uuid;
 use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
 use vltava_security::groups::Membership;

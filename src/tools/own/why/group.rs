@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::own::command::counted;
 use crate::own::units::span;
-use vltava_client::why::{Answer, Cause};
+use vltava_operations::why::{Answer, Cause};
 use vltava_protocol::types::Millis;
 
 /// Something that has happened this often within the window happens again and again.

@@ -1,6 +1,6 @@
 //! Why does the healer move replicas, or not? The active controller gives the reasons. Pure.
 
-use vltava_client::why::{Answer, Cause};
+use vltava_operations::why::{Answer, Cause};
 use vltava_protocol::healer::{Kind, Line};
 
 const SWITCH_ON: &str = "to allow it: vltava configs --alter --entity-type brokers --entity-default --add-config healer.level=on";

@@ -1,7 +1,7 @@
 //! Why is a replica not in sync? Pure.
 
 use crate::own::units::span;
-use vltava_client::why::{Answer, Cause};
+use vltava_operations::why::{Answer, Cause};
 use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition};
 
 /// A partition that lacks replicas in sync.

@@ -1,7 +1,7 @@
 //! Why has a partition no leader, or not its preferred one? Pure.
 
 use super::problem::of_offline;
-use vltava_client::why::{Answer, Cause};
+use vltava_operations::why::{Answer, Cause};
 use vltava_protocol::log_ends::{Holding, LogEnd};
 use vltava_protocol::problems::{Code, Problem};
 use vltava_protocol::types::{NodeId, Offset, TopicPartition};

@@ -1,5 +1,5 @@
 //! `vltava why`: the cause of a state, the evidence, and the next step. `ask` collects the facts; a pure file for each
-//! question decides. The questions that the console asks too are in [`vltava_client::why`].
+//! question decides. The questions that the console asks too are in [`vltava_operations::why`].
 
 mod acl;
 mod ask;
@@ -16,7 +16,7 @@ use crate::argparse::Parsed;
 use crate::help::commands::cluster::WHY as TOOL;
 use crate::say;
 use vltava_client::Cluster;
-use vltava_client::why::Answer;
+use vltava_operations::why::Answer;
 use vltava_security::vocabulary::WILDCARD;
 
 const QUESTIONS: &str = "ask one of these questions: lag GROUP, group GROUP, isr TOPIC, leader TOPIC-PARTITION, \

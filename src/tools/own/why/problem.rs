@@ -1,6 +1,6 @@
 //! The problems of a broker as causes for the partitions that it hosts. Pure.
 
-use vltava_client::why::Cause;
+use vltava_operations::why::Cause;
 use vltava_protocol::problems::{Code, Problem, Severity};
 use vltava_protocol::types::{NodeId, TopicPartition};
 

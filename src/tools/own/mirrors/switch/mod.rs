@@ -1,4 +1,4 @@
-//! `cluster-mirrors --switch` and `--unfence`. `plan` checks a new switch, and `client::mirrors::switch` runs it.
+//! `cluster-mirrors --switch` and `--unfence`. `plan` checks a new switch, and `operations::switch` runs it.
 
 mod plan;
 
@@ -10,9 +10,9 @@ use super::{PAUSE, chosen, complain, print, report};
 use crate::argparse::Parsed;
 use crate::own::command::{self, FAILED, Failure};
 use crate::own::takeover::check::report::{Level, some};
-use vltava_client::mirrors::switch::{self, Failed, Order, Sides, Standing, Switcher};
 use vltava_client::mirrors::{self, questions};
 use vltava_client::{ClientError, Cluster};
+use vltava_operations::switch::{self, Failed, Order, Sides, Standing, Switcher};
 use vltava_protocol::mirrors::link::Link;
 use vltava_protocol::mirrors::state::Phase;
 use vltava_protocol::mirrors::switch::{Stage, Switch};

@@ -5,7 +5,7 @@ use crate::own::why::acl::{self, Facts};
 use vltava_client::Cluster;
 use vltava_client::admin::acls;
 use vltava_client::admin::settings::{self, BROKER};
-use vltava_client::why::{Answer, recall};
+use vltava_operations::why::{Answer, recall};
 use vltava_protocol::events::{Event, Kind, Question};
 use vltava_protocol::principal::{GROUP, Groups};
 use vltava_security::vocabulary::Operation;

@@ -8,7 +8,7 @@ use crate::kafka::consumer_groups::groups::describe_group;
 use crate::own::command::Failure;
 use crate::own::why::group;
 use vltava_client::Cluster;
-use vltava_client::why::{self, Answer, PATIENCE, recall};
+use vltava_operations::why::{self, Answer, PATIENCE, recall};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::events::{Kind, Question};
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use crate::own::command::Failure;
 use vltava_client::Cluster;
 use vltava_client::admin::topics;
-use vltava_client::why::{self, Answer, TRANSACTION_USUAL_MS, recall};
+use vltava_operations::why::{self, Answer, TRANSACTION_USUAL_MS, recall};
 use vltava_protocol::events::{Event, Kind, Question};
 use vltava_protocol::types::{Millis, TopicPartition};
 

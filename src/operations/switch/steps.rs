@@ -6,10 +6,10 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::{Order, Sides, Switcher, refusal, store};
-use crate::cluster::CoordinatorKind;
-use crate::mirrors::questions::{self, ask_all};
-use crate::mirrors::{many, send};
-use crate::{ClientError, Cluster};
+use vltava_client::cluster::CoordinatorKind;
+use vltava_client::mirrors::questions::{self, ask_all};
+use vltava_client::mirrors::{many, send};
+use vltava_client::{ClientError, Cluster};
 use vltava_protocol::extensions::mirror_resource::{self, TOPIC};
 use vltava_protocol::json::encode;
 use vltava_protocol::mirrors::questions::{Answer, Producer, Question};

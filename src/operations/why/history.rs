@@ -1,9 +1,10 @@
 //! The events that go with an answer. A cluster without a history gets its answer without them.
 
-use super::answer::{Answer, span};
-use crate::{Cluster, events};
+use super::answer::Answer;
+use vltava_client::{Cluster, events};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::events::{Event, Kind, Question};
+use vltava_protocol::text::span;
 use vltava_protocol::types::Millis;
 
 /// How far back the history is read.

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::answer::{Answer, Cause, quoted, span};
+use super::answer::{Answer, Cause};
 use super::progress::{Pace, Reading};
 use vltava_protocol::text::counted;
+use vltava_protocol::text::{quoted, span};
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
 
 /// The watch that confirms an old lag. It is longer than the commit interval of Kafka Streams.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Survey, refusal};
-use crate::admin::settings::{self, BROKER};
-use crate::{ClientError, Cluster};
+use vltava_client::admin::settings::{self, BROKER};
+use vltava_client::{ClientError, Cluster};
 use vltava_protocol::types::{Offset, PartitionId};
 use vltava_protocol::undo::{Change, ORDERS, Order, Topic};
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterableConfig;

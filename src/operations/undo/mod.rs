@@ -35,7 +35,7 @@ pub use acts::Entry;
 pub use plan::{Names, Plan};
 pub use purge::purge;
 
-use crate::{ClientError, Cluster};
+use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::tag;
 use vltava_protocol::json::decode;

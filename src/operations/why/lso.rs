@@ -1,6 +1,7 @@
 //! Why do read_committed consumers not see the newest records? Pure.
 
-use super::answer::{Answer, Cause, quoted, span};
+use super::answer::{Answer, Cause};
+use vltava_protocol::text::{quoted, span};
 use vltava_protocol::types::{Millis, Offset, TRANSACTION_TIMEOUT_MAX_MS, TopicPartition};
 
 /// How long a transaction may be open without a remark: the default of `transaction.timeout.ms`.

@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 pub use self::machine::{Sides, Standing};
 pub use self::steps::sync;
-use super::questions;
-use crate::{ClientError, Cluster};
+use vltava_client::mirrors::{questions, send};
+use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::mirror_resource::SWITCH;
 use vltava_protocol::json::encode;
@@ -78,13 +78,12 @@ fn refusal(text: impl Into<String>) -> ClientError {
 }
 
 async fn store(cluster: &mut Cluster, peer: &str, switch: &Switch) -> Result<(), ClientError> {
-    super::send(cluster, resource_with((SWITCH, peer), "stage", [("state", Some(encode(switch)))]))
-        .await
+    send(cluster, resource_with((SWITCH, peer), "stage", [("state", Some(encode(switch)))])).await
 }
 
 /// Lifts all fences of a cluster, and ends its switch and its sending on of clients, without asking the other cluster.
 pub async fn unfence(cluster: &mut Cluster) -> Result<(), ClientError> {
-    super::send(cluster, resource_with::<&str>((SWITCH, ""), "unfence", [])).await
+    send(cluster, resource_with::<&str>((SWITCH, ""), "unfence", [])).await
 }
 
 impl<'a> Switcher<'a> {

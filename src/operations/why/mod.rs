@@ -13,7 +13,7 @@ mod progress;
 mod transactions;
 mod watch;
 
-pub use answer::{Answer, Cause, quoted, span};
+pub use answer::{Answer, Cause};
 pub use history::recall;
 pub use lag::owner;
 pub use lso::TRANSACTION_USUAL_MS;

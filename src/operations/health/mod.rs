@@ -15,9 +15,9 @@ use tokio::time::{Instant, sleep};
 
 pub use verdict::{Level, Seen, lacks_permission};
 
-use crate::admin::{self, quorum, topics};
-use crate::{ClientError, Cluster, problems};
 use verdict::lacks_replicas;
+use vltava_client::admin::{self, quorum, topics};
+use vltava_client::{ClientError, Cluster, problems};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::tag;
 use vltava_protocol::problems::{Code, question};

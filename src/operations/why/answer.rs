@@ -5,7 +5,6 @@ use std::fmt::Write as _;
 use serde_json::{Value, json};
 
 use vltava_protocol::text::OnOneLine;
-use vltava_protocol::types::Millis;
 
 /// The most lines of evidence that the text has for one cause.
 const EVIDENCE_MAX: usize = 10;
@@ -132,26 +131,6 @@ impl Answer {
             "history": self.history,
             "causes": self.causes.iter().map(cause).collect::<Vec<_>>(),
         })
-    }
-}
-
-/// A span of time in its largest unit: `40 s`, `12 min`.
-pub fn span(ms: Millis) -> String {
-    match ms.max(0) / 1000 {
-        0 => format!("{} ms", ms.max(0)),
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ ..7_200 => format!("{} min", seconds / 60),
-        seconds @ ..172_800 => format!("{} h", seconds / 3_600),
-        seconds => format!("{} days", seconds / 86_400),
-    }
-}
-
-/// Quotes a word for a shell.
-pub fn quoted(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:/@=,".contains(c);
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
     }
 }
 

@@ -412,7 +412,7 @@ pub(super) fn value(value: Option<&String>) -> &str {
 /// A change of limits in words.
 fn changed(limits: &Limits) -> String {
     let resource = match (limits.resource_type, limits.resource.as_str()) {
-        (crate::admin::settings::TOPIC, name) => format!("topic {name}"),
+        (vltava_client::admin::settings::TOPIC, name) => format!("topic {name}"),
         (_, "") => "all brokers".to_owned(),
         (_, id) => format!("broker {id}"),
     };

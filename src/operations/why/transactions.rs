@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::answer::Answer;
 use super::lso::{Facts, Known, Open, explain};
-use crate::admin::topics;
-use crate::admin::transactions::{of_producers, producers_request};
-use crate::offsets::{LATEST, list_offset};
-use crate::{ClientError, Cluster};
+use vltava_client::admin::topics;
+use vltava_client::admin::transactions::{of_producers, producers_request};
+use vltava_client::offsets::{LATEST, list_offset};
+use vltava_client::{ClientError, Cluster};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, TRANSACTION_TOPIC, TopicPartition};

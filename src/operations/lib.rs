@@ -1,0 +1,16 @@
+//! What an operator asks of a whole cluster: its health, the cause of a lag, an undo, a switch to another cluster.
+//!
+//! Each operation collects facts through `vltava_client`, decides from them, and returns the result. It prints nothing,
+//! because the command line tools, the console and the simulator all use it.
+//!
+//! # Files
+//!
+//! * `health/` surveys a cluster, and judges it.
+//! * `why/` explains the lag of a group.
+//! * `undo/` plans an undo, and carries it out.
+//! * `switch/` moves the clients of one cluster to another.
+
+pub mod health;
+pub mod switch;
+pub mod undo;
+pub mod why;
