@@ -41,7 +41,7 @@ mod tests;
 use vltava_protocol::text::did_you_mean;
 use vltava_tools::clients::client_config;
 use vltava_tools::help::Program;
-use vltava_tools::{Command, TOOLS, argparse, complain, releases, say, tool};
+use vltava_tools::{Command, argparse, complain, releases, say, tool};
 
 const USAGE: &str = "\
 usage: vltava COMMAND [OPTIONS]
@@ -142,7 +142,7 @@ static OWN: &[Command] = &[
 ];
 
 fn commands() -> impl Iterator<Item = &'static Command> {
-    OWN.iter().chain(TOOLS)
+    OWN.iter().chain(vltava_kafka_tools::TOOLS).chain(vltava_own_tools::TOOLS)
 }
 
 /// The declaration of each command, under each of its names.
@@ -161,6 +161,12 @@ fn help_of(words: &[String]) -> Option<String> {
 }
 
 fn dispatch(command: &str, arguments: &[String]) -> i32 {
+    // `cluster` is one of Kafka's tools, but `cluster status` is ours.
+    if let ("cluster", [action, rest @ ..]) = (command, arguments)
+        && action == "status"
+    {
+        return vltava_tools::exit_code(vltava_own_tools::cluster_status::run(rest));
+    }
     if let Some((_, run)) = commands().find(|(name, _)| *name == command) {
         return vltava_tools::exit_code(run(arguments));
     }

@@ -15,7 +15,7 @@ pub(crate) fn of_option(placeholder: Option<&str>, text: String) -> String {
 }
 
 /// The value of a setting, whose name ends with its unit.
-pub(crate) fn of_setting(name: &str, text: String) -> String {
+pub fn of_setting(name: &str, text: String) -> String {
     let placeholder = match name {
         _ if name.ends_with(".ms") => Some("MS"),
         _ if name.ends_with(".seconds") => Some("SECONDS"),

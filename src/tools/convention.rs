@@ -27,7 +27,7 @@ pub fn choose(has_kafkas_name: bool) -> Result<(), String> {
 }
 
 /// Chooses our conventions for a command line that Kafka's tool would refuse: no script for Kafka has it.
-pub(crate) fn choose_ours() {
+pub fn choose_ours() {
     IS_KAFKAS.store(false, Ordering::Relaxed);
 }
 

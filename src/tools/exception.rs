@@ -4,49 +4,56 @@ use std::fmt;
 
 use crate::output::{complain, note_failure, note_soft_failure};
 use vltava_client::ClientError;
+use vltava_client::producer::ProducerError;
 use vltava_protocol::error::ErrorCode;
 
 /// The reason why a tool fails.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Exception {
     /// The Java class of a broker's error, package included; empty for others.
-    pub(crate) class: String,
+    pub class: String,
     /// The cause, for people.
     pub message: String,
 }
 
 impl Exception {
+    /// The error for a topic whose name is not allowed.
+    pub fn invalid_topic(topic: &str) -> Self {
+        let class = exception_class(ErrorCode::InvalidTopicException);
+        Self::new(&class, format!("Invalid topics: [{topic}]"))
+    }
+
     /// An error of the tool itself.
-    pub(crate) fn plain(message: impl Into<String>) -> Self {
+    pub fn plain(message: impl Into<String>) -> Self {
         Self::new("", message)
     }
 
     /// An error that has a class in Kafka's clients.
-    pub(crate) fn new(class: &str, message: impl Into<String>) -> Self {
+    pub fn new(class: &str, message: impl Into<String>) -> Self {
         Self { class: class.to_owned(), message: message.into() }
     }
 
     /// The error for a text that should be a number.
-    pub(crate) fn not_a_number(text: &str) -> Self {
+    pub fn not_a_number(text: &str) -> Self {
         Self::plain(format!("'{text}' is not a whole number."))
     }
 
     /// Prints the error and the next step on standard error. Returns the exit code, which the tool gets even if it goes
     /// on.
-    pub(crate) fn report(&self) -> i32 {
+    pub fn report(&self) -> i32 {
         self.print();
         note_failure();
         1
     }
 
     /// As [`Exception::report`], for an error after which Kafka's tool ends with 0.
-    pub(crate) fn report_soft(&self) -> i32 {
+    pub fn report_soft(&self) -> i32 {
         self.print();
         note_soft_failure()
     }
 
     /// Under Kafka's conventions, begins the report of an error on both streams, as its tool for `subject` does.
-    pub(crate) fn copy_for_kafka(&self, subject: &str) {
+    pub fn copy_for_kafka(&self, subject: &str) {
         if crate::convention::is_kafkas() {
             crate::say(&format!("Error while executing {subject} command : {}\n", self.message));
             complain("ERROR ");
@@ -97,7 +104,7 @@ const ADVICE: [(ErrorCode, &str); 10] = [
 ];
 
 /// The class of Java's exception for an error code.
-pub(crate) fn exception_class(code: ErrorCode) -> String {
+pub fn exception_class(code: ErrorCode) -> String {
     let name = match code {
         ErrorCode::UnknownServerError => "UnknownServer",
         ErrorCode::CorruptMessage => "CorruptRecord",
@@ -155,5 +162,21 @@ impl From<ClientError> for Exception {
             }
         };
         Self::new(&class, error.to_string())
+    }
+}
+
+impl From<ProducerError> for Exception {
+    fn from(error: ProducerError) -> Self {
+        match error {
+            ProducerError::Client(error) => error.into(),
+            ProducerError::BufferFull(why) => {
+                Self::new("org.apache.kafka.clients.producer.BufferExhaustedException", why)
+            }
+            ProducerError::InvalidTopic { topic, .. } => Self::invalid_topic(&topic),
+            ProducerError::TransactionTimeout(error) => {
+                Self::plain(format!("Unexpected error in InitProducerIdResponse; {error}"))
+            }
+            ProducerError::Uninitialised(why) => Self::plain(why),
+        }
     }
 }

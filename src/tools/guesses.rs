@@ -134,7 +134,7 @@ pub(crate) fn value(option: &Opt, text: String) -> String {
 }
 
 /// A list of brokers, with Kafka's usual port for those without one.
-pub(crate) fn with_ports(brokers: &str) -> String {
+pub fn with_ports(brokers: &str) -> String {
     let complete = |entry: &str| {
         let host = entry.trim();
         let whole = format!("{host}:{DEFAULT_PORT}");

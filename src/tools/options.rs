@@ -7,11 +7,11 @@ use crate::tool::Properties;
 use crate::{convention, guesses, output, profiles};
 use vltava_protocol::java;
 
-pub(crate) use crate::exception::Exception;
+pub use crate::exception::Exception;
 
 /// The reason why a tool exits before it does its work.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Stop {
+pub enum Stop {
     /// Print this message about the command line on stderr, and fail.
     Usage(String),
     /// Print this error in a profile on stderr, and fail.
@@ -33,17 +33,18 @@ impl From<Exception> for Stop {
 }
 
 /// The parser of one tool.
-pub(crate) struct Usage {
+pub struct Usage {
     pub(crate) program: &'static Program,
 }
 
 impl Usage {
-    pub(crate) const fn new(program: &'static Program) -> Self {
+    /// The parser for the options that `program` declares.
+    pub const fn new(program: &'static Program) -> Self {
         Self { program }
     }
 
     /// As [`Usage::parse`], but an empty command line prints the help too.
-    pub(crate) fn parse_some(&self, args: &[String]) -> Result<Given, Stop> {
+    pub fn parse_some(&self, args: &[String]) -> Result<Given, Stop> {
         match args {
             [] => Err(Stop::Empty),
             args => self.parse(args),
@@ -51,7 +52,7 @@ impl Usage {
     }
 
     /// Parses a command line. `--help` and `--version` are errors that say what to print.
-    pub(crate) fn parse(&self, args: &[String]) -> Result<Given, Stop> {
+    pub fn parse(&self, args: &[String]) -> Result<Given, Stop> {
         let mut given = self.read(args)?;
         if given.has("help") {
             return Err(Stop::Help);
@@ -166,7 +167,7 @@ impl Usage {
 
 /// A command line: options in order, with their arguments.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Given {
+pub struct Given {
     options: Vec<(&'static str, Option<String>)>,
     /// The profile's properties for the registry; none without a profile.
     pub(crate) registry: Option<Properties>,
@@ -185,12 +186,13 @@ impl profiles::Line for Given {
 }
 
 impl Given {
-    pub(crate) fn has(&self, name: &str) -> bool {
+    /// Whether the command line has this option, which is named without its dashes.
+    pub fn has(&self, name: &str) -> bool {
         self.options.iter().any(|(given, _)| *given == name)
     }
 
     /// The value of an option. It is an error if the option was given twice.
-    pub(crate) fn value(&self, name: &str) -> Result<Option<&str>, Exception> {
+    pub fn value(&self, name: &str) -> Result<Option<&str>, Exception> {
         let values = self.values(name);
         if values.len() > 1 {
             return Err(Exception::plain(format!("--{name} is given twice.")));
@@ -199,26 +201,26 @@ impl Given {
     }
 
     /// Every value of an option, in order.
-    pub(crate) fn values(&self, name: &str) -> Vec<&str> {
+    pub fn values(&self, name: &str) -> Vec<&str> {
         let with_name = self.options.iter().filter(|(given, _)| *given == name);
         with_name.filter_map(|(_, value)| value.as_deref()).collect()
     }
 
     /// The given options among `names`, in the order of the command line, with their values.
-    pub(crate) fn in_order(&self, names: &[&str]) -> impl Iterator<Item = (&str, Option<&str>)> {
+    pub fn in_order(&self, names: &[&str]) -> impl Iterator<Item = (&str, Option<&str>)> {
         let named = self.options.iter().filter(move |(given, _)| names.contains(given));
         named.map(|(given, value)| (*given, value.as_deref()))
     }
 
     /// The value of an option as a number.
-    pub(crate) fn number<N: std::str::FromStr>(&self, name: &str) -> Result<Option<N>, Exception> {
+    pub fn number<N: std::str::FromStr>(&self, name: &str) -> Result<Option<N>, Exception> {
         let Some(text) = self.value(name)? else { return Ok(None) };
         let wrong = || Exception::plain(format!("--{name} needs a whole number, not '{text}'."));
         java::parse_integer(text).map(Some).ok_or_else(wrong)
     }
 
     /// The only one of `actions` that was given. `listed` is how the tool's error lists them.
-    pub(crate) fn action<'a>(&self, actions: &[&'a str], listed: &str) -> Result<&'a str, Stop> {
+    pub fn action<'a>(&self, actions: &[&'a str], listed: &str) -> Result<&'a str, Stop> {
         let mut given = actions.iter().filter(|action| self.has(action));
         match (given.next(), given.next()) {
             (Some(action), None) => Ok(action),
@@ -227,7 +229,7 @@ impl Given {
     }
 
     /// Fails for the first of `names` that was not given.
-    pub(crate) fn require(&self, names: &[&str]) -> Result<(), Stop> {
+    pub fn require(&self, names: &[&str]) -> Result<(), Stop> {
         match names.iter().find(|name| !self.has(name)) {
             Some(missing) => Err(Stop::Usage(format!("--{missing} is missing."))),
             None => Ok(()),
@@ -235,7 +237,7 @@ impl Given {
     }
 
     /// Fails unless exactly one of two options was given.
-    pub(crate) fn one_of(&self, [one, other]: [&str; 2]) -> Result<(), Stop> {
+    pub fn one_of(&self, [one, other]: [&str; 2]) -> Result<(), Stop> {
         if self.has(one) != self.has(other) {
             return Ok(());
         }
@@ -244,7 +246,7 @@ impl Given {
     }
 
     /// Fails if a deprecated option was given together with its replacement. The pairs are the old option and the new.
-    pub(crate) fn replaced(&self, pairs: &[(&str, &str)]) -> Result<(), Stop> {
+    pub fn replaced(&self, pairs: &[(&str, &str)]) -> Result<(), Stop> {
         match pairs.iter().find(|(old, new)| self.has(old) && self.has(new)) {
             Some((old, new)) => Err(Stop::Usage(format!(
                 "Options --{new} and --{old} cannot be specified together."
@@ -254,7 +256,7 @@ impl Given {
     }
 
     /// Fails if two of `names` were given.
-    pub(crate) fn exclude_each_other(&self, names: &[&str]) -> Result<(), Stop> {
+    pub fn exclude_each_other(&self, names: &[&str]) -> Result<(), Stop> {
         names.iter().try_for_each(|name| {
             let others: Vec<_> = names.iter().copied().filter(|other| other != name).collect();
             self.exclude(name, &others)
@@ -262,7 +264,7 @@ impl Given {
     }
 
     /// Fails for the first of `others` that was given together with `name`.
-    pub(crate) fn exclude(&self, name: &str, others: &[&str]) -> Result<(), Stop> {
+    pub fn exclude(&self, name: &str, others: &[&str]) -> Result<(), Stop> {
         match others.iter().find(|other| self.has(name) && self.has(other)) {
             Some(other) => Err(Stop::Usage(format!("--{name} cannot be used with --{other}."))),
             None => Ok(()),

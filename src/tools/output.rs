@@ -20,42 +20,42 @@ pub fn complain(text: &str) {
 }
 
 /// Writes text that may move the cursor.
-pub(crate) fn control(mut out: impl Write, text: &str) {
+pub fn control(mut out: impl Write, text: &str) {
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }
 
 /// Writes a line that Kafka's tool has on standard output for an error, unless a person reads it there: the same error
 /// follows on standard error. Scripts for Kafka may have a terminal, as from `docker exec -t`.
-pub(crate) fn say_to_scripts(text: &str) {
+pub fn say_to_scripts(text: &str) {
     if convention::is_kafkas() || !std::io::stdout().is_terminal() {
         say(&secrets::in_message(text));
     }
 }
 
 /// Writes the words with which Kafka's tool begins an error on standard error, under Kafka's conventions.
-pub(crate) fn begin_error(text: &str) {
+pub fn begin_error(text: &str) {
     if convention::is_kafkas() {
         complain(text);
     }
 }
 
 /// Whether a tool that succeeds may add remarks on standard error. Scripts for Kafka can take them for a failure.
-pub(crate) fn may_remark() -> bool {
+pub fn may_remark() -> bool {
     !convention::is_kafkas() || std::io::stderr().is_terminal()
 }
 
 /// Prints a warning on standard error.
-pub(crate) fn warn(text: &str) {
+pub fn warn(text: &str) {
     complain(&format!("Warning: {text}\n"));
 }
 
 /// Notes that a part of the work has failed, although the tool goes on.
-pub(crate) fn note_failure() {
+pub fn note_failure() {
     HAS_FAILED.store(true, Ordering::Relaxed);
 }
 
 /// Notes a failure after which Kafka's tool ends with 0, and returns the exit code.
-pub(crate) fn note_soft_failure() -> i32 {
+pub fn note_soft_failure() -> i32 {
     if convention::is_kafkas() {
         return 0;
     }

@@ -8,11 +8,11 @@ use vltava_protocol::types::Millis;
 use vltava_protocol::{calendar, java};
 
 /// The forms that [`parse_moment`] reads, for an error.
-pub(super) const MOMENTS: &str =
+pub const MOMENTS: &str =
     "an age such as 15m, a time such as 2026-03-01T08:00, or milliseconds since 1970";
 
 /// A time as `2026-08-01T12:34:56,789`, the way log lines begin.
-pub(super) fn iso(now: Millis) -> String {
+pub fn iso(now: Millis) -> String {
     format!("{},{:03}", calendar::iso(now.div_euclid(1000)), now.rem_euclid(1000))
 }
 
@@ -20,7 +20,7 @@ pub(super) fn iso(now: Millis) -> String {
 ///
 /// As in Kafka's tools, months, days and hours may have one digit and spaces before them, and a day that its month
 /// lacks is refused. The fraction follows ISO 8601: `.5` is 500 ms. Digits beyond the milliseconds are cut off.
-pub(super) fn parse_datetime(text: &str) -> Option<Millis> {
+pub fn parse_datetime(text: &str) -> Option<Millis> {
     static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
         let pattern = r"^\s*(\d{4})-\s*(\d\d?)-\s*(\d\d?)T\s*(\d\d?):\s*(\d\d?):\s*(\d\d?)\.(\d+)\s*(?:Z|([+-])([01]\d|2[0-3])(?::?([0-5]\d))?)?\s*$";
         Regex::new(pattern).expect("the pattern is a constant")
@@ -30,7 +30,7 @@ pub(super) fn parse_datetime(text: &str) -> Option<Millis> {
 
 /// A time as people type it: an age such as `15m`, a day or a time with any precision, or milliseconds since 1970.
 /// Smaller numbers than those of 1973 are refused: they are seconds, or ages without a unit.
-pub(super) fn parse_moment(text: &str, now: Millis) -> Option<Millis> {
+pub fn parse_moment(text: &str, now: Millis) -> Option<Millis> {
     static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
         let pattern = r"^(\d{4})-(\d\d)-(\d\d)(?:[T ](\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)? ?(?:Z|([+-])([01]\d|2[0-3])(?::?([0-5]\d))?)?)?$";
         Regex::new(pattern).expect("the pattern is a constant")

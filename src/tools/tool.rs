@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::argparse::Parsed;
 use crate::clients::client_config::{Client, ClientConfig};
-pub(super) use crate::exception::exception_class;
+pub use crate::exception::exception_class;
 use crate::options::{Exception, Given, Stop, Usage};
 use crate::{complain, say, user_file};
 use vltava_client::admin::topics;
@@ -17,13 +17,15 @@ use vltava_protocol::wire::messages::create_topics::CreateTopicsRequest;
 /// The option that names controllers instead of brokers.
 const CONTROLLERS: &str = "bootstrap-controller";
 /// The version that `--version` prints.
-pub(super) const KAFKA_VERSION: &str = "4.4.0";
+pub const KAFKA_VERSION: &str = "4.4.0";
+/// The time that the controller has for elections of leaders.
+pub const ELECTION_TIMEOUT_MS: i32 = 30_000;
 
 /// Properties in their order on the command line or in the file.
-pub(super) type Properties = Vec<(String, String)>;
+pub type Properties = Vec<(String, String)>;
 
 /// The last value of a property.
-pub(super) fn property<'a>(properties: &'a Properties, name: &str) -> Option<&'a str> {
+pub fn property<'a>(properties: &'a Properties, name: &str) -> Option<&'a str> {
     properties.iter().rev().find(|(given, _)| given == name).map(|(_, value)| value.as_str())
 }
 
@@ -68,7 +70,7 @@ pub async fn told_to_end() -> i32 {
 }
 
 /// Finishes a tool's work, unless another signal arrives: `code` becomes the exit code of that signal.
-pub(super) async fn unless_interrupted(work: impl Future<Output = ()>, code: &mut i32) {
+pub async fn unless_interrupted(work: impl Future<Output = ()>, code: &mut i32) {
     tokio::select! {
         () = work => {}
         signal = interrupted() => *code = signal,
@@ -76,7 +78,7 @@ pub(super) async fn unless_interrupted(work: impl Future<Output = ()>, code: &mu
 }
 
 /// Prints the reason why a tool ends early, and returns the exit code.
-pub(super) fn stopped(stop: Stop, usage: &Usage) -> i32 {
+pub fn stopped(stop: Stop, usage: &Usage) -> i32 {
     let name = usage.program.name;
     match stop {
         Stop::Usage(message) => complain(&format!("{message}\n'{name} --help' has examples.\n")),
@@ -101,7 +103,7 @@ pub fn small_topic(name: &str) -> CreateTopicsRequest {
 }
 
 /// A table as Kafka's tools print it: padded columns, each followed by a tab.
-pub(super) fn table(headers: &[&str], rows: &[Vec<String>]) -> String {
+pub fn table(headers: &[&str], rows: &[Vec<String>]) -> String {
     let width = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count());
         cells.chain(headers.get(column).map(|header| header.len())).max().unwrap_or(0)
@@ -120,23 +122,28 @@ pub(super) fn table(headers: &[&str], rows: &[Vec<String>]) -> String {
 }
 
 /// Prints the result of `--json`.
-pub(super) fn say_json(items: impl IntoIterator<Item = serde_json::Value>) {
+pub fn say_json(items: impl IntoIterator<Item = serde_json::Value>) {
     say(&format!("{}\n", serde_json::Value::from_iter(items)));
 }
 
 /// The elements that occur more than once.
-pub(super) fn duplicates<T: Ord + Clone>(all: impl IntoIterator<Item = T>) -> BTreeSet<T> {
+pub fn duplicates<T: Ord + Clone>(all: impl IntoIterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
     all.into_iter().filter(|one| !seen.insert(one.clone())).collect()
 }
 
 /// Joins elements with commas and without spaces.
-pub(super) fn joined(parts: impl IntoIterator<Item = impl ToString>) -> String {
+pub fn joined(parts: impl IntoIterator<Item = impl ToString>) -> String {
     parts.into_iter().map(|part| part.to_string()).collect::<Vec<_>>().join(",")
 }
 
+/// The plural suffix for `count`: `s` unless it is 1.
+pub fn plural(count: usize) -> &'static str {
+    if count == 1 { "" } else { "s" }
+}
+
 /// The properties given by options that name files, and by options that hold pairs.
-pub(super) fn properties_given(
+pub fn properties_given(
     given: &Given,
     files: &[&str],
     options: &[&str],
@@ -154,7 +161,7 @@ pub(super) fn properties_given(
 }
 
 /// Prints the error of a tool, if there is one, and returns the exit code.
-pub(super) fn outcome(outcome: Result<(), Stop>, usage: &Usage) -> i32 {
+pub fn outcome(outcome: Result<(), Stop>, usage: &Usage) -> i32 {
     outcome.map_or_else(|stop| stopped(stop, usage), |()| 0)
 }
 
@@ -164,7 +171,7 @@ pub fn properties_of(path: &str) -> Result<Properties, Exception> {
 }
 
 /// The properties that options such as `--command-property` give: `name=value`, or a name alone.
-pub(super) fn properties_in(values: &[&str]) -> Properties {
+pub fn properties_in(values: &[&str]) -> Properties {
     let split = |text: &&str| match text.split_once('=') {
         Some((name, value)) => (name.to_owned(), value.to_owned()),
         None => ((*text).to_owned(), String::new()),
@@ -173,7 +180,7 @@ pub(super) fn properties_in(values: &[&str]) -> Properties {
 }
 
 /// The error of a call that was retried until the cluster's deadline.
-pub(super) fn call_timed_out(cluster: &Cluster) -> Exception {
+pub fn call_timed_out(cluster: &Cluster) -> Exception {
     let seconds = cluster.deadline().as_secs();
     let why = format!(
         "The brokers have not answered in {seconds} s. 'vltava cluster status' may tell why."
@@ -182,18 +189,18 @@ pub(super) fn call_timed_out(cluster: &Cluster) -> Exception {
 }
 
 /// The cluster of an admin tool, given by the options `server` and `--command-config`.
-pub(super) fn admin_cluster(given: &Given, server: &str) -> Result<Cluster, Exception> {
+pub fn admin_cluster(given: &Given, server: &str) -> Result<Cluster, Exception> {
     cluster_with(given, server, "command-config")
 }
 
 /// As [`admin_cluster`], with another option for the file of properties.
-pub(super) fn cluster_with(given: &Given, server: &str, file: &str) -> Result<Cluster, Exception> {
+pub fn cluster_with(given: &Given, server: &str, file: &str) -> Result<Cluster, Exception> {
     let bootstrap = given.value(server)?.unwrap_or_default();
     admin(bootstrap, server == CONTROLLERS, given.value(file)?)
 }
 
 /// The cluster of an admin tool that accepts brokers or controllers, and a file of properties.
-pub(super) fn cluster_of(parsed: &Parsed, file: Option<&str>) -> Result<Cluster, Exception> {
+pub fn cluster_of(parsed: &Parsed, file: Option<&str>) -> Result<Cluster, Exception> {
     match parsed.value("bootstrap-server") {
         Some(brokers) => admin(brokers, false, file),
         None => admin(parsed.value(CONTROLLERS).unwrap_or_default(), true, file),
@@ -212,7 +219,7 @@ pub fn admin(
 }
 
 /// The cluster behind `bootstrap`, for an admin client with these properties.
-pub(super) fn cluster(
+pub fn cluster(
     bootstrap: &str,
     properties: &Properties,
     client_id: &str,
@@ -224,20 +231,20 @@ pub(super) fn cluster(
 
 /// The topics that an include list names: a Java regular expression that must match the whole name. Commas stand for
 /// alternatives; spaces, and quotes around the list, are dropped.
-pub(super) struct IncludeList {
+pub struct IncludeList {
     text: String,
     pattern: Pattern,
 }
 
 impl IncludeList {
     /// The regular expression that a list stands for.
-    pub(super) fn expression(text: &str) -> String {
+    pub fn expression(text: &str) -> String {
         let text = text.trim().replace(',', "|").replace(' ', "");
         text.trim_start_matches(['"', '\'']).trim_end_matches(['"', '\'']).to_owned()
     }
 
     /// As [`IncludeList::new`], for a command that destroys: in a list of plain names a dot is only a dot.
-    pub(super) fn of_names(text: &str) -> Result<Self, Exception> {
+    pub fn of_names(text: &str) -> Result<Self, Exception> {
         let text = Self::expression(text);
         let literal = |part: &str| {
             let is_plain = part.chars().all(|it| it.is_ascii_alphanumeric() || "._-|".contains(it));
@@ -251,7 +258,7 @@ impl IncludeList {
     }
 
     /// Parses an include list.
-    pub(super) fn new(text: &str) -> Result<Self, Exception> {
+    pub fn new(text: &str) -> Result<Self, Exception> {
         let text = Self::expression(text);
         match Pattern::new(&text) {
             Some(pattern) => Ok(Self { text, pattern }),
@@ -262,7 +269,7 @@ impl IncludeList {
     }
 
     /// Whether the list names `topic`. An error where the expression takes too long to tell.
-    pub(super) fn includes(&self, topic: &str) -> Result<bool, Exception> {
+    pub fn includes(&self, topic: &str) -> Result<bool, Exception> {
         let slow = || format!("{} takes too long to match the topic {topic}.", self.text);
         self.pattern.matches(topic).ok_or_else(|| Exception::plain(slow()))
     }

@@ -11,13 +11,13 @@ use vltava_protocol::encoding;
 const BYTES_MAX: u64 = 256 << 20;
 
 /// A file's bytes. The error names the file and the cause.
-pub(super) fn read(path: impl AsRef<Path>) -> Result<Vec<u8>, Exception> {
+pub fn read(path: impl AsRef<Path>) -> Result<Vec<u8>, Exception> {
     let path = path.as_ref();
     read_up_to(path, BYTES_MAX).map_err(|error| refusal(path, &error))
 }
 
 /// A file's text, as Kafka's `Utils.readFileAsString` reads it, or in UTF-16.
-pub(super) fn read_text(path: &str) -> Result<String, Exception> {
+pub fn read_text(path: &str) -> Result<String, Exception> {
     let bytes = read(path)?;
     encoding::decode(&bytes).ok_or_else(|| {
         let line = 1 + valid_part(&bytes).iter().filter(|byte| **byte == b'\n').count();
@@ -26,7 +26,7 @@ pub(super) fn read_text(path: &str) -> Result<String, Exception> {
 }
 
 /// The exception for a file that cannot be read.
-pub(super) fn refusal(path: &Path, error: &io::Error) -> Exception {
+pub fn refusal(path: &Path, error: &io::Error) -> Exception {
     let path = path.display();
     Exception::plain(match error.kind() {
         ErrorKind::NotFound => format!("{path}: there is no such file"),

@@ -162,6 +162,8 @@ fn only_the_clock_reads_real_time() {
         "client/producer",
         "cli",
         "tools",
+        "kafka_tools",
+        "own_tools",
         "observers/traces",
     ];
     let rates = ["client/traffic", "requests/net/listener_actor"];
@@ -188,7 +190,7 @@ fn only_the_clock_reads_real_time() {
 #[test]
 fn only_one_module_needs_linux() {
     // `takeover` looks at the process of a Kafka on a server.
-    let allowed = ["runtime/system", "testing", "tools/own/takeover"];
+    let allowed = ["runtime/system", "testing", "own_tools/takeover"];
     let names = ["/proc/", "target_os", "fadvise(", "fallocate(", "preadv2(", "rustix::thread"];
     let mut complaints = Vec::new();
     for (path, text) in sources() {

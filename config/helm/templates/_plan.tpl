@@ -1,4 +1,4 @@
-{{/* The state that the Jobs bring about, as JSON. src/tools/own/kubernetes/plan.rs reads it. */}}
+{{/* The state that the Jobs bring about, as JSON. src/own_tools/kubernetes/plan.rs reads it. */}}
 {{- define "vltava.plan" -}}
 {{- $name := include "vltava.name" . }}
 

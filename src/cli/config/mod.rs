@@ -138,7 +138,7 @@ fn examine(config: &Config, file: &str, machine: &dyn Host, findings: &mut Findi
 /// Finds the safety settings that have no effect in this file, by the node's own copy of the cluster's settings.
 fn safety_settings(config: &Config, findings: &mut Findings) {
     // Without readable metadata, the file is judged as before the first start.
-    let stored = vltava_tools::stored_image(&config.metadata_log_dir()).unwrap_or_default();
+    let stored = vltava_own_tools::stored_image(&config.metadata_log_dir()).unwrap_or_default();
     let of_cluster = stored.configs.get(ResourceType::BROKER, "").map(|all| &**all);
     let config = config.with_overlay(Overlay::new(of_cluster, None));
     for found in safety::replaced(&config).into_iter().chain(safety::of_other_role(&config)) {

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 
 use super::Checked;
 use super::partitions::Refused;
-use crate::cluster::Node;
+use crate::cluster::{CoordinatorKind, Node};
 use crate::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Offset, PartitionId, TopicPartition, by_topic};
+use vltava_protocol::wire::api_key::ApiKey;
 use vltava_protocol::wire::message::{Message, Request};
 use vltava_protocol::wire::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
@@ -181,6 +182,35 @@ pub async fn describe_consumer(
     let (name, state, assignor) = (found.group_id, found.group_state, found.assignor_name);
     let epochs = Some((found.group_epoch, found.assignment_epoch));
     Ok(Group { name, state, assignor, coordinator, members: members.collect(), epochs })
+}
+
+/// Describes a classic or a consumer group. The error for a group that does not exist is GROUP_ID_NOT_FOUND.
+pub async fn describe_group(cluster: &mut Cluster, name: &str) -> Result<Group, ClientError> {
+    cluster.retry(async |cluster| describe_once(cluster, name).await).await
+}
+
+async fn describe_once(cluster: &mut Cluster, name: &str) -> Result<Group, ClientError> {
+    let node = cluster.coordinator(CoordinatorKind::Group, name).await?;
+    // Try ConsumerGroupDescribe first: it says why a group is not a consumer group.
+    let mut why = None;
+    if cluster.connect(&node.address()).await?.supports(ApiKey::ConsumerGroupDescribe) {
+        match describe_consumer(cluster, node.clone(), name).await {
+            // The group is classic, or does not exist.
+            Err(ClientError::Api(error)) if error.code == ErrorCode::GroupIdNotFound => {
+                why = error.message
+            }
+            Err(ClientError::Api(error)) if error.code == ErrorCode::UnsupportedVersion => {}
+            found => return found,
+        }
+    }
+    let missing = |message| Err(ClientError::api(ErrorCode::GroupIdNotFound.code(), message));
+    match describe_classic(cluster, node, name).await {
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) && why.is_some() => {
+            missing(why)
+        }
+        Ok(found) if found.state == "Dead" => missing(Some(format!("Group {name} not found."))),
+        found => found,
+    }
 }
 
 /// Deletes a group of any type.

@@ -257,9 +257,17 @@ mod tests {
                     first.is_some_and(|first| defining.contains(&first))
                 });
                 if only_defines
-                    || ["tests", "tests.rs", "simulator", "tools", "cli"]
-                        .iter()
-                        .any(|it| path.ends_with(it))
+                    || [
+                        "tests",
+                        "tests.rs",
+                        "simulator",
+                        "tools",
+                        "kafka_tools",
+                        "own_tools",
+                        "cli",
+                    ]
+                    .iter()
+                    .any(|it| path.ends_with(it))
                 {
                     continue;
                 }

@@ -19,10 +19,10 @@ use crate::course::{Features, Step};
 use crate::home::BEGINNING;
 use crate::world::{END_MAX, World};
 use vltava_objects::object_store::{Faults, Memory};
+use vltava_own_tools::backups::{back_up, restore};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_runtime::task;
-use vltava_tools::backups::{back_up, restore};
 
 /// How long the commands repeat a request.
 const RETRIES_MAX: Duration = Duration::from_secs(15);

@@ -1,9 +1,5 @@
-//! The producer, the consumers and the schema registry client that the tools use, and their settings. They behave as
-//! Java's do.
+//! The properties of Java's clients, and the client of the schema registry.
 
 pub mod client_config;
-pub(super) mod consumer;
-pub(super) mod producer;
-pub(super) mod registry;
-pub(crate) mod registry_choice;
-pub(super) mod share_consumer;
+pub mod registry;
+pub mod registry_choice;

@@ -17,7 +17,7 @@ use vltava_schemas::Format;
 use vltava_schemas::catalog::{self, Cache, Catalog, Refusal, Source};
 
 /// The property with the addresses of the registry.
-pub(crate) const URL: &str = "schema.registry.url";
+pub const URL: &str = "schema.registry.url";
 /// The registry of `vltava dev`, and the default of Confluent's tools.
 pub(super) const DEFAULT_URL: &str = "http://localhost:8081";
 /// The prefix of settings for the registry among those for the cluster.
@@ -29,13 +29,13 @@ const ANSWER_WAIT: Duration = Duration::from_secs(60);
 const PAUSES_MS: [u64; 3] = [200, 1_000, 3_000];
 
 /// A client of a schema registry with one or more servers.
-pub(crate) struct Registry {
+pub struct Registry {
     /// The servers in the order in which they are tried, each with its header `Authorization`.
     servers: Vec<(Endpoint, Option<String>)>,
 }
 
 /// A catalog of the schemas in the registry that these properties name.
-pub(crate) fn catalog(properties: &Properties) -> Result<Catalog<Registry>, Exception> {
+pub fn catalog(properties: &Properties) -> Result<Catalog<Registry>, Exception> {
     let properties = with_references_resolved(properties)?.into_iter().collect();
     let registry = Registry::new(&properties).map_err(config_exception)?;
     Ok(Catalog::new(registry, Cache::default()))
@@ -72,7 +72,7 @@ fn no_addresses() -> String {
 }
 
 /// Whether these properties name a registry.
-pub(crate) fn is_named(properties: &Properties) -> bool {
+pub fn is_named(properties: &Properties) -> bool {
     properties.iter().any(|(name, value)| name.ends_with(URL) && !value.is_empty())
 }
 
@@ -88,7 +88,7 @@ pub(crate) fn without_users(addresses: &str) -> String {
 }
 
 /// The prefix of Confluent's class names for a format.
-pub(crate) const fn class_prefix(format: Format) -> &'static str {
+pub const fn class_prefix(format: Format) -> &'static str {
     match format {
         Format::Avro => "Avro",
         Format::Protobuf => "Protobuf",
@@ -97,7 +97,7 @@ pub(crate) const fn class_prefix(format: Format) -> &'static str {
 }
 
 /// The format of a class of Confluent's whose name has this ending, with or without its package.
-pub(crate) fn format_of(class: &str, ending: &str) -> Option<Format> {
+pub fn format_of(class: &str, ending: &str) -> Option<Format> {
     let prefix = class.trim().rsplit('.').next()?.strip_suffix(ending)?;
     [Format::Avro, Format::Protobuf, Format::Json]
         .into_iter()
@@ -105,7 +105,7 @@ pub(crate) fn format_of(class: &str, ending: &str) -> Option<Format> {
 }
 
 /// The exception for a record that cannot be written or read with its schema.
-pub(crate) fn serialization(message: String) -> Exception {
+pub fn serialization(message: String) -> Exception {
     Exception::new("org.apache.kafka.common.errors.SerializationException", message)
 }
 

@@ -19,7 +19,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(15);
 
 /// Puts the registry before the `own` properties of a formatter or a reader. If these name a registry themselves, it
 /// gets nobody else's login. `client` has the properties for the brokers.
-pub(crate) fn complete(
+pub fn complete(
     given: &Given,
     client: &Properties,
     own: Properties,
@@ -57,7 +57,7 @@ async fn check_profile(profile: &Properties, client: &Properties) -> Result<(), 
 
 /// The properties of the registry of the `vltava dev` that has the brokers of `client`, or none for the default
 /// registry, to which `login` belongs.
-pub(crate) async fn on_this_machine(
+pub async fn on_this_machine(
     client: &Properties,
     login: &Properties,
 ) -> Result<Properties, Exception> {

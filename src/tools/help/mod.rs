@@ -1,7 +1,7 @@
 //! The declaration of a command. Both parsers, the help, the manual pages and the completions are made from it.
 
 #[rustfmt::skip]
-pub(crate) mod commands;
+pub mod commands;
 mod option;
 #[cfg(test)]
 mod tests;
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use crate::profiles::BROKERS;
 pub use commands::ALL;
-pub(crate) use option::Takes;
+pub use option::Takes;
 pub use option::{Opt, opt};
 pub use text::Help;
 use vltava_protocol::text::did_you_mean;
@@ -180,7 +180,7 @@ impl Program {
     }
 
     /// The error for an option that the command does not have, with the one that may be meant.
-    pub(crate) fn unknown_option(&self, typed: &str) -> String {
+    pub fn unknown_option(&self, typed: &str) -> String {
         let typed = typed.split(['=', ' ']).next().unwrap_or(typed);
         let long = format!("--{}", typed.trim_start_matches('-'));
         let successor =
@@ -205,7 +205,7 @@ impl Program {
     }
 
     /// Looks up an option by its long name, without dashes.
-    pub(crate) fn option(&self, name: &str) -> Option<&'static Opt> {
+    pub fn option(&self, name: &str) -> Option<&'static Opt> {
         self.all_options().find(|option| option.name() == name)
     }
 

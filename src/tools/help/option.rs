@@ -2,8 +2,10 @@
 
 /// The number of values of an option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Takes {
+pub enum Takes {
+    /// None: the option is a switch.
     Nothing,
+    /// Exactly one.
     One,
     /// One or none.
     Perhaps,
@@ -100,7 +102,8 @@ impl Opt {
         self.value().map_or_else(|| names.to_owned(), |value| format!("{names} {value}"))
     }
 
-    pub(crate) fn takes(&self) -> Takes {
+    /// How many values follow the option.
+    pub fn takes(&self) -> Takes {
         match self.value() {
             None => Takes::Nothing,
             Some(value) if value.starts_with('[') => Takes::Perhaps,

@@ -10,19 +10,23 @@ use crate::user_file;
 use vltava_config::parse_properties;
 use vltava_protocol::encoding;
 
-pub(crate) const ENDING: &str = ".properties";
+/// What follows a profile's name in the name of its file.
+pub const ENDING: &str = ".properties";
 /// The settings that belong to one run. In a profile, every consumer would move the offsets of that group.
 const OF_ONE_RUN: [&str; 4] =
     ["group.id", "group.instance.id", "transactional.id", "auto.offset.reset"];
 
 /// A checked profile.
-pub(crate) struct Profile {
-    pub(crate) path: String,
-    pub(crate) properties: Properties,
+pub struct Profile {
+    /// The file that it was read from.
+    pub path: String,
+    /// The properties of Java's clients that it sets.
+    pub properties: Properties,
 }
 
 impl Profile {
-    pub(crate) fn load(name: &str) -> Result<Self, String> {
+    /// Reads and checks the profile with this name.
+    pub fn load(name: &str) -> Result<Self, String> {
         let file = folder()?.join(format!("{name}{ENDING}"));
         match file.try_exists() {
             Ok(exists) if !exists || name.contains('/') => Err(missing(name)),
@@ -48,12 +52,12 @@ impl Profile {
     }
 
     /// The properties for a client of the registry.
-    pub(crate) fn of_registry(&self) -> Properties {
+    pub fn of_registry(&self) -> Properties {
         registry::its_own(&self.properties)
     }
 
     /// The error has the index of the wrong property, if one is to blame.
-    pub(crate) fn check(&self, is_private: bool) -> Result<(), (Option<usize>, String)> {
+    pub fn check(&self, is_private: bool) -> Result<(), (Option<usize>, String)> {
         let all = &self.properties;
         let has_references = property(all, "config.providers").is_some();
         for (at, (name, value)) in all.iter().enumerate() {
@@ -86,26 +90,26 @@ impl Profile {
 }
 
 /// The folder of the profiles.
-pub(crate) fn folder() -> Result<PathBuf, String> {
+pub fn folder() -> Result<PathBuf, String> {
     let home = || Some(Path::new(&variable("HOME")?).join(".config"));
     let folder = variable("XDG_CONFIG_HOME").map(PathBuf::from).or_else(home);
     Ok(folder.ok_or("profiles need HOME or XDG_CONFIG_HOME")?.join("vltava/profiles"))
 }
 
 /// The file with the name that `vltava profiles use` has chosen.
-pub(crate) fn choice() -> Result<PathBuf, String> {
+pub fn choice() -> Result<PathBuf, String> {
     Ok(folder()?.with_file_name("profile-in-use"))
 }
 
 /// The name in that file.
-pub(crate) fn in_use() -> Option<String> {
+pub fn in_use() -> Option<String> {
     // The results of unit tests must not depend on their user's choice.
     let name = std::fs::read_to_string(choice().ok().filter(|_| !cfg!(test))?).ok()?;
     Some(name.trim().to_owned())
 }
 
 /// The names of all profiles, sorted.
-pub(crate) fn names() -> Vec<String> {
+pub fn names() -> Vec<String> {
     let files = folder().into_iter().flat_map(std::fs::read_dir).flatten().flatten();
     let names =
         files.filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(ENDING)?.to_owned()));

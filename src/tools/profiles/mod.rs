@@ -11,7 +11,7 @@
 //! - Where two clusters may be meant, neither is chosen.
 
 pub mod dev;
-pub(crate) mod file;
+pub mod file;
 
 use std::path::Path;
 use std::sync::OnceLock;
@@ -25,9 +25,11 @@ use vltava_protocol::text::quoted;
 use vltava_protocol::types::Address;
 
 /// The property with the addresses of the brokers.
-pub(crate) const BROKERS: &str = "bootstrap.servers";
-pub(crate) const PROFILE_VARIABLE: &str = "VLTAVA_PROFILE";
-pub(crate) const BROKERS_VARIABLE: &str = "VLTAVA_BOOTSTRAP_SERVER";
+pub const BROKERS: &str = "bootstrap.servers";
+/// The variable that names the profile for a command line without a cluster.
+pub const PROFILE_VARIABLE: &str = "VLTAVA_PROFILE";
+/// The variable that names the brokers for a command line without a cluster.
+pub const BROKERS_VARIABLE: &str = "VLTAVA_BOOTSTRAP_SERVER";
 
 /// The error of a command that needs a cluster, and has none.
 pub(crate) const NO_CLUSTER: &str = "No cluster is named. Add -b HOST:PORT or --profile NAME, set \
@@ -209,7 +211,7 @@ fn naming(line: &impl Line) -> String {
 }
 
 /// The options that lead a printed command to the cluster of this one, each after a space.
-pub(crate) fn as_named() -> &'static str {
+pub fn as_named() -> &'static str {
     NAMED.get().map_or("", String::as_str)
 }
 
@@ -231,7 +233,8 @@ pub fn is_chosen() -> bool {
         || file::in_use().is_some()
 }
 
-pub(crate) fn variable(name: &str) -> Option<String> {
+/// The trimmed value of a variable of the environment. An empty one counts as unset.
+pub fn variable(name: &str) -> Option<String> {
     let value = std::env::var_os(name)?.to_string_lossy().trim().to_owned();
     Some(value).filter(|value| !value.is_empty())
 }

@@ -53,7 +53,7 @@ macro_rules! accessors {
         impl ClientConfig {
             $(
                 #[doc = concat!("`", $key, "`.")]
-                pub(crate) fn $name(&self) -> accessors!(@type $type) {
+                pub fn $name(&self) -> accessors!(@type $type) {
                     const { assert_key($key, accessors!(@kinds $type)) };
                     self.$type($key)
                 }

@@ -217,7 +217,7 @@ impl ClientConfig {
     }
 
     /// Whether a file or an option has set `name`.
-    pub(crate) fn is_given(&self, name: &str) -> bool {
+    pub fn is_given(&self, name: &str) -> bool {
         self.given.contains(name)
     }
 
@@ -242,7 +242,7 @@ impl ClientConfig {
     }
 
     /// `client.id`, or `default` where it is not set.
-    pub(crate) fn client_id<'a>(&'a self, default: &'a str) -> &'a str {
+    pub fn client_id<'a>(&'a self, default: &'a str) -> &'a str {
         self.client_id_text().filter(|id| !id.is_empty()).unwrap_or(default)
     }
 
@@ -342,7 +342,7 @@ pub(crate) fn check_security(properties: &Properties) -> Result<(), String> {
 }
 
 /// Keeps the clients from warning about these settings, which serve other tools too.
-pub(crate) fn accept<'a>(names: impl Iterator<Item = &'a String>) {
+pub fn accept<'a>(names: impl Iterator<Item = &'a String>) {
     TOLD.lock().extend(names.cloned());
 }
 
@@ -379,11 +379,11 @@ fn warn_once(names: &[&str], what: &str) {
 }
 
 /// Kafka's `ConfigException`.
-pub(crate) fn config_exception(message: String) -> Exception {
+pub fn config_exception(message: String) -> Exception {
     Exception::plain(message)
 }
 
 /// The `ConfigException` of a value that is not allowed.
-pub(crate) fn invalid(name: &str, value: &str, why: &str) -> Exception {
+pub fn invalid(name: &str, value: &str, why: &str) -> Exception {
     config_exception(format!("Invalid value {value} for configuration {name}: {why}"))
 }

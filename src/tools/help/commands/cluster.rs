@@ -13,7 +13,7 @@ const NODES: Section = (
     ],
 );
 
-pub(crate) const CLUSTER: Program = Program::new(
+pub const CLUSTER: Program = Program::new(
     "vltava cluster",
     "Shows the id and the nodes of a cluster, and unregisters nodes that are gone.",
 )
@@ -79,7 +79,7 @@ const APIS: Program = Program::new(
 .examples(&[("Those of the brokers", "vltava cluster api-versions -b localhost:9092")])
 .options(&[NODES]);
 
-pub(crate) const CLUSTER_STATUS: Program = Program::new("vltava cluster status", "Shows whether a cluster is healthy.")
+pub const CLUSTER_STATUS: Program = Program::new("vltava cluster status", "Shows whether a cluster is healthy.")
     .examples(&[
         ("Look once", "vltava cluster status -b localhost:9092"),
         ("Follow a restart", "vltava cluster status -b localhost:9092 --watch"),
@@ -96,7 +96,7 @@ pub(crate) const CLUSTER_STATUS: Program = Program::new("vltava cluster status",
             Exit codes: 0 healthy, 1 it works with less redundancy than configured, 2 some partitions cannot be \
             written, a disk is full, or there is no active controller, 3 no broker answers.");
 
-pub(crate) const WHY: Program = Program::new("vltava why",
+pub const WHY: Program = Program::new("vltava why",
     "Explains a state of the cluster: the cause, the values that show it, and the next step.")
     .examples(&[
         ("A group is behind", "vltava why -b localhost:9092 lag billing"),
@@ -127,7 +127,7 @@ pub(crate) const WHY: Program = Program::new("vltava why",
     .notes("Exit codes: 0 nothing is wrong, 1 there is a cause, or a request fails, 2 the command line is invalid, \
             3 no broker answers.");
 
-pub(crate) const EVENTS: Program = Program::new("vltava events",
+pub const EVENTS: Program = Program::new("vltava events",
     "Tells what has happened: who has changed what, and what the cluster has decided and why.")
     .examples(&[
         ("What happened last night", "vltava events -b localhost:9092 --since 12h"),
@@ -151,7 +151,7 @@ pub(crate) const EVENTS: Program = Program::new("vltava events",
     .notes("The last lines name what may be missing. \
             Exit codes: 0 a broker has answered, 1 none has a history, 2 the command line is invalid.");
 
-pub(crate) const CLIENTS: Program = Program::new("vltava clients",
+pub const CLIENTS: Program = Program::new("vltava clients",
     "Lists the clients of the cluster by what they cost, or the writers and readers of a topic.")
     .examples(&[
         ("Who is loud", "vltava clients -b localhost:9092"),
@@ -169,7 +169,7 @@ pub(crate) const CLIENTS: Program = Program::new("vltava clients",
     .notes("Exit codes: 0 all brokers have answered, 1 a request is refused, 2 the command line is invalid, \
             3 the clients of a broker are missing.");
 
-pub(crate) const TABLES: Program = Program::new("vltava tables",
+pub const TABLES: Program = Program::new("vltava tables",
     "Lists the Iceberg tables of the cluster's topics, with their lag and their problems.")
     .examples(&[
         ("How far the tables are", "vltava tables -b localhost:9092"),
@@ -201,7 +201,7 @@ pub(crate) const TABLES: Program = Program::new("vltava tables",
     .notes("Exit codes: 0 all is well, 1 a table needs attention or a request is refused, 2 the command line is \
             invalid, 3 the writer of a table has not answered.");
 
-pub(crate) const BROKER_API_VERSIONS: Program = Program::new("vltava broker-api-versions",
+pub const BROKER_API_VERSIONS: Program = Program::new("vltava broker-api-versions",
     "Prints the requests and versions that each broker understands.")
     .joptsimple()
     .examples(&[
@@ -213,7 +213,7 @@ pub(crate) const BROKER_API_VERSIONS: Program = Program::new("vltava broker-api-
         CONNECTION,
     ]);
 
-pub(crate) const LOG_DIRS: Program =
+pub const LOG_DIRS: Program =
     Program::new("vltava log-dirs", "Prints the directory and the size of each replica, as JSON.")
         .joptsimple()
         .examples(&[
@@ -241,7 +241,7 @@ pub(crate) const LOG_DIRS: Program =
             ),
         ]);
 
-pub(crate) const CLIENT_METRICS: Program = Program::new("vltava client-metrics",
+pub const CLIENT_METRICS: Program = Program::new("vltava client-metrics",
     "Chooses the metrics that clients push to the brokers.")
     .joptsimple()
     .examples(&[
@@ -268,7 +268,7 @@ pub(crate) const CLIENT_METRICS: Program = Program::new("vltava client-metrics",
         ]),
     ]);
 
-pub(crate) const PROFILES: Program = Program::new(
+pub const PROFILES: Program = Program::new(
     "vltava profiles",
     "Creates, lists, tests and chooses profiles: files with the address of a cluster and a login.",
 )

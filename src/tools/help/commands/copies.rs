@@ -3,7 +3,7 @@
 use super::shared::{CLIENT_FILE_C, SERVER};
 use crate::help::{Program, opt};
 
-pub(crate) const BACKUP: Program = Program::new("vltava backup",
+pub const BACKUP: Program = Program::new("vltava backup",
     "Saves the committed records, settings and offsets of topics, and the cluster's ACLs and quotas.")
     .examples(&[
         ("Save everything", "vltava backup -b localhost:9092 --to backups"),
@@ -33,7 +33,7 @@ pub(crate) const BACKUP: Program = Program::new("vltava backup",
     ])
     .notes("Records that an earlier backup in the same place has are not copied again.");
 
-pub(crate) const RESTORE: Program = Program::new("vltava restore",
+pub const RESTORE: Program = Program::new("vltava restore",
     "Recreates the topics of a backup, with their records, settings and committed offsets.")
     .examples(&[
         ("Everything in the latest backup", "vltava restore -b localhost:9092 --from backups"),
@@ -69,7 +69,7 @@ pub(crate) const RESTORE: Program = Program::new("vltava restore",
     .notes("The topics must not exist. Without --topics the cluster's ACLs and quotas are restored too. 'vltava \
             restore --from-tiered --help' shows how to restore from tiered storage.");
 
-pub(crate) const RESTORE_TIERED: Program = Program::new("vltava restore",
+pub const RESTORE_TIERED: Program = Program::new("vltava restore",
     "Restores topics from the remote segments of tiered storage alone, with their original offsets.")
     .examples(&[
         ("First create the topics", "vltava restore --from-tiered server.properties -b localhost:9092"),
@@ -103,7 +103,7 @@ pub(crate) const RESTORE_TIERED: Program = Program::new("vltava restore",
     ])
     .notes("It changes nothing in the bucket.");
 
-pub(crate) const CLUSTER_MIRRORS: Program = Program::new("vltava cluster-mirrors",
+pub const CLUSTER_MIRRORS: Program = Program::new("vltava cluster-mirrors",
     "Copies topics of another cluster into this one, with the same offsets.")
     .examples(&[
         ("Link to the other cluster",
@@ -180,7 +180,7 @@ pub(crate) const CLUSTER_MIRRORS: Program = Program::new("vltava cluster-mirrors
             Exit codes: 0 done, 1 something is refused or not finished, 2 the command line is invalid, 3 no broker \
             answers.");
 
-pub(crate) const LINK: Program = Program::new("vltava link",
+pub const LINK: Program = Program::new("vltava link",
     "Says what would go wrong if clients switched from a mirror's source to its destination now.")
     .examples(&[
         ("Before a fail-over", "vltava link check -b localhost:9092 --mirror east"),

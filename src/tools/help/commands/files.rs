@@ -2,7 +2,7 @@
 
 use crate::help::{Program, opt};
 
-pub(crate) const DUMP_LOG: Program = Program::new("vltava dump-log",
+pub const DUMP_LOG: Program = Program::new("vltava dump-log",
     "Prints and checks segments, indexes and snapshots. It needs no broker, and writes nothing.")
     .joptsimple()
     .examples(&[
@@ -42,7 +42,7 @@ pub(crate) const DUMP_LOG: Program = Program::new("vltava dump-log",
         ]),
     ]);
 
-pub(crate) const METADATA_SHELL: Program = Program::new("vltava metadata-shell",
+pub const METADATA_SHELL: Program = Program::new("vltava metadata-shell",
     "Browses a snapshot of the cluster's metadata as if it were a tree of files.")
     .examples(&[
         ("The names of all topics",

@@ -60,7 +60,7 @@ const ACTIONS: Section = ("Actions", &[
     opt("--delete", "Remove groups without members, and their offsets.").one_of("action"),
 ]);
 
-pub(crate) const GROUPS: Program = Program::new("vltava groups",
+pub const GROUPS: Program = Program::new("vltava groups",
     "Lists the groups of every type, with their protocols.")
     .joptsimple()
     .examples(&[
@@ -79,7 +79,7 @@ pub(crate) const GROUPS: Program = Program::new("vltava groups",
         ]),
     ]);
 
-pub(crate) const CONSUMER_GROUPS: Program = Program::new("vltava consumer-groups",
+pub const CONSUMER_GROUPS: Program = Program::new("vltava consumer-groups",
     "Shows the lag and the members of consumer groups, and moves or removes their offsets.")
     .joptsimple()
     .examples(&[
@@ -119,7 +119,7 @@ pub(crate) const CONSUMER_GROUPS: Program = Program::new("vltava consumer-groups
         ]),
     ]);
 
-pub(crate) const SHARE_GROUPS: Program = Program::new("vltava share-groups",
+pub const SHARE_GROUPS: Program = Program::new("vltava share-groups",
     "Shows the progress and the members of share groups, and moves or removes their offsets.")
     .joptsimple()
     .examples(&[
@@ -144,7 +144,7 @@ pub(crate) const SHARE_GROUPS: Program = Program::new("vltava share-groups",
         RESET,
     ]);
 
-pub(crate) const STREAMS_APPLICATION_RESET: Program = Program::new("vltava streams-application-reset",
+pub const STREAMS_APPLICATION_RESET: Program = Program::new("vltava streams-application-reset",
     "Rewinds the input of a stopped Kafka Streams application, and deletes its internal topics.")
     .joptsimple()
     .examples(&[
@@ -178,7 +178,7 @@ pub(crate) const STREAMS_APPLICATION_RESET: Program = Program::new("vltava strea
     .notes("Internal topics are found by their names, which begin with the id. Output topics stay.\n\
         Each instance also has state in its state.dir. Remove that before the next start, or the results will be wrong.");
 
-pub(crate) const STREAMS_GROUPS: Program = Program::new("vltava streams-groups",
+pub const STREAMS_GROUPS: Program = Program::new("vltava streams-groups",
     "Shows the groups of Kafka Streams applications, and resets or removes them.")
     .joptsimple()
     .examples(&[

@@ -25,7 +25,7 @@ const OLDER: Section = ("Older names", &[
     opt("--messages N", "Now --num-records.").one_of("count"),
 ]);
 
-pub(crate) const PRODUCER_PERF_TEST: Program = Program::new("vltava producer-perf-test",
+pub const PRODUCER_PERF_TEST: Program = Program::new("vltava producer-perf-test",
     "Writes generated records, and reports throughput and latency.")
     .examples(&[
         ("As fast as possible",
@@ -73,7 +73,7 @@ pub(crate) const PRODUCER_PERF_TEST: Program = Program::new("vltava producer-per
         ]),
     ]);
 
-pub(crate) const CONSUMER_PERF_TEST: Program = Program::new("vltava consumer-perf-test",
+pub const CONSUMER_PERF_TEST: Program = Program::new("vltava consumer-perf-test",
     "Reads records as fast as it can, and reports the rate.")
     .joptsimple()
     .examples(&[
@@ -98,7 +98,7 @@ pub(crate) const CONSUMER_PERF_TEST: Program = Program::new("vltava consumer-per
         OLDER,
     ]);
 
-pub(crate) const SHARE_CONSUMER_PERF_TEST: Program = Program::new("vltava share-consumer-perf-test",
+pub const SHARE_CONSUMER_PERF_TEST: Program = Program::new("vltava share-consumer-perf-test",
     "Reads records through a share group as fast as it can, and reports the rate.")
     .joptsimple()
     .examples(&[
@@ -121,7 +121,7 @@ pub(crate) const SHARE_CONSUMER_PERF_TEST: Program = Program::new("vltava share-
         OLDER,
     ]);
 
-pub(crate) const E2E_LATENCY: Program = Program::new("vltava e2e-latency",
+pub const E2E_LATENCY: Program = Program::new("vltava e2e-latency",
     "Sends one record at a time, and measures how long it takes to reach a consumer.")
     .joptsimple()
     .examples(&[

@@ -15,7 +15,7 @@ const UNSAFE: Opt = opt("--unsafe",
 
 const TRY: Opt = opt("--dry-run", "Let the controller check the change, and store nothing.");
 
-pub(crate) const FEATURES: Program = Program::new("vltava features",
+pub const FEATURES: Program = Program::new("vltava features",
     "Shows and sets the feature levels, which switch on newer protocols and formats in a cluster.")
     .examples(&[
         ("The levels in force", "vltava features --bootstrap-server localhost:9092 describe"),
@@ -80,7 +80,7 @@ const DEPENDENCIES: Program = Program::new("feature-dependencies",
         ("Feature", &[opt("--feature NAME=LEVEL", "The level in question. May be repeated.").required()]),
     ]);
 
-pub(crate) const METADATA_QUORUM: Program = Program::new("vltava metadata-quorum",
+pub const METADATA_QUORUM: Program = Program::new("vltava metadata-quorum",
     "Shows how the metadata log is replicated, and changes which controllers vote.")
     .examples(&[
         ("The active controller and the voters",

@@ -1,22 +1,24 @@
 //! The declarations of all tools, by subject. Each text says in our own words what our code does.
 
-pub(crate) mod cluster;
-pub(crate) mod copies;
+#![expect(missing_docs, reason = "each declaration holds the help of its tool")]
+
+pub mod cluster;
+pub mod copies;
 #[rustfmt::skip]
-pub(crate) mod platform;
-pub(crate) mod files;
-pub(crate) mod groups;
-pub(crate) mod measuring;
-pub(crate) mod metadata;
-pub(crate) mod nodes;
-pub(crate) mod records;
-pub(crate) mod replicas;
-pub(crate) mod schemas;
-pub(crate) mod security;
+pub mod platform;
+pub mod files;
+pub mod groups;
+pub mod measuring;
+pub mod metadata;
+pub mod nodes;
+pub mod records;
+pub mod replicas;
+pub mod schemas;
+pub mod security;
 mod shared;
-pub(crate) mod topics;
-pub(crate) mod transactions;
-pub(crate) mod verifying;
+pub mod topics;
+pub mod transactions;
+pub mod verifying;
 
 use super::Program;
 

@@ -3,7 +3,7 @@
 use super::shared::{CLIENT_FILE_C, OWN_CONNECTION, SERVER};
 use crate::help::{Program, opt};
 
-pub(crate) const ROLL: Program = Program::new("vltava roll", "Restarts the nodes of a cluster one after the other.")
+pub const ROLL: Program = Program::new("vltava roll", "Restarts the nodes of a cluster one after the other.")
     .examples(&[
         ("See the order first", "vltava roll -b localhost:9092 --dry-run"),
         ("Restart all nodes", "vltava roll -b localhost:9092 --restart 'ssh {host} systemctl restart vltava'"),
@@ -29,7 +29,7 @@ pub(crate) const ROLL: Program = Program::new("vltava roll", "Restarts the nodes
             replicas must be in sync. It stops at the first problem, and says how to continue.\n\
             Exit codes: 0 done, 1 stopped early, 2 the command line is invalid, 3 no broker answers.");
 
-pub(crate) const TAKEOVER: Program = Program::new("vltava takeover",
+pub const TAKEOVER: Program = Program::new("vltava takeover",
     "Puts Vltava in the place of Apache Kafka on the nodes of a running cluster, one after the other.")
     .examples(&[
         ("See the order and the obstacles", "vltava takeover -b localhost:9092 --dry-run"),
@@ -79,7 +79,7 @@ pub(crate) const TAKEOVER: Program = Program::new("vltava takeover",
             or to start.\n\
             Exit codes: 0 done, 1 stopped early or an obstacle, 2 the command line is invalid, 3 no broker answers.");
 
-pub(crate) const TAKEOVER_CHECK: Program = Program::new("vltava takeover check",
+pub const TAKEOVER_CHECK: Program = Program::new("vltava takeover check",
     "Says what keeps Vltava from replacing a Kafka node, what will differ, and how long it takes.")
     .examples(&[
         ("Before a takeover", "vltava takeover check /etc/kafka/server.properties"),
@@ -115,7 +115,7 @@ pub(crate) const TAKEOVER_CHECK: Program = Program::new("vltava takeover check",
             Exit codes: 0 no obstacle, 1 obstacles, 2 the command line is invalid, 3 no obstacle, but no broker \
             answers or the node's files cannot be read.");
 
-pub(crate) const KUBERNETES: Program = Program::new("vltava kubernetes",
+pub const KUBERNETES: Program = Program::new("vltava kubernetes",
     "Runs in the pods of the Helm chart, which calls it.")
     .examples(&[
         ("Start the node of a pod", "vltava kubernetes node --pod vltava-0"),

@@ -10,7 +10,7 @@ const STATE: Opt = opt(
     "The topic that notes what the files have made. (default: _vltava_applied)",
 );
 
-pub(crate) const EXPORT: Program = Program::new(
+pub const EXPORT: Program = Program::new(
     "vltava export",
     "Prints a cluster's topics, users, ACLs, quotas, rules and links as YAML, without secrets.",
 )
@@ -21,7 +21,7 @@ pub(crate) const EXPORT: Program = Program::new(
 .options(&[OWN_CONNECTION])
 .notes("Exit codes: 0 all was read, 1 something could not be read, 2 the command line is invalid.");
 
-pub(crate) const PLAN: Program = Program::new("vltava plan",
+pub const PLAN: Program = Program::new("vltava plan",
     "Shows how a cluster differs from files, and what `vltava apply` would change.")
     .examples(&[
         ("Look for drift", "vltava plan -b localhost:9092 cluster.yaml"),
@@ -32,7 +32,7 @@ pub(crate) const PLAN: Program = Program::new("vltava plan",
     .notes("Exit codes: 0 there is no difference, 1 the cluster would refuse a change, 2 a file or the command line \
             is invalid, 3 the cluster does not answer, 4 there are differences.");
 
-pub(crate) const APPLY: Program = Program::new("vltava apply",
+pub const APPLY: Program = Program::new("vltava apply",
     "Changes a cluster until all its brokers show what files declare. It never deletes a topic.")
     .examples(&[
         ("Deploy", "vltava apply -b localhost:9092 cluster.yaml"),
@@ -51,7 +51,7 @@ pub(crate) const APPLY: Program = Program::new("vltava apply",
     .notes("Exit codes: 0 all brokers show the result, 1 a change was refused or needs consent, 2 a file or the \
             command line is invalid, 3 the cluster does not answer, 4 the files ask for more than it can do.");
 
-pub(crate) const TENANTS: Program = Program::new(
+pub const TENANTS: Program = Program::new(
     "vltava tenants",
     "Shows the disk space and the partitions that each tenant uses, beside its limits.",
 )

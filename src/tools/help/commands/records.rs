@@ -24,7 +24,7 @@ const ENDING: Section = ("Ending", &[
     opt("--timeout-ms MS", "End when no record has come for this long."),
 ]);
 
-pub(crate) const CONSOLE_PRODUCER: Program = Program::new("vltava console-producer",
+pub const CONSOLE_PRODUCER: Program = Program::new("vltava console-producer",
     "Sends each line of standard input to a topic as a record.")
     .joptsimple()
     .aliases(&["avro-console-producer", "protobuf-console-producer", "json-schema-console-producer"])
@@ -83,7 +83,7 @@ pub(crate) const CONSOLE_PRODUCER: Program = Program::new("vltava console-produc
             options. They read JSON, and need the reader properties schema.registry.url and value.schema, \
             value.schema.file or value.schema.id.");
 
-pub(crate) const CONSOLE_CONSUMER: Program = Program::new("vltava console-consumer",
+pub const CONSOLE_CONSUMER: Program = Program::new("vltava console-consumer",
     "Prints the records of topics as they arrive.")
     .joptsimple()
     .aliases(&["avro-console-consumer", "protobuf-console-consumer", "json-schema-console-consumer"])
@@ -151,7 +151,7 @@ pub(crate) const CONSOLE_CONSUMER: Program = Program::new("vltava console-consum
             avro-console-consumer, protobuf-console-consumer and json-schema-console-consumer take the same \
             options. They print JSON, by the schemas at the formatter property schema.registry.url.");
 
-pub(crate) const CONSOLE_SHARE_CONSUMER: Program = Program::new("vltava console-share-consumer",
+pub const CONSOLE_SHARE_CONSUMER: Program = Program::new("vltava console-share-consumer",
     "Takes records from a share group, prints them, and acknowledges them.")
     .joptsimple()
     .examples(&[

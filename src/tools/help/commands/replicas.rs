@@ -3,7 +3,7 @@
 use super::shared::{CLIENT_FILE, OWN_CONNECTION, SERVER};
 use crate::help::{Program, opt};
 
-pub(crate) const LEADER_ELECTION: Program = Program::new("vltava leader-election",
+pub const LEADER_ELECTION: Program = Program::new("vltava leader-election",
     "Asks the controller to choose the leaders of partitions anew.")
     .joptsimple()
     .examples(&[
@@ -34,7 +34,7 @@ pub(crate) const LEADER_ELECTION: Program = Program::new("vltava leader-election
         ]),
     ]);
 
-pub(crate) const REASSIGN_PARTITIONS: Program = Program::new("vltava reassign-partitions",
+pub const REASSIGN_PARTITIONS: Program = Program::new("vltava reassign-partitions",
     "Moves replicas between brokers and disks by a plan in a file.")
     .joptsimple()
     .examples(&[
@@ -87,7 +87,7 @@ pub(crate) const REASSIGN_PARTITIONS: Program = Program::new("vltava reassign-pa
     ])
     .notes("'vltava rebalance' plans, moves and waits in one command.");
 
-pub(crate) const REPLICA_VERIFICATION: Program = Program::new("vltava replica-verification",
+pub const REPLICA_VERIFICATION: Program = Program::new("vltava replica-verification",
     "Compares the checksums of all replicas and reports their greatest lag, until Ctrl-C.")
     .joptsimple()
     .examples(&[
@@ -117,7 +117,7 @@ pub(crate) const REPLICA_VERIFICATION: Program = Program::new("vltava replica-ve
         ]),
     ]);
 
-pub(crate) const DRAIN: Program = Program::new("vltava drain",
+pub const DRAIN: Program = Program::new("vltava drain",
     "Prepares a broker to be stopped, and says whether that is safe.")
     .examples(&[
         ("Before maintenance of broker 2", "vltava drain -b localhost:9092 2"),
@@ -146,7 +146,7 @@ pub(crate) const DRAIN: Program = Program::new("vltava drain",
             Exit codes: 0 it is safe to stop the broker, 1 it is not, or replicas cannot leave, or something \
             failed, 2 the command line is invalid, 3 no broker answers.");
 
-pub(crate) const REBALANCE: Program = Program::new("vltava rebalance",
+pub const REBALANCE: Program = Program::new("vltava rebalance",
     "Plans and carries out moves when brokers were added, are to be removed, or have different loads.")
     .examples(&[
         ("Print a plan with its costs", "vltava rebalance -b localhost:9092"),

@@ -3,7 +3,7 @@
 use crate::clients::registry::URL;
 use crate::help::{Program, opt};
 
-pub(crate) const SCHEMAS: Program = Program::new("vltava schemas",
+pub const SCHEMAS: Program = Program::new("vltava schemas",
     "Shows and changes the schemas of a registry: Vltava's, or any other with Confluent's interface.")
     .examples(&[
         ("All subjects", "vltava schemas list"),

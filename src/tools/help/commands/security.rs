@@ -3,7 +3,7 @@
 use super::shared::{CLIENT_FILE, CONTROLLER, JSON, SERVER};
 use crate::help::{Program, opt};
 
-pub(crate) const ACLS: Program = Program::new("vltava acls", "Grants, denies and lists permissions.")
+pub const ACLS: Program = Program::new("vltava acls", "Grants, denies and lists permissions.")
     .joptsimple()
     .examples(&[
         ("Let a user write to a topic",
@@ -65,7 +65,7 @@ pub(crate) const ACLS: Program = Program::new("vltava acls", "Grants, denies and
         ]),
     ]);
 
-pub(crate) const DELEGATION_TOKENS: Program = Program::new("vltava delegation-tokens",
+pub const DELEGATION_TOKENS: Program = Program::new("vltava delegation-tokens",
     "Manages tokens with which a job logs in as a user for a limited time.")
     .joptsimple()
     .examples(&[
@@ -100,7 +100,7 @@ pub(crate) const DELEGATION_TOKENS: Program = Program::new("vltava delegation-to
         ]),
     ]);
 
-pub(crate) const MASTER_KEYS: Program = Program::new("vltava master-keys",
+pub const MASTER_KEYS: Program = Program::new("vltava master-keys",
     "Makes, wraps and checks the master keys for encryption at rest.")
     .examples(&[
         ("A line for the key file", "vltava master-keys new main"),

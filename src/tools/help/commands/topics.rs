@@ -3,7 +3,7 @@
 use super::shared::{ANY_CONNECTION, CONNECTION, JSON, OWN_CONNECTION};
 use crate::help::{Program, opt};
 
-pub(crate) const TOPICS: Program = Program::new("vltava topics",
+pub const TOPICS: Program = Program::new("vltava topics",
     "Manages topics and shows the state of their partitions.")
     .joptsimple()
     .examples(&[
@@ -60,7 +60,7 @@ pub(crate) const TOPICS: Program = Program::new("vltava topics",
         ]),
     ]);
 
-pub(crate) const CONFIGS: Program = Program::new("vltava configs",
+pub const CONFIGS: Program = Program::new("vltava configs",
     "Shows and changes settings, quotas and SCRAM passwords while the cluster runs.")
     .joptsimple()
     .examples(&[
@@ -114,7 +114,7 @@ pub(crate) const CONFIGS: Program = Program::new("vltava configs",
             connection_creation_rate. A user's password is set as SCRAM-SHA-256=[password=SECRET], or with \
             SCRAM-SHA-512.");
 
-pub(crate) const GET_OFFSETS: Program = Program::new("vltava get-offsets",
+pub const GET_OFFSETS: Program = Program::new("vltava get-offsets",
     "Prints TOPIC:PARTITION:OFFSET for the end of each partition, its start, or a time.")
     .joptsimple()
     .examples(&[
@@ -140,7 +140,7 @@ pub(crate) const GET_OFFSETS: Program = Program::new("vltava get-offsets",
         ]),
     ]);
 
-pub(crate) const DELETE_RECORDS: Program = Program::new("vltava delete-records",
+pub const DELETE_RECORDS: Program = Program::new("vltava delete-records",
     "Moves the start of partitions forward, which deletes the records before it.")
     .joptsimple()
     .examples(&[
@@ -159,7 +159,7 @@ pub(crate) const DELETE_RECORDS: Program = Program::new("vltava delete-records",
         ]),
     ]);
 
-pub(crate) const UNDO: Program = Program::new("vltava undo",
+pub const UNDO: Program = Program::new("vltava undo",
     "Lists the destructive acts of the last hours, and takes them back.")
     .examples(&[
         ("List deleted topics, records, offsets and ACLs", "vltava undo -b localhost:9092"),

@@ -8,7 +8,7 @@ const PARTITION: Section = ("Partition", &[
     opt("--partition N", "The number of its partition.").required(),
 ]);
 
-pub(crate) const TRANSACTIONS: Program = Program::new("vltava transactions",
+pub const TRANSACTIONS: Program = Program::new("vltava transactions",
     "Inspects transactions, and ends those that hold up read_committed consumers.")
     .examples(&[
         ("All transactional ids", "vltava transactions --bootstrap-server localhost:9092 list"),

@@ -7,7 +7,7 @@ const LIMIT: Opt = opt("--max-messages N", "End after N records. (default: -1, n
 
 const EACH: Opt = opt("--verbose", "Print an event for each record too.");
 
-pub(crate) const VERIFIABLE_PRODUCER: Program = Program::new("vltava verifiable-producer",
+pub const VERIFIABLE_PRODUCER: Program = Program::new("vltava verifiable-producer",
     "Sends the numbers from 0 up, and prints the fate of each as a line of JSON.")
     .examples(&[
         ("A thousand records",
@@ -32,7 +32,7 @@ pub(crate) const VERIFIABLE_PRODUCER: Program = Program::new("vltava verifiable-
         ("Older names", &[opt("--producer.config FILE", "Now --command-config.")]),
     ]);
 
-pub(crate) const VERIFIABLE_CONSUMER: Program = Program::new("vltava verifiable-consumer",
+pub const VERIFIABLE_CONSUMER: Program = Program::new("vltava verifiable-consumer",
     "Joins a group, and prints each assignment, fetch and commit as a line of JSON.")
     .examples(&[
         ("Read a thousand records",
@@ -66,7 +66,7 @@ pub(crate) const VERIFIABLE_CONSUMER: Program = Program::new("vltava verifiable-
         ("Older names", &[opt("--consumer.config FILE", "Now --command-config.")]),
     ]);
 
-pub(crate) const VERIFIABLE_SHARE_CONSUMER: Program = Program::new("vltava verifiable-share-consumer",
+pub const VERIFIABLE_SHARE_CONSUMER: Program = Program::new("vltava verifiable-share-consumer",
     "Joins a share group, and prints each delivery and acknowledgement as a line of JSON.")
     .examples(&[
         ("Read from the start",
@@ -95,7 +95,7 @@ pub(crate) const VERIFIABLE_SHARE_CONSUMER: Program = Program::new("vltava verif
         ]),
     ]);
 
-pub(crate) const CLIENT_COMPATIBILITY_TEST: Program = Program::new("vltava client-compatibility-test",
+pub const CLIENT_COMPATIBILITY_TEST: Program = Program::new("vltava client-compatibility-test",
     "Tries basic requests, and fails unless a cluster supports exactly the expected ones.")
     .examples(&[
         ("A single node",

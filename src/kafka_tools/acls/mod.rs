@@ -1,0 +1,176 @@
+//! `kafka-acls`: adds, removes and lists access control entries, with Kafka's options, output and exit codes.
+
+mod options;
+mod plan;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::IsTerminal;
+
+use serde_json::json;
+
+use options::{Action, Options};
+use plan::{Entry, Resource};
+use vltava_client::Cluster;
+use vltava_client::admin::acls::{self, Filter};
+use vltava_protocol::text::counted;
+use vltava_tools::help::commands::security::ACLS;
+use vltava_tools::options::{Exception, Stop, Usage};
+use vltava_tools::{say, tool};
+
+const USAGE: Usage = Usage::new(&ACLS);
+
+type Entries = BTreeMap<Resource, BTreeSet<Entry>>;
+
+/// Runs the tool and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    let outcome = options::parse(&USAGE, args).and_then(|options| {
+        act(&options).inspect_err(|stop| {
+            if let (Stop::Throw(thrown), false) = (stop, options.given.has("json")) {
+                vltava_tools::output::say_to_scripts(&format!(
+                    "Error while executing ACL command: {thrown}\n"
+                ));
+            }
+        })
+    });
+    tool::outcome(outcome, &USAGE)
+}
+
+fn act(options: &Options) -> Result<(), Stop> {
+    let plan = match options.action {
+        Action::Add => plan::to_add(&options.given)?,
+        Action::Remove => plan::to_remove(&options.given)?,
+        Action::List => BTreeMap::new(),
+    };
+    let mut cluster = tool::admin_cluster(&options.given, options.server)?;
+    tool::run(async {
+        match options.action {
+            Action::Add => add(&mut cluster, plan).await,
+            Action::Remove => remove(&mut cluster, plan, options.given.has("force")).await,
+            Action::List => list(&mut cluster, options).await,
+        }
+    })
+}
+
+/// Formats ACL entries as the tool prints them, one per line.
+fn shown<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
+    let lines: Vec<String> = entries.into_iter().map(|entry| format!("\t{entry}")).collect();
+    lines.join("\n")
+}
+
+async fn add(cluster: &mut Cluster, plan: Entries) -> Result<(), Stop> {
+    for (resource, mut entries) in plan {
+        for known in describe(cluster, [resource.filter()]).await?.into_values().flatten() {
+            if entries.remove(&known) {
+                say(&format!("Acl (pattern={resource}, entry={known}) already exists.\n"));
+            }
+        }
+        if entries.is_empty() {
+            continue;
+        }
+        say(&format!("Adding ACLs for resource `{resource}`: \n {}\n\n", shown(&entries)));
+        let request = acls::create_request(entries.into_iter().map(|entry| resource.acl(entry)));
+        cluster.call(&request).await.map_err(Exception::from)?;
+    }
+    Ok(())
+}
+
+/// The entries that match any of `filters`, by resource.
+async fn describe(
+    cluster: &mut Cluster,
+    filters: impl IntoIterator<Item = Filter>,
+) -> Result<Entries, Stop> {
+    let mut found = Entries::new();
+    for filter in filters {
+        let acls = acls::describe(cluster, filter).await.map_err(Exception::from)?;
+        for (resource, entry) in acls.into_iter().filter_map(plan::read) {
+            found.entry(resource).or_default().insert(entry);
+        }
+    }
+    Ok(found)
+}
+
+async fn remove(cluster: &mut Cluster, plan: Entries, force: bool) -> Result<(), Stop> {
+    let mut removed = Vec::new();
+    for (resource, entries) in plan {
+        let question = if entries.is_empty() {
+            format!("Delete every ACL that matches `{resource}`? (y/n)\n")
+        } else {
+            let entries = shown(&entries);
+            format!("Delete these ACLs: \n {entries}\n wherever `{resource}` matches? (y/n)\n")
+        };
+        if !force && !confirm(&question)? {
+            continue;
+        }
+        let mut filters: Vec<_> =
+            entries.into_iter().map(|entry| acls::exactly(resource.acl(entry))).collect();
+        if filters.is_empty() {
+            filters.push(resource.filter());
+        }
+        let matching = describe(cluster, filters.clone()).await.ok();
+        acls::delete(cluster, filters).await.map_err(Exception::from)?;
+        if matching.as_ref().is_some_and(Entries::is_empty) && vltava_tools::output::may_remark() {
+            vltava_tools::output::warn(&format!(
+                "No ACL of `{resource}` matches, so none was removed."
+            ));
+        }
+        let told = |(of, all): (Resource, BTreeSet<Entry>)| {
+            format!("{} of `{of}`", counted(all.len(), "ACL"))
+        };
+        removed.extend(matching.into_iter().flatten().map(told));
+    }
+    crate::destroyed::tell(cluster, "Removed", &removed).await;
+    Ok(())
+}
+
+/// Asks the operator to confirm.
+fn confirm(question: &str) -> Result<bool, Stop> {
+    if !std::io::stdin().is_terminal() || !std::io::stdout().is_terminal() {
+        return Err(Stop::Usage("Without a terminal nobody can confirm: add --force.".to_owned()));
+    }
+    say(question);
+    let mut line = String::new();
+    // The end of the input does not count as a confirmation.
+    let _ = std::io::stdin().read_line(&mut line);
+    Ok(line.trim_end_matches(['\r', '\n']).eq_ignore_ascii_case("y"))
+}
+
+async fn list(cluster: &mut Cluster, options: &Options) -> Result<(), Stop> {
+    let filters = plan::resources(&options.given)?;
+    let principals = plan::principals(&options.given, "principal")?;
+    let all = filters.is_empty().then(acls::any);
+    let found = describe(cluster, filters.iter().map(Resource::filter).chain(all)).await?;
+    if options.given.has("json") {
+        let all = found.iter().flat_map(|(of, all)| all.iter().map(move |entry| (of, entry)));
+        let wanted =
+            all.filter(|(_, it)| principals.is_empty() || principals.contains(&it.principal));
+        tool::say_json(wanted.map(|(resource, entry)| {
+            json!({
+                "resource_type": resource.resource_type.name(),
+                "resource_name": resource.name,
+                "pattern_type": resource.pattern_type.name(),
+                "principal": entry.principal,
+                "host": entry.host,
+                "operation": entry.operation.name(),
+                "permission": entry.permission_type.name(),
+            })
+        }));
+        return Ok(());
+    }
+    if principals.is_empty() {
+        print(&found, |_| true);
+    }
+    for principal in &principals {
+        say(&format!("ACLs for principal `{principal}`\n"));
+        print(&found, |entry| entry.principal == *principal);
+    }
+    Ok(())
+}
+
+fn print(found: &Entries, wanted: impl Fn(&Entry) -> bool) {
+    for (resource, entries) in found {
+        let entries: Vec<_> = entries.iter().filter(|entry| wanted(entry)).collect();
+        if !entries.is_empty() {
+            say(&format!("Current ACLs for resource `{resource}`: \n {}\n\n", shown(entries)));
+        }
+    }
+}

@@ -1,0 +1,356 @@
+//! The entries that a command line of `kafka-acls` describes, by resource. Sends no request.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use vltava_client::admin::acls::{self, Filter};
+use vltava_protocol::acl::{Acl, ROLES};
+use vltava_protocol::collect::CollectMap;
+use vltava_protocol::principal::ROLE;
+use vltava_security::presets::{self, Preset};
+use vltava_security::vocabulary::{
+    CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType, WILDCARD,
+};
+use vltava_tools::options::{Exception, Given, Stop};
+
+/// The pattern of a resource, or a filter of patterns.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Resource {
+    pub(super) resource_type: ResourceType,
+    pub(super) name: String,
+    pub(super) pattern_type: PatternType,
+}
+
+impl fmt::Display for Resource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (kind, pattern) = (self.resource_type.name(), self.pattern_type.name());
+        write!(f, "ResourcePattern(resourceType={kind}, name={}, patternType={pattern})", self.name)
+    }
+}
+
+/// An access control entry, without the resource that it applies to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Entry {
+    pub(super) principal: String,
+    pub(super) host: String,
+    pub(super) operation: Operation,
+    pub(super) permission_type: PermissionType,
+}
+
+impl fmt::Display for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "(principal={}, host={}, operation={}, permissionType={})",
+            self.principal,
+            self.host,
+            self.operation.name(),
+            self.permission_type.name()
+        )
+    }
+}
+
+/// The resource and the entry of an ACL; none if one of its numbers is unknown.
+pub(super) fn read(acl: Acl) -> Option<(Resource, Entry)> {
+    let resource = Resource {
+        resource_type: ResourceType::from_code(acl.resource_type)?,
+        name: acl.resource_name,
+        pattern_type: PatternType::from_code(acl.pattern_type)?,
+    };
+    let operation = Operation::from_code(acl.operation)?;
+    let permission_type = PermissionType::from_code(acl.permission_type)?;
+    Some((resource, Entry { principal: acl.principal, host: acl.host, operation, permission_type }))
+}
+
+impl Resource {
+    /// The ACL with this resource and `entry`.
+    pub(super) fn acl(&self, entry: Entry) -> Acl {
+        let (operation, permission) = (entry.operation.code(), entry.permission_type.code());
+        let codes = [self.resource_type.code(), self.pattern_type.code(), operation, permission];
+        Acl::new(codes, [self.name.clone(), entry.principal, entry.host])
+    }
+
+    /// The filter for all entries of this resource.
+    pub(super) fn filter(&self) -> Filter {
+        Filter {
+            resource_type_filter: self.resource_type.code(),
+            resource_name_filter: Some(self.name.clone()),
+            pattern_type_filter: self.pattern_type.code(),
+            ..acls::any()
+        }
+    }
+}
+
+/// The entries to add.
+pub(super) fn to_add(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Entry>>, Stop> {
+    let pattern_type = pattern_type(given)?;
+    if matches!(pattern_type, PatternType::Any | PatternType::Match) {
+        return Err(Stop::Usage(format!(
+            "--add takes the pattern types literal and prefixed, not '{}'.",
+            pattern_type.name()
+        )));
+    }
+    let plan = to_remove(given)?;
+    if plan.values().any(BTreeSet::is_empty) {
+        return Err(Stop::Usage("--add needs --allow-principal or --deny-principal.".to_owned()));
+    }
+    Ok(plan)
+}
+
+/// The entries to remove: all entries of a resource if none is named.
+pub(super) fn to_remove(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Entry>>, Stop> {
+    use Operation::{Create, Describe, IdempotentWrite, Read, Write};
+    let mut plan: BTreeMap<Resource, BTreeSet<Entry>> = BTreeMap::new();
+    let (producer, consumer) = (given.has("producer"), given.has("consumer"));
+    let resources = resources(given)?;
+    if let Some(name) = given.value("preset")? {
+        return of_preset(given, presets::find(name).map_err(Stop::Usage)?, resources);
+    }
+    if given.has("role") {
+        return of_roles(given, resources);
+    }
+    if resources.is_empty() {
+        return Err(Stop::Usage(
+            "Name a resource, such as --topic NAME, --group NAME or --cluster.".to_owned(),
+        ));
+    }
+    let mut say = |kind: ResourceType, operations: &[Operation]| -> Result<(), Stop> {
+        let named = entries(given, &operations.iter().copied().map(Some).collect::<Vec<_>>())?;
+        for resource in resources.iter().filter(|one| one.resource_type == kind) {
+            plan.entry(resource.clone()).or_default().extend(named.iter().cloned());
+        }
+        Ok(())
+    };
+    if producer {
+        say(ResourceType::Topic, &[Write, Describe, Create])?;
+        say(ResourceType::TransactionalId, &[Write, Describe])?;
+    }
+    if consumer {
+        say(ResourceType::Topic, &[Read, Describe])?;
+        say(ResourceType::Group, &[Read])?;
+    }
+    if producer && given.has("idempotent") {
+        let cluster = entries(given, &[Some(IdempotentWrite)])?;
+        plan.entry(cluster_resource()).or_default().extend(cluster);
+    }
+    if !producer && !consumer {
+        let named = given.values("operation");
+        let named: Vec<&str> = if named.is_empty() { vec!["All"] } else { named };
+        let operations: Vec<_> = named.iter().map(|name| operation(name)).collect();
+        check_operations(&resources, &operations)?;
+        let entries = entries(given, &operations)?;
+        plan = resources.into_iter().map(|resource| (resource, entries.clone())).collect_map();
+    }
+    Ok(plan)
+}
+
+/// The entries of `--preset`.
+fn of_preset(
+    given: &Given,
+    preset: &Preset,
+    mut resources: BTreeSet<Resource>,
+) -> Result<BTreeMap<Resource, BTreeSet<Entry>>, Stop> {
+    let name = preset.name;
+    if preset.is_for_all {
+        if resources.iter().any(|one| one.resource_type != ResourceType::Cluster) {
+            return Err(Stop::Usage(format!("{name} is for the whole cluster: name no resource.")));
+        }
+        resources.extend(preset.grants.iter().map(|&(resource_type, _)| match resource_type {
+            ResourceType::Cluster => cluster_resource(),
+            _ => Resource { resource_type, name: WILDCARD.to_owned(), ..cluster_resource() },
+        }));
+    } else if resources.is_empty() {
+        return Err(Stop::Usage(format!(
+            "{name} needs a --topic, a --group or a --transactional-id."
+        )));
+    }
+    let mut plan = BTreeMap::new();
+    for resource in resources {
+        let kind = resource.resource_type;
+        let Some((_, operations)) = preset.grants.iter().find(|(one, _)| *one == kind) else {
+            return Err(Stop::Usage(format!("{name} allows nothing on a {}.", kind.spelled())));
+        };
+        let operations: Vec<_> = operations.iter().copied().map(Some).collect();
+        plan.insert(resource, entries(given, &operations)?);
+    }
+    Ok(plan)
+}
+
+/// The entries of `--role`, which give roles to users and groups, or withhold them.
+fn of_roles(
+    given: &Given,
+    resources: BTreeSet<Resource>,
+) -> Result<BTreeMap<Resource, BTreeSet<Entry>>, Stop> {
+    let members = entries(given, &[Some(Operation::Read)])?;
+    if given.has("add") && members.iter().any(|one| one.principal.starts_with(ROLE)) {
+        return Err(Stop::Usage("A role cannot have a role: name users or groups.".to_owned()));
+    }
+    if resources.iter().any(|one| one.name == ROLES) {
+        return Err(Stop::Usage("--role needs a name.".to_owned()));
+    }
+    Ok(resources.into_iter().map(|resource| (resource, members.clone())).collect_map())
+}
+
+/// The operation with this name on command lines, in any case.
+fn operation(name: &str) -> Option<Operation> {
+    let name = name.trim();
+    Operation::ALL.iter().copied().find(|one| one.spelled().eq_ignore_ascii_case(name))
+}
+
+fn check_operations(
+    resources: &BTreeSet<Resource>,
+    operations: &[Option<Operation>],
+) -> Result<(), Stop> {
+    for resource in resources {
+        let mut supported = resource.resource_type.operations().to_vec();
+        supported.push(Operation::All);
+        let fits = |one: &Option<Operation>| one.is_some_and(|one| supported.contains(&one));
+        if operations.iter().all(fits) {
+            continue;
+        }
+        let mut names: Vec<_> = supported.iter().map(|one| one.name()).collect();
+        names.sort_unstable();
+        return Err(Stop::Usage(format!(
+            "ResourceType {} only supports operations [{}]",
+            resource.resource_type.name(),
+            names.join(", ")
+        )));
+    }
+    Ok(())
+}
+
+/// An entry for every combination of principal, host and operation.
+fn entries(given: &Given, operations: &[Option<Operation>]) -> Result<BTreeSet<Entry>, Exception> {
+    let mut entries = BTreeSet::new();
+    for (permission_type, principal, host) in [
+        (PermissionType::Allow, "allow-principal", "allow-host"),
+        (PermissionType::Deny, "deny-principal", "deny-host"),
+    ] {
+        let mut hosts = given.values(host);
+        if hosts.is_empty() {
+            hosts.push(WILDCARD);
+        }
+        for principal in principals(given, principal)? {
+            for (&operation, host) in operations
+                .iter()
+                .flatten()
+                .flat_map(|one| hosts.iter().map(move |host| (one, host)))
+            {
+                let (principal, host) = (principal.clone(), host.trim().to_owned());
+                entries.insert(Entry { principal, host, operation, permission_type });
+            }
+        }
+    }
+    Ok(entries)
+}
+
+/// The principals given by an option.
+pub(super) fn principals(given: &Given, option: &str) -> Result<BTreeSet<String>, Exception> {
+    let parse = |text: &str| {
+        let text = text.trim();
+        if text.contains(':') {
+            return Ok(text.to_owned());
+        }
+        Err(Exception::plain(format!("{text} is not a principal such as User:alice")))
+    };
+    given.values(option).into_iter().map(parse).collect()
+}
+
+/// The kind of pattern given by `--resource-pattern-type`.
+fn pattern_type(given: &Given) -> Result<PatternType, Exception> {
+    let Some(text) = given.value("resource-pattern-type")? else {
+        return Ok(PatternType::Literal);
+    };
+    let wrong =
+        || format!("--resource-pattern-type takes any, match, literal or prefixed, not '{text}'.");
+    PatternType::from_name(text).ok_or_else(|| Exception::plain(wrong()))
+}
+
+fn cluster_resource() -> Resource {
+    Resource {
+        resource_type: ResourceType::Cluster,
+        name: CLUSTER_NAME.to_owned(),
+        pattern_type: PatternType::Literal,
+    }
+}
+
+/// The resources given by the options.
+pub(super) fn resources(given: &Given) -> Result<BTreeSet<Resource>, Exception> {
+    let pattern_type = pattern_type(given)?;
+    let mut resources = BTreeSet::new();
+    for (option, resource_type) in [
+        ("topic", ResourceType::Topic),
+        ("group", ResourceType::Group),
+        ("transactional-id", ResourceType::TransactionalId),
+        ("delegation-token", ResourceType::DelegationToken),
+        ("user-principal", ResourceType::User),
+    ] {
+        for name in given.values(option) {
+            let name = if option == "transactional-id" { name } else { name.trim() };
+            resources.insert(Resource { resource_type, name: name.to_owned(), pattern_type });
+        }
+    }
+    for role in given.values("role").into_iter().map(str::trim) {
+        let name = format!("{ROLES}{}", role.strip_prefix(ROLE).unwrap_or(role));
+        resources.insert(Resource { resource_type: ResourceType::Topic, name, pattern_type });
+    }
+    if pattern_type == PatternType::Literal && (given.has("cluster") || given.has("idempotent")) {
+        resources.insert(cluster_resource());
+    }
+    Ok(resources)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn plan(line: &str) -> Result<String, Stop> {
+        let args = crate::testing::words(&format!("-b x {line}"));
+        let given = super::super::USAGE.parse(&args)?;
+        let told = |(resource, entries): (Resource, BTreeSet<Entry>)| {
+            let entries: Vec<_> = entries.iter().map(|one| one.operation.spelled()).collect();
+            format!("{}: {}", resource.name, entries.join(" "))
+        };
+        Ok(to_add(&given)?.into_iter().map(told).collect::<Vec<_>>().join("; "))
+    }
+
+    fn says(line: &str) -> String {
+        match plan(line) {
+            Ok(plan) => plan,
+            Err(Stop::Usage(why)) => why,
+            Err(other) => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn roles_are_made_of_operations() {
+        assert_eq!(
+            says("--producer --consumer --idempotent --topic t --group g --allow-principal User:a"),
+            "t: Read Write Create Describe; g: Read; kafka-cluster: IdempotentWrite"
+        );
+        assert_eq!(
+            says("--topic t --deny-principal User:a --deny-host a --deny-host b"),
+            "t: All All"
+        );
+    }
+
+    #[test]
+    fn incomplete_or_contradictory_options_are_refused() {
+        for (line, says_so) in [
+            ("--topic t", "--add needs --allow-principal"),
+            ("--allow-principal User:a", "Name a resource"),
+            (
+                "--allow-principal User:a --group g --operation Write",
+                "ResourceType GROUP only supports operations [ALL, ALTER_CONFIGS, DELETE, DESCRIBE, DESCRIBE_CONFIGS, READ]",
+            ),
+            (
+                "--topic t --allow-principal User:a --resource-pattern-type any",
+                "--add takes the pattern types literal and prefixed, not 'ANY'.",
+            ),
+        ] {
+            assert!(says(line).starts_with(says_so), "{line}: {}", says(line));
+        }
+        assert!(matches!(plan("--topic t --allow-principal a"), Err(Stop::Throw(_))));
+        assert!(matches!(plan("--topic t --resource-pattern-type x"), Err(Stop::Throw(_))));
+    }
+}

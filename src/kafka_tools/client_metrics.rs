@@ -1,0 +1,122 @@
+//! `kafka-client-metrics`: manages subscriptions to clients' metrics (KIP-714), with Kafka's options, output and exit
+//! codes.
+
+use vltava_client::Cluster;
+use vltava_client::admin::settings::{self, CLIENT_METRICS, Scope, Setting};
+use vltava_protocol::java;
+use vltava_protocol::types::Uuid;
+use vltava_protocol::wire::messages::incremental_alter_configs::AlterableConfig;
+use vltava_tools::help::commands;
+use vltava_tools::options::{Exception, Given, Stop, Usage};
+use vltava_tools::{say, tool};
+
+const USAGE: Usage = Usage::new(&commands::cluster::CLIENT_METRICS);
+/// Each command-line option with the subscription setting that it sets, in the order of Java's hash map.
+const SETTINGS: [(&str, &str); 3] =
+    [("interval", "interval.ms"), ("match", "match"), ("metrics", "metrics")];
+
+/// Runs the tool and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    let given = match options(args) {
+        Ok(given) => given,
+        Err(stop) => return tool::stopped(stop, &USAGE),
+    };
+    let work = async {
+        let mut cluster = tool::admin_cluster(&given, "bootstrap-server")?;
+        match () {
+            () if given.has("alter") => alter(&mut cluster, &given).await,
+            () if given.has("describe") => describe(&mut cluster, &given).await,
+            () if given.has("delete") => delete(&mut cluster, &given).await,
+            () => list(&mut cluster).await,
+        }
+    };
+    let done = tool::run(work).inspect_err(|thrown| thrown.copy_for_kafka("client metrics"));
+    done.map_or_else(|thrown| thrown.report(), |()| 0)
+}
+
+fn options(args: &[String]) -> Result<Given, Stop> {
+    let given = USAGE.parse_some(args)?;
+    given.action(
+        &["alter", "delete", "describe", "list"],
+        "--alter, --delete, --describe or --list.",
+    )?;
+    let wrong = |why: &str| Err(Stop::Throw(Exception::plain(why)));
+    let others = ["generate-name", "interval", "match", "metrics"];
+    given.exclude("delete", &others)?;
+    given.exclude("describe", &others)?;
+    given.exclude("list", &["name", "generate-name", "interval", "match", "metrics"])?;
+    if given.has("alter") && given.has("name") == given.has("generate-name") {
+        return wrong("--alter needs either --name or --generate-name.");
+    }
+    if given.has("delete") && !given.has("name") {
+        return wrong("--delete needs --name.");
+    }
+    Ok(given)
+}
+
+async fn alter(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
+    let name = match given.value("name")? {
+        Some(name) => name.to_owned(),
+        None => Uuid::random().to_string(),
+    };
+    let mut configs = Vec::new();
+    for (option, setting) in SETTINGS {
+        if given.has(option) {
+            let values = given.values(option).into_iter();
+            let values: Vec<_> = values.flat_map(|list| java::tokens(list, ',')).collect();
+            configs.push(change(setting, &values.join(",")));
+        }
+    }
+    settings::alter(cluster, settings::change_by(CLIENT_METRICS, &name, configs)).await?;
+    say(&format!("Altered client metrics config for {name}.\n"));
+    Ok(())
+}
+
+/// Builds the config operation that sets `name` to `value`, or deletes the setting if `value` is empty.
+fn change(name: &str, value: &str) -> AlterableConfig {
+    settings::operation(name, Some(value.to_owned()), value.is_empty())
+}
+
+async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
+    let name = given.value("name")?.unwrap_or_default().to_owned();
+    let known = settings_of(cluster, &name).await?;
+    let configs = known.iter().map(|config| change(&config.name, ""));
+    settings::alter(cluster, settings::change_by(CLIENT_METRICS, &name, configs)).await?;
+    say(&format!("Deleted client metrics config for {name}.\n"));
+    Ok(())
+}
+
+async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
+    let known = settings::resources(cluster, CLIENT_METRICS).await?;
+    let wanted = match given.value("name")? {
+        Some(name) if !known.iter().any(|known| known == name) => {
+            say(&format!(
+                "The client metric resource {name} doesn't exist and doesn't have dynamic config.\n"
+            ));
+            return Ok(());
+        }
+        Some(name) => vec![name.to_owned()],
+        None => known,
+    };
+    for name in wanted {
+        let mut text = format!("Client metrics configs for {name} are:\n");
+        for config in settings_of(cluster, &name).await? {
+            let value = config.value.unwrap_or_else(|| "null".to_owned());
+            text.push_str(&format!("  {}={value}\n", config.name));
+        }
+        say(&text);
+    }
+    Ok(())
+}
+
+async fn list(cluster: &mut Cluster) -> Result<(), Exception> {
+    let names = settings::resources(cluster, CLIENT_METRICS).await?;
+    say(&format!("{}\n", names.join("\n")));
+    Ok(())
+}
+
+async fn settings_of(cluster: &mut Cluster, name: &str) -> Result<Vec<Setting>, Exception> {
+    let mut configs = settings::describe(cluster, CLIENT_METRICS, name, Scope::All).await?;
+    configs.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(configs)
+}

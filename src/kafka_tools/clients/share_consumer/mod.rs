@@ -1,0 +1,466 @@
+//! A share consumer for the tools (KIP-932). It joins a share group, fetches from the leaders of its partitions, and
+//! acknowledges records one by one.
+//!
+//! One task drives it. `member` keeps the membership, `session` knows what each node has been told, and `acquired` has
+//! the records. Acknowledgements go out with the next fetch, or with [`ShareConsumer::commit`].
+//!
+//! Requests are not retried in place: the next poll iteration does that. Records whose acknowledgements are lost are
+//! delivered again.
+
+mod acquired;
+mod member;
+mod session;
+pub(crate) mod settings;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::{Duration, Instant};
+
+use tokio::task::JoinSet;
+
+pub(crate) use acquired::Acquired;
+use member::Member;
+pub(crate) use session::{AcknowledgeType, Range};
+use session::{Sent, Session};
+use settings::Settings;
+use vltava_client::consumer::{CLOSE_WAIT, Chunk, RETRY, is_fenced, is_transient};
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::collect::CollectMap;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, Offset, PartitionId, TopicIdPartition, TopicPartition};
+use vltava_protocol::wire::messages::share_acknowledge::ShareAcknowledgeRequest;
+use vltava_protocol::wire::messages::share_fetch::{
+    PartitionData, ShareFetchRequest, ShareFetchResponse,
+};
+use vltava_tools::options::Exception;
+
+/// How soon metadata is requested again while a partition has no leader.
+const INCOMPLETE_REFRESH: Duration = Duration::from_millis(500);
+
+/// The response of a node to the acknowledgements of a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Outcome {
+    pub(crate) place: TopicPartition,
+    pub(crate) ranges: Vec<Range>,
+    pub(crate) error: Option<String>,
+}
+
+/// The response to a fetch, with the node that sent it.
+type Fetched = (NodeId, Result<ShareFetchResponse, ClientError>);
+
+/// A member of a share group that reads one topic.
+pub(crate) struct ShareConsumer {
+    settings: Settings,
+    cluster: Cluster,
+    member: Member,
+    sessions: BTreeMap<NodeId, Session>,
+    fetches: JoinSet<Fetched>,
+    /// The nodes with a fetch in flight, and the acknowledgements that it carries.
+    fetching: BTreeMap<NodeId, Sent>,
+    buffer: Vec<Acquired>,
+    /// Records that wait for their lock to be renewed. They are then handed out again.
+    renewing: Vec<Acquired>,
+    outcomes: VecDeque<Outcome>,
+    /// The time of the next metadata request.
+    next_refresh: Instant,
+}
+
+impl ShareConsumer {
+    pub(crate) fn new(settings: Settings) -> Self {
+        let connection = settings.config.connection(&settings.client_id);
+        Self {
+            // No retries in the client: the next iteration of the poll loop tries again.
+            cluster: settings.config.cluster(connection, Duration::ZERO),
+            member: Member::new(&settings),
+            settings,
+            sessions: BTreeMap::new(),
+            fetches: JoinSet::new(),
+            fetching: BTreeMap::new(),
+            buffer: Vec::new(),
+            renewing: Vec::new(),
+            outcomes: VecDeque::new(),
+            next_refresh: Instant::now(),
+        }
+    }
+
+    /// The next outcome of acknowledgements, the oldest first.
+    pub(crate) fn outcome(&mut self) -> Option<Outcome> {
+        self.outcomes.pop_front()
+    }
+
+    /// Waits until `end` for the next records; none on timeout or when there are outcomes to take.
+    pub(crate) async fn poll(&mut self, end: Option<Instant>) -> Result<Vec<Acquired>, Exception> {
+        loop {
+            if !self.buffer.is_empty() {
+                return Ok(std::mem::take(&mut self.buffer));
+            }
+            if !self.outcomes.is_empty() || end.is_some_and(|end| Instant::now() >= end) {
+                return Ok(Vec::new());
+            }
+            self.refresh_if_due().await?;
+            match self.round(end).await {
+                Err(error) if may_pass(&error) => {
+                    tracing::debug!(%error, "a round of share fetches failed; retrying");
+                    let pause = Instant::now() + RETRY;
+                    tokio::time::sleep_until(end.map_or(pause, |end| end.min(pause)).into()).await;
+                    self.next_refresh = Instant::now();
+                }
+                other => other?,
+            }
+        }
+    }
+
+    /// Acknowledges a record of `acquired`.
+    pub(crate) fn acknowledge(
+        &mut self,
+        acquired: &Acquired,
+        offset: Offset,
+        kind: AcknowledgeType,
+    ) {
+        if kind == AcknowledgeType::Renew {
+            self.renewing.extend(acquired.only(offset));
+        }
+        self.answer_for(acquired, Range { first: offset, last: offset, kind });
+    }
+
+    fn answer_for(&mut self, acquired: &Acquired, range: Range) {
+        let session = self.sessions.entry(acquired.node).or_default();
+        if session.is_open() {
+            session.acknowledge(acquired.id, range);
+        } else {
+            let sent = Sent::from([(acquired.id, vec![range])]);
+            self.tell(sent, Some(ErrorCode::ShareSessionNotFound.message()));
+        }
+    }
+
+    /// Sends the pending acknowledgements, and collects their outcomes.
+    pub(crate) async fn commit(&mut self) -> Result<(), Exception> {
+        let waiting = self.sessions.iter().filter(|(_, session)| session.is_waiting());
+        for node in waiting.map(|(node, _)| *node).collect::<Vec<_>>() {
+            match self.send_acknowledgements(node, false).await {
+                Err(error) if !may_pass(&error) => return Err(error.into()),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for `work` on records. However long that takes, heartbeats are sent.
+    pub(crate) async fn run_while_heartbeating<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(work);
+        loop {
+            tokio::select! {
+                biased;
+                done = &mut work => return done,
+                () = tokio::time::sleep_until(self.member.next_heartbeat().into()) => {}
+            }
+            if self.member.heartbeat(&mut self.cluster).await.is_err() {
+                // Ignore the heartbeat's error here: the next poll gets it again and returns it.
+                return work.await;
+            }
+        }
+    }
+
+    /// Sends the pending acknowledgements and ends the sessions, then leaves the group. Each of the two steps times out
+    /// after [`CLOSE_WAIT`].
+    pub(crate) async fn close(&mut self) {
+        if tokio::time::timeout(CLOSE_WAIT, self.end_sessions()).await.is_err() {
+            tracing::warn!("timed out waiting for brokers to confirm the last acknowledgements");
+        }
+        if tokio::time::timeout(CLOSE_WAIT, self.member.leave(&mut self.cluster)).await.is_err() {
+            tracing::warn!("timed out leaving the share group");
+        }
+        self.fetches.abort_all();
+    }
+
+    /// Ends each session as soon as its node has answered the fetch: a hanging node must not delay the acknowledgements
+    /// to the others.
+    async fn end_sessions(&mut self) {
+        loop {
+            let mut nodes = self.sessions.keys().copied();
+            let outcome = match nodes.find(|node| !self.fetching.contains_key(node)) {
+                Some(node) => {
+                    let ended = self.send_acknowledgements(node, true).await;
+                    self.sessions.remove(&node);
+                    ended
+                }
+                None => match self.fetches.join_next().await {
+                    Some(Ok((node, answer))) => self.receive(node, answer),
+                    Some(Err(_)) => Ok(()),
+                    None => return,
+                },
+            };
+            if let Err(error) = outcome {
+                tracing::debug!(%error, "cannot close a share session");
+            }
+        }
+    }
+
+    /// Waits until a fetch is answered or something else is due.
+    async fn round(&mut self, end: Option<Instant>) -> Result<(), ClientError> {
+        self.member.heartbeat(&mut self.cluster).await?;
+        self.start_fetches().await?;
+        let wake = self.member.next_heartbeat().min(self.next_refresh);
+        let wake = end.map_or(wake, |end| end.min(wake));
+        tokio::select! {
+            Some(fetched) = self.fetches.join_next() => match fetched {
+                Ok((node, answer)) => self.receive(node, answer),
+                Err(error) => Err(ClientError::Protocol(error.to_string())),
+            },
+            () = tokio::time::sleep_until(wake.into()) => Ok(()),
+        }
+    }
+
+    /// Asks for new metadata if that is due.
+    async fn refresh_if_due(&mut self) -> Result<(), Exception> {
+        if Instant::now() < self.next_refresh {
+            return Ok(());
+        }
+        let config = &self.settings.config;
+        let may_create = config.allow_auto_create_topics();
+        self.next_refresh = Instant::now() + config.metadata_max_age();
+        let topics = [self.settings.topic.clone()];
+        let answer = match self.cluster.metadata(Some(&topics), may_create).await {
+            Err(error) if is_transient(&error) => {
+                self.next_refresh = Instant::now() + RETRY;
+                return Ok(());
+            }
+            other => other?,
+        };
+        for topic in answer.topics {
+            match ErrorCode::from_code(topic.error_code) {
+                Some(ErrorCode::InvalidTopicException) => {
+                    return Err(Exception::invalid_topic(&self.settings.topic));
+                }
+                Some(code) if code.is_error() && !code.is_retriable() => {
+                    return Err(ClientError::Api(code.into()).into());
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn leader(&self, place: &TopicIdPartition) -> Option<NodeId> {
+        let topic = &self.settings.topic;
+        let is_known = self.cluster.topic_id(topic) == Some(place.topic_id);
+        self.cluster.leader(topic, place.partition).filter(|_| is_known)
+    }
+
+    /// Fetches from every leader without a fetch in flight, and removes the partitions from the sessions of former
+    /// leaders.
+    async fn start_fetches(&mut self) -> Result<(), ClientError> {
+        let mut wanted: BTreeMap<NodeId, BTreeSet<TopicIdPartition>> =
+            self.sessions.keys().map(|node| (*node, BTreeSet::new())).collect_map();
+        for place in self.member.assigned() {
+            match self.leader(place) {
+                Some(leader) => drop(wanted.entry(leader).or_default().insert(*place)),
+                None => {
+                    self.next_refresh = self.next_refresh.min(Instant::now() + INCOMPLETE_REFRESH)
+                }
+            }
+        }
+        for (node, places) in wanted {
+            let is_idle = self.sessions.get(&node).is_none_or(Session::is_idle);
+            if self.fetching.contains_key(&node) || places.is_empty() && is_idle {
+                continue;
+            }
+            match self.start_fetch(node, &places).await {
+                // Skip an unreachable node, so that it does not delay records from other nodes.
+                Err(error) if may_pass(&error) => {
+                    tracing::debug!(%error, node, "cannot start a share fetch; skipping the node in this round");
+                    places.iter().for_each(|place| self.forget_leader(place.partition));
+                }
+                other => other?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn start_fetch(
+        &mut self,
+        node: NodeId,
+        places: &BTreeSet<TopicIdPartition>,
+    ) -> Result<(), ClientError> {
+        let connection = self.cluster.node(node).await;
+        let connection = connection.inspect_err(|error| self.fail(node, Sent::new(), error))?;
+        let version = connection.version_of::<ShareFetchRequest>()?;
+        let session = self.sessions.entry(node).or_default();
+        let (request, sent) = session.fetch(places, &self.member.id, &self.settings);
+        let answer = match connection.start(&request, version) {
+            Ok(answer) => answer,
+            Err(error) => {
+                self.fail(node, sent, &error);
+                return Err(error);
+            }
+        };
+        self.fetching.insert(node, sent);
+        self.fetches.spawn(async move {
+            // Dropping the connection would end the fetch.
+            let _connection = connection;
+            (node, answer.wait().await)
+        });
+        Ok(())
+    }
+
+    /// Forgets the leader of a partition, so that it is soon looked up again.
+    fn forget_leader(&mut self, partition: PartitionId) {
+        self.cluster.forget_leader(&TopicPartition::new(self.settings.topic.clone(), partition));
+        self.next_refresh = self.next_refresh.min(Instant::now() + RETRY);
+    }
+
+    fn receive(
+        &mut self,
+        node: NodeId,
+        answer: Result<ShareFetchResponse, ClientError>,
+    ) -> Result<(), ClientError> {
+        let sent = self.fetching.remove(&node).unwrap_or_default();
+        let answer = answer.inspect_err(|error| self.fail(node, sent.clone(), error))?;
+        let mut sent = self.settle(node, answer.error_code, answer.error_message, sent)?;
+        for topic in answer.responses {
+            for partition in topic.partitions {
+                let (topic_id, index) = (topic.topic_id, partition.partition_index);
+                let place = TopicIdPartition { topic_id, partition: index };
+                let message = partition.acknowledge_error_message.clone();
+                self.tell_of(&mut sent, place, partition.acknowledge_error_code, message);
+                self.buffer_partition(node, place, partition)?;
+            }
+        }
+        self.tell(sent, None);
+        Ok(())
+    }
+
+    fn buffer_partition(
+        &mut self,
+        node: NodeId,
+        id: TopicIdPartition,
+        partition: PartitionData,
+    ) -> Result<(), ClientError> {
+        let place = TopicPartition::new(self.settings.topic.clone(), id.partition);
+        match ClientError::check(partition.error_code, partition.error_message) {
+            Err(error) if is_transient(&error) => {
+                tracing::debug!(%error, "a share fetch failed for a partition; skipping it in this round");
+                self.forget_leader(id.partition);
+                return Ok(());
+            }
+            other => other?,
+        }
+        let mut ranges = partition.acquired_records;
+        ranges.sort_by_key(|range| range.first_offset);
+        let Some(first) = ranges.first().map(|range| range.first_offset) else { return Ok(()) };
+        let chunk = Chunk::new(place.clone(), first, partition.records);
+        let acquired = Acquired { place, id, node, chunk, ranges };
+        for (first, last) in acquired.gaps()? {
+            self.answer_for(&acquired, Range { first, last, kind: AcknowledgeType::Gap });
+        }
+        self.buffer.push(acquired);
+        Ok(())
+    }
+
+    /// Sends a node its pending acknowledgements, after the fetch that is in flight.
+    async fn send_acknowledgements(&mut self, node: NodeId, ends: bool) -> Result<(), ClientError> {
+        while self.fetching.contains_key(&node)
+            && let Some(fetched) = self.fetches.join_next().await
+        {
+            let Ok((other, answer)) = fetched else { continue };
+            match self.receive(other, answer) {
+                // Another node's error does not affect these acknowledgements, and after an error of this node none are
+                // left.
+                Err(error) if may_pass(&error) => tracing::debug!(%error, "a share fetch failed"),
+                received => received?,
+            }
+        }
+        if !self.sessions.get(&node).is_some_and(Session::is_open) {
+            return Ok(());
+        }
+        let connection = self.cluster.node(node).await;
+        let connection = connection.inspect_err(|error| self.fail(node, Sent::new(), error))?;
+        let version = connection.version_of::<ShareAcknowledgeRequest>()?;
+        let session = self.sessions.entry(node).or_default();
+        let (request, sent) = session.acknowledgements(&self.member.id, &self.settings.group, ends);
+        let answer = connection.send(&request, version).await;
+        let answer = answer.inspect_err(|error| self.fail(node, sent.clone(), error))?;
+        let mut sent = self.settle(node, answer.error_code, answer.error_message, sent)?;
+        for topic in answer.responses {
+            for partition in topic.partitions {
+                let (topic_id, index) = (topic.topic_id, partition.partition_index);
+                let place = TopicIdPartition { topic_id, partition: index };
+                self.tell_of(&mut sent, place, partition.error_code, partition.error_message);
+            }
+        }
+        self.tell(sent, None);
+        Ok(())
+    }
+
+    /// Handles the top-level error code of a response. Without an error, returns the acknowledgements `sent`.
+    fn settle(
+        &mut self,
+        node: NodeId,
+        code: i16,
+        message: Option<String>,
+        sent: Sent,
+    ) -> Result<Sent, ClientError> {
+        let error = ClientError::check(code, message).err();
+        let code = error.as_ref().and_then(ClientError::code).unwrap_or(ErrorCode::None);
+        self.sessions.entry(node).or_default().answered(code);
+        let Some(error) = error else { return Ok(sent) };
+        if is_fenced(&error) {
+            self.member.hurry();
+        }
+        self.tell(sent, Some(&error.to_string()));
+        Err(error)
+    }
+
+    /// Forgets the session with a node that has not answered.
+    fn fail(&mut self, node: NodeId, mut sent: Sent, error: &ClientError) {
+        if let Some(mut session) = self.sessions.remove(&node) {
+            for (place, ranges) in session.take() {
+                sent.entry(place).or_default().extend(ranges);
+            }
+        }
+        self.tell(sent, Some(&error.to_string()));
+    }
+
+    /// Records the outcome of one partition's acknowledgements.
+    fn tell_of(
+        &mut self,
+        sent: &mut Sent,
+        place: TopicIdPartition,
+        code: i16,
+        message: Option<String>,
+    ) {
+        if let Some(ranges) = sent.remove(&place) {
+            let error = ClientError::check(code, message).err().map(|error| error.to_string());
+            self.tell(Sent::from([(place, ranges)]), error.as_deref());
+        }
+    }
+
+    /// Records the outcome of acknowledgements. Renewed records are handed out again.
+    fn tell(&mut self, sent: Sent, error: Option<&str>) {
+        for (id, mut ranges) in sent {
+            let is_answered = |acquired: &Acquired| {
+                acquired.id == id && ranges.iter().any(|range| acquired.is_renewed_by(range))
+            };
+            let (renewed, others): (Vec<_>, Vec<_>) =
+                std::mem::take(&mut self.renewing).into_iter().partition(is_answered);
+            self.renewing = others;
+            if error.is_none() {
+                self.buffer.extend(renewed);
+            }
+            ranges.retain(|range| range.kind != AcknowledgeType::Gap);
+            if !ranges.is_empty() {
+                let place = TopicPartition::new(self.settings.topic.clone(), id.partition);
+                let error = error.map(str::to_owned);
+                self.outcomes.push_back(Outcome { place, ranges, error });
+            }
+        }
+    }
+}
+
+/// Whether the error is transient, so that the same request may succeed later.
+fn may_pass(error: &ClientError) -> bool {
+    // A node with a session may have left the cluster.
+    let is_gone = error.code() == Some(ErrorCode::BrokerNotAvailable);
+    is_transient(error) || is_fenced(error) || is_gone
+}

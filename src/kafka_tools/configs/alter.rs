@@ -1,0 +1,168 @@
+//! `--alter`: sets and deletes single settings (KIP-339).
+
+use super::options::{Kind, Options};
+use super::{describe, users};
+use vltava_client::admin::settings;
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::collect::CollectMap;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::java;
+use vltava_tools::options::Exception;
+use vltava_tools::say;
+use vltava_tools::tool::{self, Properties};
+
+pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
+    let given = &options.given;
+    let kind = options.kind;
+    let entity = options.entity.clone().unwrap_or_default();
+    let mut added = match given.value("add-config-file")? {
+        Some(path) => tool::properties_of(path)?,
+        None => Vec::new(),
+    };
+    if let Some(text) = given.value("add-config")? {
+        added.extend(parse(text)?);
+    }
+    let with_unit = |(name, value): (String, String)| {
+        (name.clone(), vltava_tools::amounts::of_setting(&name, value))
+    };
+    let added = last_of_each(added.into_iter().map(with_unit).collect());
+    check_keys(&added)?;
+    let deleted: Vec<_> = given
+        .values("delete-config")
+        .into_iter()
+        .flat_map(|names| java::tokens(names, ','))
+        .map(|name| name.trim().to_owned())
+        .collect();
+    let Some(resource_type) = kind.resource_type() else {
+        users::alter(cluster, options, &added, &deleted).await?;
+        completed(kind, &entity);
+        return Ok(());
+    };
+    if kind == Kind::BrokerLoggers {
+        let names = added.iter().map(|(name, _)| name).chain(&deleted);
+        check_loggers(cluster, options, &entity, names).await?;
+    }
+    let set = added.into_iter().map(|(name, value)| settings::operation(name, Some(value), false));
+    let delete = deleted.iter().map(|name| settings::operation(name, Some(String::new()), true));
+    let change = settings::change_by(resource_type, &entity, set.chain(delete));
+    settings::alter(cluster, change).await.map_err(failed)?;
+    completed(kind, &entity);
+    Ok(())
+}
+
+/// The exception of a failed change. For a broker that does not exist, Kafka's tool reports a timeout.
+fn failed(error: ClientError) -> Exception {
+    if error.code() != Some(ErrorCode::BrokerNotAvailable) {
+        return error.into();
+    }
+    ClientError::Timeout(
+        "No broker with this id answers. 'vltava cluster status' lists them.".to_owned(),
+    )
+    .into()
+}
+
+fn completed(kind: Kind, entity: &str) {
+    say(&match entity.is_empty() {
+        true => format!("Completed updating default config for {} in the cluster.\n", kind.name()),
+        false => format!("Completed updating config for {} {entity}.\n", kind.one()),
+    });
+}
+
+/// Keeps only the last value of each key: a broker refuses a request that names a key twice.
+fn last_of_each(added: Properties) -> Properties {
+    added.into_iter().collect_map().into_iter().collect()
+}
+
+/// Checks the keys before they are sent, because brokers keep settings that they do not know. Loggers of inner classes
+/// have a `$`.
+fn check_keys(added: &Properties) -> Result<(), Exception> {
+    let legal = |letter: char| letter.is_ascii_alphanumeric() || "$._-".contains(letter);
+    match added.iter().find(|(name, _)| !name.chars().all(legal)) {
+        Some((name, _)) => {
+            // Anything but words may be a line of a key, or a password after a wrong separator.
+            let is_words = name.chars().all(|it| it.is_lowercase() || it == ' ');
+            let name = if is_words { name } else { vltava_protocol::events::HIDDEN };
+            Err(Exception::plain(format!("Invalid character found for config key: {name}")))
+        }
+        None => Ok(()),
+    }
+}
+
+async fn check_loggers<'a>(
+    cluster: &mut Cluster,
+    options: &Options,
+    entity: &str,
+    names: impl Iterator<Item = &'a String>,
+) -> Result<(), Exception> {
+    let known = describe::settings_of(cluster, options, entity).await?;
+    let unknown: Vec<_> = names
+        .filter(|name| !known.iter().any(|config| config.name == **name))
+        .map(String::as_str)
+        .collect();
+    if unknown.is_empty() {
+        return Ok(());
+    }
+    let names = unknown.join(",");
+    Err(Exception::plain(format!("Invalid broker logger(s): {names}")))
+}
+
+/// Parses `a=b,c=[d,e]`. Brackets group a value with commas and are not part of it.
+fn parse(text: &str) -> Result<Properties, Exception> {
+    let mut parts = vec![String::new()];
+    let mut depth = 0_i32;
+    for letter in text.chars() {
+        match letter {
+            '[' => depth += 1,
+            ']' => depth -= 1,
+            ',' if depth <= 0 => {
+                parts.push(String::new());
+                continue;
+            }
+            _ => {}
+        }
+        if let Some(part) = parts.last_mut() {
+            part.push(letter);
+        }
+    }
+    // Drop trailing empty strings, like Java's `String.split`, which Kafka's tool uses.
+    while parts.len() > 1 && parts.last().is_some_and(String::is_empty) {
+        parts.pop();
+    }
+    let mut properties = Properties::new();
+    for part in parts {
+        let Some((name, value)) = part.split_once('=') else {
+            return Err(Exception::plain(
+                "--add-config takes K=V,K=V. A value with commas goes in brackets: K=[A,B].",
+            ));
+        };
+        let value = value.replace(['[', ']'], "");
+        properties.push((name.trim().to_owned(), value.trim().to_owned()));
+    }
+    Ok(properties)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_with_lists() {
+        let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
+        assert_eq!(
+            parse("a=1,b=[x,y],c="),
+            Ok(vec![pair("a", "1"), pair("b", "x,y"), pair("c", "")])
+        );
+        assert_eq!(parse("a=1,,"), Ok(vec![pair("a", "1")]));
+        assert!(parse("a").is_err() && parse("").is_err() && parse("a=1,,b=2").is_err());
+        let twice = parse("b=1,a=2,b=3").map(last_of_each);
+        assert_eq!(twice, Ok(vec![pair("a", "2"), pair("b", "3")]));
+    }
+
+    #[test]
+    fn keys_with_invalid_characters_are_refused() {
+        let key = |name: &str| vec![(name.to_owned(), "1".to_owned())];
+        assert!(check_keys(&key("kafka.server.Outer$Inner")).is_ok());
+        let thrown = check_keys(&key("log retention")).expect_err("it has a space");
+        assert_eq!(thrown.message, "Invalid character found for config key: log retention");
+    }
+}

@@ -1,0 +1,29 @@
+//! `kafka-configs`: describes and alters the dynamic settings of topics, brokers, loggers, groups and client metrics,
+//! quotas of users, clients and addresses, and SCRAM credentials, with Kafka's options, output and exit codes.
+
+mod alter;
+mod describe;
+mod options;
+mod users;
+
+use vltava_tools::help::commands::topics::CONFIGS;
+use vltava_tools::options::{Stop, Usage};
+use vltava_tools::tool;
+
+const USAGE: Usage = Usage::new(&CONFIGS);
+
+/// Runs the tool and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    let outcome = options::parse(&USAGE, args).and_then(|options| {
+        let mut cluster = tool::admin_cluster(&options.given, options.server())?;
+        Ok(match options.given.has("alter") {
+            true => tool::run(alter::alter(&mut cluster, &options)),
+            false => tool::run(describe::describe(&mut cluster, &options)),
+        }?)
+    });
+    if matches!(&outcome, Err(Stop::Throw(thrown)) if !thrown.class.is_empty()) {
+        // Kafka's line goes on with the arguments, which may be passwords.
+        vltava_tools::output::begin_error("Error while executing config command\n");
+    }
+    tool::outcome(outcome, &USAGE)
+}

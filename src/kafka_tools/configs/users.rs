@@ -1,0 +1,311 @@
+//! Quotas of users, clients and addresses (KIP-546), and SCRAM credentials of users (KIP-554).
+
+use serde_json::{Map, Value, json};
+
+use super::options::{Kind, Options};
+use crate::hash_order;
+use vltava_client::admin::quotas::{self, Quota};
+use vltava_client::admin::users;
+use vltava_client::{ClientError, Cluster};
+use vltava_config::java_double;
+use vltava_network::sasl::scram::Mechanism;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::java;
+use vltava_protocol::wire::messages::describe_client_quotas::{
+    ComponentData, DescribeClientQuotasRequest,
+};
+use vltava_protocol::wire::messages::describe_user_scram_credentials::{
+    DescribeUserScramCredentialsRequest, UserName,
+};
+use vltava_quotas::keys;
+use vltava_tools::options::Exception;
+use vltava_tools::say;
+use vltava_tools::tool::{self, Properties};
+
+/// The match types of DescribeClientQuotas.
+const MATCH_EXACT: i8 = 0;
+const MATCH_DEFAULT: i8 = 1;
+const MATCH_ANY: i8 = 2;
+
+/// The default number of iterations for hashing a password.
+const ITERATIONS: i32 = 4096;
+
+pub(super) async fn alter(
+    cluster: &mut Cluster,
+    options: &Options,
+    added: &Properties,
+    deleted: &[String],
+) -> Result<(), Exception> {
+    check_keys(options, added, deleted)?;
+    let is_quota = |key: &str| keys::names(options.kind == Kind::Ips).any(|known| known == key);
+    let names = || added.iter().map(|(name, _)| name).chain(deleted);
+    if options.kind == Kind::Ips || names().any(|name| is_quota(name)) {
+        return alter_quotas(cluster, options, added, deleted).await;
+    }
+    let user = options.entity.clone().unwrap_or_default();
+    alter_credentials(cluster, &user, added, deleted).await
+}
+
+/// Refuses keys that the entities cannot have, in Kafka's order.
+fn check_keys(options: &Options, added: &Properties, deleted: &[String]) -> Result<(), Exception> {
+    let wrong = |why: String| Err(Exception::plain(why));
+    let address = options.kind == Kind::Ips;
+    let is_quota = |key: &str| keys::names(address).any(|known| known == key);
+    let is_scram = |key: &str| Mechanism::from_name(key).is_some();
+    let set: Vec<&str> = added.iter().map(|(name, _)| name.as_str()).collect();
+    let gone: Vec<&str> = deleted.iter().map(String::as_str).collect();
+    if address {
+        let all = set.iter().chain(&gone).copied();
+        let unknown: Vec<&str> = all.filter(|key| !is_quota(key)).collect();
+        return match unknown.is_empty() {
+            true => Ok(()),
+            false => wrong(format!(
+                "An address takes only connection_creation_rate, not {}",
+                unknown.join(", ")
+            )),
+        };
+    }
+    let with_client = options.kind == Kind::Clients || options.entities.len() == 2;
+    let (what, whose) = match with_client {
+        true => ("quota", "clients"),
+        false => ("quota and SCRAM credential", "users"),
+    };
+    for (names, done) in [(&set, "added"), (&gone, "deleted")] {
+        let is_unknown = |key: &&&str| !is_quota(key) && (with_client || !is_scram(key));
+        let unknown: Vec<&str> = names.iter().filter(is_unknown).copied().collect();
+        if !unknown.is_empty() {
+            return wrong(format!(
+                "Only {what} configs can be {done} for '{whose}' using --bootstrap-server. Unexpected config names: {}",
+                unknown.join(",")
+            ));
+        }
+    }
+    let all = || set.iter().chain(&gone);
+    if with_client || !all().any(|key| is_scram(key)) {
+        return Ok(());
+    }
+    if options.entities.iter().any(|(_, name)| name.as_deref() == Some("")) {
+        return wrong(
+            "A SCRAM credential belongs to one user, and cannot be a default.".to_owned(),
+        );
+    }
+    if all().any(|key| is_quota(key)) {
+        return wrong("Change quotas and SCRAM credentials in separate commands.".to_owned());
+    }
+    Ok(())
+}
+
+/// The entity type in the protocol.
+fn entity_type(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Users => keys::USER,
+        Kind::Clients => keys::CLIENT_ID,
+        _ => keys::IP,
+    }
+}
+
+async fn alter_quotas(
+    cluster: &mut Cluster,
+    options: &Options,
+    added: &Properties,
+    deleted: &[String],
+) -> Result<(), Exception> {
+    let known = quotas_of(cluster, options).await?;
+    let known = known.first().map_or(&[][..], |entry| &entry.values);
+    // Deleting a key that is not set is an error, reported before anything changes.
+    let unset = deleted.iter().filter(|key| !known.iter().any(|(known, _)| known == *key));
+    let unset: Vec<&str> = unset.map(String::as_str).collect();
+    if !unset.is_empty() {
+        let names = unset.join(",");
+        return Err(Exception::plain(format!("Invalid config(s): {names}")));
+    }
+    let mut values = Vec::new();
+    for (key, text) in added {
+        let value = java::parse_double(text).ok_or_else(|| {
+            Exception::plain(format!("Cannot parse quota configuration value for {key}: {text}"))
+        })?;
+        values.push((key.clone(), Some(value)));
+    }
+    values.extend(deleted.iter().map(|key| (key.clone(), None)));
+    let part = |(kind, name): &(Kind, Option<String>)| {
+        (entity_type(*kind).to_owned(), name.clone().filter(|name| !name.is_empty()))
+    };
+    let quota = Quota { entity: options.entities.iter().map(part).collect(), values };
+    cluster.call(&quotas::alter_request([quota])).await.map(drop).map_err(Exception::from)
+}
+
+async fn alter_credentials(
+    cluster: &mut Cluster,
+    user: &str,
+    added: &Properties,
+    deleted: &[String],
+) -> Result<(), Exception> {
+    let deleted: Vec<_> = deleted.iter().filter_map(|name| Mechanism::from_name(name)).collect();
+    let set =
+        added.iter().filter_map(|(name, text)| Some(credential(Mechanism::from_name(name)?, text)));
+    let set: Vec<_> = set.collect::<Result<_, _>>()?;
+    users::alter(cluster, user, &deleted, &set).await.map_err(Exception::from)
+}
+
+/// Parses `[iterations=N,]password=P`.
+fn credential(mechanism: Mechanism, text: &str) -> Result<(Mechanism, &str, i32), Exception> {
+    let wrong = |why: String| Exception::plain(why);
+    let name = mechanism.name();
+    let parsed = match text.strip_prefix("iterations=") {
+        Some(rest) => rest.split_once(",password="),
+        None => text.strip_prefix("password=").map(|password| ("-1", password)),
+    };
+    let is_number = |text: &str| {
+        text.strip_prefix('-').unwrap_or(text).chars().all(|digit| digit.is_ascii_digit())
+    };
+    let Some((iterations, password)) = parsed.filter(|(iterations, _)| is_number(iterations))
+    else {
+        let name = name.replace('-', "_");
+        // The text is not repeated: it is most likely a password.
+        return Err(wrong(format!(
+            "Invalid credential property {name}: it takes [iterations=N,password=P]"
+        )));
+    };
+    let iterations = match iterations {
+        // Kafka's tool also treats an explicit -1 as the default.
+        "-1" => ITERATIONS,
+        text => text.parse().map_err(|_| Exception::not_a_number(text))?,
+    };
+    let least = mechanism.min_iterations();
+    if iterations < least {
+        return Err(wrong(format!("{name} needs at least {least} iterations, not {iterations}")));
+    }
+    if password.is_empty() {
+        let class = tool::exception_class(ErrorCode::UnacceptableCredential);
+        return Err(Exception::new(&class, "Password must not be empty"));
+    }
+    Ok((mechanism, password, iterations))
+}
+
+/// The quotas of exactly the entities of the options.
+async fn quotas_of(cluster: &mut Cluster, options: &Options) -> Result<Vec<Quota>, Exception> {
+    let component = |(kind, name): &(Kind, Option<String>)| ComponentData {
+        entity_type: entity_type(*kind).to_owned(),
+        // An empty name is the default entity; no name matches every entity.
+        match_type: match name.as_deref() {
+            Some("") => MATCH_DEFAULT,
+            Some(_) => MATCH_EXACT,
+            None => MATCH_ANY,
+        },
+        r#match: name.clone().filter(|name| !name.is_empty()),
+        ..Default::default()
+    };
+    let components = options.entities.iter().map(component).collect();
+    let request = DescribeClientQuotasRequest { components, strict: true, ..Default::default() };
+    quotas::describe(cluster, &request).await.map_err(Exception::from)
+}
+
+pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
+    let mut described = options.given.has("json").then(Vec::new);
+    for entry in quotas_of(cluster, options).await? {
+        match &mut described {
+            Some(all) => all.push(entity_json(entry.entity, entry.values)),
+            None => say(&line(entry)),
+        }
+    }
+    let with_users = options.kind == Kind::Users && options.entities.len() == 1;
+    if with_users && options.entity.as_deref() != Some("") {
+        describe_credentials(cluster, options.entity.as_deref(), described.as_mut()).await?;
+    }
+    if let Some(all) = described {
+        tool::say_json(all);
+    }
+    Ok(())
+}
+
+/// Quotas or credentials, in the form that settings have.
+fn entity_json(
+    entity: impl IntoIterator<Item = (String, Option<String>)>,
+    values: impl IntoIterator<Item = (String, impl ToString)>,
+) -> Value {
+    let entity: Map<_, _> = entity.into_iter().map(|(kind, name)| (kind, json!(name))).collect();
+    let configs = values.into_iter();
+    let configs = configs.map(|(name, value)| json!({"name": name, "value": value.to_string()}));
+    json!({"entity": entity, "configs": Value::from_iter(configs)})
+}
+
+fn line(entry: Quota) -> String {
+    let kinds = [(keys::USER, "user-principal"), (keys::CLIENT_ID, "client-id"), (keys::IP, "ip")];
+    let parts = kinds.iter().filter_map(|(kind, called)| {
+        let (_, name) = entry.entity.iter().find(|(found, _)| found == kind)?;
+        Some(match name {
+            Some(name) => format!("{called} '{name}'"),
+            None => format!("the default {called}"),
+        })
+    });
+    let entity = parts.collect::<Vec<_>>().join(", ");
+    let mut values = entry.values;
+    let expected = values.len();
+    hash_order::sort_by_text(&mut values, expected, |(key, _)| key);
+    let values = values.iter().map(|(key, value)| format!("{key}={}", java_double(*value)));
+    format!("Quota configs for {entity} are {}\n", values.collect::<Vec<_>>().join(", "))
+}
+
+/// Prints the credentials, or adds them to `described`.
+async fn describe_credentials(
+    cluster: &mut Cluster,
+    user: Option<&str>,
+    mut described: Option<&mut Vec<Value>>,
+) -> Result<(), Exception> {
+    let named = |name: &str| UserName { name: name.to_owned(), ..Default::default() };
+    let users = user.into_iter().map(named).collect();
+    let request = DescribeUserScramCredentialsRequest { users: Some(users), ..Default::default() };
+    for result in cluster.call(&request).await.map_err(Exception::from)?.results {
+        let user = &result.user;
+        match ClientError::check(result.error_code, result.error_message.clone()) {
+            Ok(()) => {}
+            // A user without credentials may still have quotas.
+            Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => continue,
+            Err(error) if described.is_some() => return Err(error.into()),
+            Err(error) => {
+                let thrown = Exception::from(error);
+                say(&format!(
+                    "Error retrieving SCRAM credential configs for user-principal '{user}': {thrown}\n"
+                ));
+                vltava_tools::output::note_soft_failure();
+                continue;
+            }
+        }
+        let shown = result.credential_infos.iter().map(|info| {
+            let name = Mechanism::from_id(info.mechanism).map_or("UNKNOWN", Mechanism::name);
+            (name.to_owned(), format!("iterations={}", info.iterations))
+        });
+        if let Some(all) = &mut described {
+            all.push(entity_json([(keys::USER.to_owned(), Some(user.clone()))], shown));
+            continue;
+        }
+        let shown =
+            shown.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(", ");
+        say(&format!("SCRAM credential configs for user-principal '{user}' are {shown}\n"));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_are_read_as_kafka_reads_them() {
+        let read = |text: &str| match credential(Mechanism::Sha256, text) {
+            Ok((_, _, iterations)) => iterations.to_string(),
+            Err(thrown) => thrown.message,
+        };
+        assert_eq!(read("password=x"), "4096");
+        assert_eq!(read("iterations=-1,password=x"), "4096");
+        assert_eq!(read("iterations=8192,password=x,y"), "8192");
+        assert_eq!(
+            read("iterations=8192"),
+            "Invalid credential property SCRAM_SHA_256: it takes [iterations=N,password=P]"
+        );
+        assert_eq!(
+            read("iterations=5,password=x"),
+            "SCRAM-SHA-256 needs at least 4096 iterations, not 5"
+        );
+    }
+}

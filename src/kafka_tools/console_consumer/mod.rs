@@ -1,0 +1,261 @@
+//! `kafka-console-consumer`: prints records of topics on standard output, with Kafka's options and output.
+
+mod coordinator;
+mod deserializer;
+mod formatter;
+mod json;
+mod options;
+mod pieces;
+mod range;
+mod schemas;
+mod search;
+mod share;
+mod window;
+
+use std::io::Write;
+use std::time::{Duration, Instant};
+
+use crate::clients::consumer::Consumer;
+use formatter::Formatter;
+use options::Options;
+use pieces::{Failure, Piece};
+pub(crate) use share::run as run_share;
+use vltava_client::consumer::Chunk;
+use vltava_protocol::error::ErrorCode;
+use vltava_schemas::Format;
+use vltava_tools::clients::registry::class_prefix;
+use vltava_tools::help::commands::records::CONSOLE_CONSUMER;
+use vltava_tools::options::{Exception, Usage};
+use vltava_tools::{complain, tool};
+use window::Window;
+
+const USAGE: Usage = Usage::new(&CONSOLE_CONSUMER);
+/// Kafka's tool ends with 0 after this line, so scripts look for it.
+const TERMINATING: &str = "ERROR Error processing message, terminating consumer process:\n";
+
+/// The time limit of the last write after the user has interrupted the tool.
+const LAST_WRITE: Duration = Duration::from_secs(1);
+
+/// Runs the tool and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    let started = options::parse(&USAGE, args).and_then(|mut options| {
+        if options.range.is_some() {
+            vltava_tools::convention::choose_ours();
+        }
+        let formatter =
+            Formatter::with_schemas(&options.formatter, &options.formatting, options.is_json)?;
+        Ok((formatter.searching(options.search.take()), options))
+    });
+    let (formatter, options) = match started {
+        Ok(started) => started,
+        Err(stop) => return tool::stopped(stop, &USAGE),
+    };
+    let (count, code) = tool::run(async {
+        let key = formatter.key().filter(|_| options.trusts_partitioner);
+        match consume(&options, &formatter, key).await {
+            // Other clients choose partitions in other ways, and the topic may have had fewer.
+            (0, 0) if key.is_some() => consume(&options, &formatter, None).await,
+            outcome => outcome,
+        }
+    });
+    complain(&format!("Processed a total of {count} messages\n"));
+    if options.tells_end {
+        vltava_tools::say("shutdown_complete\n");
+    }
+    code
+}
+
+/// Runs the tool for records with a schema. Each record's schema id determines its format, whatever `format` is.
+pub(crate) fn run_with(format: Format, args: &[String]) -> i32 {
+    let is_named =
+        |arg: &String| arg.trim_start_matches('-').split('=').next() == Some("formatter");
+    if args.iter().any(is_named) {
+        return run(args);
+    }
+    let formatter = format!("--formatter={}MessageFormatter", class_prefix(format));
+    run(&[&[formatter], args].concat())
+}
+
+/// Prints the records; with a `key`, those of its partition.
+async fn consume(options: &Options, formatter: &Formatter, key: Option<&str>) -> (u64, i32) {
+    let max = options.max_messages.unwrap_or(u64::MAX);
+    let timeout = options.timeout_ms.map(Duration::from_millis);
+    let opened = match options.range {
+        Some(range) => range.open(options.consumer.clone(), key).await,
+        None => Ok((Consumer::new(options.consumer.clone()), Window::default())),
+    };
+    let (mut consumer, window) = match opened {
+        Ok(opened) => opened,
+        Err(thrown) => return (0, thrown.report()),
+    };
+    let poll = async |consumer: &mut Consumer, end| {
+        let polled = window.poll(consumer, end).await;
+        // Discard the rebalance events, which this tool does not show, so that their queue does not grow.
+        while consumer.event().is_some() {}
+        polled
+    };
+    let print = async |consumer: &mut Consumer, chunk: &Chunk, count: &mut u64| {
+        print(consumer, (chunk, &window), formatter, (max - *count, options.skips_errors), count)
+            .await
+    };
+    let is_done = |consumer: &mut Consumer| window.is_done(consumer);
+    let (count, mut code) = print_all(&mut consumer, (max, timeout, is_done), poll, print).await;
+    // A script that asks for a range must learn that it lacks a part.
+    if code == 0 && count < max && window.ends.is_some() && !window.is_done(&mut consumer) {
+        code = 1;
+    }
+    tool::unless_interrupted(consumer.close(), &mut code).await;
+    (count, code)
+}
+
+/// Prints records until there are `max`, none comes in time, all are done, or the user interrupts the tool. Returns
+/// their number and the exit code.
+async fn print_all<C, R>(
+    consumer: &mut C,
+    (max, timeout, is_done): (u64, Option<Duration>, impl Fn(&mut C) -> bool),
+    poll: impl AsyncFn(&mut C, Option<Instant>) -> Result<Option<R>, Exception>,
+    print: impl AsyncFn(&mut C, &R, &mut u64) -> Result<(), End>,
+) -> (u64, i32) {
+    let (mut count, mut code) = (0, 0);
+    let mut interrupt = std::pin::pin!(tool::told_to_end());
+    let mut end = timeout.map(|timeout| Instant::now() + timeout);
+    while count < max && !is_done(consumer) {
+        let polled = tokio::select! {
+            polled = poll(consumer, end) => polled,
+            () = over(end) => Ok(None),
+            signal = &mut interrupt => {
+                code = signal;
+                break;
+            }
+        };
+        let records = match polled {
+            Ok(Some(records)) => records,
+            Ok(None) if end.is_some_and(|end| Instant::now() >= end) => {
+                vltava_tools::output::begin_error(TERMINATING);
+                complain(&format!("{}\n", timed_out()));
+                break;
+            }
+            Ok(None) => continue,
+            Err(thrown) => {
+                code = End::Consumer(thrown).report();
+                break;
+            }
+        };
+        let mut printing = Box::pin(print(consumer, &records, &mut count));
+        let printed = tokio::select! {
+            printed = &mut printing => printed,
+            signal = &mut interrupt => {
+                code = signal;
+                // If standard output is read quickly enough, the records are printed now and are not consumed again by
+                // the next run.
+                let _ = tokio::time::timeout(LAST_WRITE, printing).await;
+                break;
+            }
+        };
+        drop(printing);
+        if let Err(end) = printed {
+            code = end.report();
+            break;
+        }
+        // The timeout starts again for each wait.
+        end = timeout.map(|timeout| Instant::now() + timeout);
+    }
+    (count, code)
+}
+
+/// The reason why the tool stops printing records.
+enum End {
+    /// The consumer has failed.
+    Consumer(Exception),
+    /// A record cannot be deserialised.
+    Record(Exception),
+    /// Standard output is closed.
+    Output,
+}
+
+impl End {
+    /// Prints the reason, and returns the exit code.
+    fn report(&self) -> i32 {
+        match self {
+            Self::Consumer(thrown) => {
+                vltava_tools::output::begin_error(TERMINATING);
+                thrown.report_soft()
+            }
+            Self::Record(thrown) => {
+                vltava_tools::output::begin_error("ERROR ");
+                thrown.report()
+            }
+            Self::Output => {
+                complain("The output is closed, so the consumer ends.\n");
+                0
+            }
+        }
+    }
+}
+
+impl From<Failure> for End {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Chunk(error) => Self::Consumer(error.into()),
+            Failure::Record(thrown) => Self::Record(thrown),
+        }
+    }
+}
+
+/// Logs a record's deserialisation error and the action taken (`doing`). Always returns true, to continue.
+fn go_on_after(thrown: &Exception, doing: &str) -> bool {
+    complain(&format!("Error processing message, {doing} this message: {thrown}\n"));
+    true
+}
+
+/// Prints at most `max` records of a chunk while its partition stays assigned, and marks them as consumed.
+async fn print(
+    consumer: &mut Consumer,
+    (chunk, window): (&Chunk, &Window),
+    formatter: &Formatter,
+    (max, skips): (u64, bool),
+    count: &mut u64,
+) -> Result<(), End> {
+    let part = window.part_of(chunk);
+    let prepared = consumer.run_while_heartbeating(formatter.prepare(&part, max, skips));
+    prepared.await.map_err(End::Record)?;
+    let skip = |thrown: &Exception| skips && go_on_after(thrown, "skipping");
+    let (pieces, outcome) = pieces::cut(&part, formatter, max, skip);
+    for Piece { text, records, next, .. } in pieces {
+        *count += records.len() as u64;
+        if !text.is_empty() {
+            // Write on another thread, since the reader of standard output may be slow.
+            let written = tokio::task::spawn_blocking(move || write(&text));
+            if !consumer.run_while_heartbeating(written).await.unwrap_or(false) {
+                return Err(End::Output);
+            }
+        }
+        consumer.mark_consumed(chunk, next);
+        if !consumer.is_assigned(&chunk.place).await.map_err(End::Consumer)? {
+            break;
+        }
+    }
+    Ok(outcome?)
+}
+
+/// Waits until `end`, or for ever without one.
+async fn over(end: Option<Instant>) {
+    match end {
+        Some(end) => tokio::time::sleep_until(end.into()).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Writes to standard output. Returns false if it is closed.
+pub(crate) fn write(text: &[u8]) -> bool {
+    let mut stdout = std::io::stdout().lock();
+    stdout.write_all(text).and_then(|()| stdout.flush()).is_ok()
+}
+
+/// The error for a timeout while waiting for records.
+fn timed_out() -> Exception {
+    Exception::new(
+        &tool::exception_class(ErrorCode::RequestTimedOut),
+        "No record has come within --timeout-ms.",
+    )
+}

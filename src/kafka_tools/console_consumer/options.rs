@@ -1,0 +1,254 @@
+//! The options of `kafka-console-consumer`, and the consumer's settings that they stand for.
+
+use std::collections::BTreeSet;
+
+use super::formatter::Formatter;
+use super::range::Range;
+use super::search::{self, Search};
+use crate::clients::consumer::settings::Settings;
+use vltava_client::consumer::{Start, Subject};
+use vltava_client::offsets::{EARLIEST, LATEST};
+use vltava_protocol::types::PartitionId;
+use vltava_tools::clients::registry;
+use vltava_tools::clients::registry_choice;
+use vltava_tools::options::{Exception, Given, Stop, Usage};
+use vltava_tools::tool::{self, Properties, property};
+
+/// A valid command line.
+pub(super) struct Options {
+    pub(super) consumer: Settings,
+    pub(super) max_messages: Option<u64>,
+    pub(super) timeout_ms: Option<u64>,
+    pub(super) formatter: String,
+    /// Whether a record that cannot be deserialised is skipped.
+    pub(super) skips_errors: bool,
+    pub(super) formatting: Properties,
+    pub(super) is_json: bool,
+    /// Whether to print the line that Kafka's system tests expect at the end.
+    pub(super) tells_end: bool,
+    pub(super) range: Option<Range>,
+    pub(super) search: Option<Search>,
+    /// Whether a search for a key begins with the partition that Java's producers choose for it.
+    pub(super) trusts_partitioner: bool,
+}
+
+/// Reads a command line.
+pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
+    let given = usage.parse(args)?;
+    given.require(&["bootstrap-server"])?;
+    check(&given)?;
+    let partition: Option<PartitionId> = given.number("partition")?;
+    let start = start(&given)?;
+    let mut consumer = tool::properties_given(
+        &given,
+        &["command-config", "consumer.config"],
+        &["command-property", "consumer-property"],
+    )?;
+    let from_beginning = from_beginning(&given, &consumer)?;
+    let topic = given.value("topic")?.map(str::to_owned);
+    let subject = match (topic, partition) {
+        (Some(topic), Some(partition)) => Subject::Partition(topic, partition, start),
+        (Some(topic), None) => Subject::Topic(topic),
+        (None, _) => Subject::Include(given.value("include")?.unwrap_or_default().to_owned()),
+    };
+    let named = group(&given, &consumer, "consumer.config")?;
+    let range = Range::of(&given, named.is_some())?;
+    let from_beginning =
+        from_beginning || range.is_some() && property(&consumer, "auto.offset.reset").is_none();
+    let has_no_group = named.is_none() && range.is_some();
+    let missing = |name: &str| property(&consumer, name).is_none();
+    let (has_no_id, commits_by_default) = (missing("client.id"), missing("enable.auto.commit"));
+    let mut set = |name: &str, value: &str| consumer.push((name.to_owned(), value.to_owned()));
+    set("bootstrap.servers", given.value("bootstrap-server")?.unwrap_or_default());
+    if has_no_id {
+        set("client.id", "console-consumer");
+    }
+    if let Some(level) = given.value("isolation-level")? {
+        set("isolation.level", level);
+    }
+    if from_beginning {
+        set("auto.offset.reset", "earliest");
+    }
+    match named {
+        Some(group) => set("group.id", &group),
+        None => {
+            // The tool gets a generated group, whose offsets are never needed again.
+            set("group.id", &generated_group());
+            if commits_by_default {
+                set("enable.auto.commit", "false");
+            }
+        }
+    }
+    let formatting = formatting(&given, &consumer)?;
+    let mut settings = Settings::new(subject, &consumer)?;
+    if has_no_group || matches!(settings.subject, Subject::Partition(..)) {
+        settings.group = None;
+    }
+    let not_negative = |number: Option<i64>| number.and_then(|number| u64::try_from(number).ok());
+    Ok(Options {
+        consumer: settings,
+        max_messages: not_negative(given.number("max-messages")?),
+        timeout_ms: not_negative(given.number("timeout-ms")?),
+        formatter: formatter(&given)?,
+        skips_errors: given.has("skip-message-on-error"),
+        search: Search::of(&given, &formatting)?,
+        trusts_partitioner: !["all-partitions", "partition", "include", "follow"]
+            .iter()
+            .any(|it| given.has(it)),
+        formatting,
+        is_json: given.has("json"),
+        tells_end: given.has("enable-systest-events"),
+        range,
+    })
+}
+
+fn generated_group() -> String {
+    let mut random = [0; 4];
+    let _ = getrandom::fill(&mut random);
+    format!("console-consumer-{}", u32::from_le_bytes(random) % 100_000)
+}
+
+fn check(given: &Given) -> Result<(), Stop> {
+    given.one_of(["include", "topic"])?;
+    if given.has("partition") && !given.has("topic") {
+        return Err(Stop::Usage("--partition needs --topic.".to_owned()));
+    }
+    if given.has("offset") && !given.has("partition") {
+        return Err(Stop::Usage("--offset needs --partition.".to_owned()));
+    }
+    for (one, other) in [("from-beginning", "offset"), ("group", "partition")] {
+        if given.has(one) && given.has(other) {
+            return Err(Stop::Usage(format!(
+                "Options {one} and {other} cannot be specified together."
+            )));
+        }
+    }
+    given.replaced(&[
+        ("property", "formatter-property"),
+        ("consumer-property", "command-property"),
+        ("consumer.config", "command-config"),
+    ])
+}
+
+fn start(given: &Given) -> Result<Start, Stop> {
+    let Some(text) = given.value("offset")? else {
+        let mut whole = ["from-beginning", "until", "exit-at-end"].iter().chain(&search::OPTIONS);
+        let is_whole = whole.any(|one| given.has(one));
+        let time = if is_whole { EARLIEST } else { LATEST };
+        return Ok(Start::Time(time));
+    };
+    match text.to_ascii_lowercase().as_str() {
+        "earliest" => Ok(Start::Time(EARLIEST)),
+        "latest" => Ok(Start::Time(LATEST)),
+        number => match number.parse() {
+            Ok(offset) if offset >= 0 => Ok(Start::At(offset)),
+            _ => Err(Stop::Usage(format!(
+                "--offset takes earliest, latest or a number from 0 up, not '{text}'."
+            ))),
+        },
+    }
+}
+
+fn from_beginning(given: &Given, consumer: &Properties) -> Result<bool, Stop> {
+    match property(consumer, "auto.offset.reset").map(str::trim) {
+        Some(set) if given.has("from-beginning") && set != "earliest" => {
+            Err(Stop::Usage(format!("--from-beginning contradicts auto.offset.reset={set}")))
+        }
+        _ => Ok(given.has("from-beginning")),
+    }
+}
+
+/// The group id from `--group` and the properties, which must agree. `file` names the option for a properties file.
+pub(super) fn group(
+    given: &Given,
+    consumer: &Properties,
+    file: &str,
+) -> Result<Option<String>, Stop> {
+    let named = given.value("group")?.map(|group| group.trim().to_owned());
+    let set = property(consumer, "group.id").map(|group| group.trim().to_owned());
+    let groups: BTreeSet<String> = named.into_iter().chain(set).collect();
+    if groups.len() > 1 {
+        let quoted: Vec<_> = groups.iter().map(|group| format!("'{group}'")).collect();
+        return Err(Stop::Usage(format!(
+            "--group, the properties and --{file} name different groups: {}",
+            quoted.join(", ")
+        )));
+    }
+    Ok(groups.into_iter().next())
+}
+
+/// The class of the formatter, without its package.
+pub(super) fn formatter(given: &Given) -> Result<String, Stop> {
+    let class = given.value("formatter")?.unwrap_or("DefaultMessageFormatter");
+    let name = class.rsplit('.').next().unwrap_or(class);
+    given.exclude("json", &["key-deserializer", "value-deserializer"])?;
+    if registry::format_of(name, "MessageFormatter").is_none() {
+        given.exclude("json", &["formatter"])?;
+    }
+    if Formatter::is_known(name) {
+        Ok(name.to_owned())
+    } else {
+        Err(Stop::Usage(format!("There is no formatter {class}.")))
+    }
+}
+
+/// The formatter's properties, with the registry of the brokers that `client` names.
+pub(super) fn formatting(given: &Given, client: &Properties) -> Result<Properties, Exception> {
+    let options = ["formatter-property", "property"];
+    let mut properties = tool::properties_given(given, &["formatter-config"], &options)?;
+    for part in ["key", "value"] {
+        if let Some(class) = given.value(&format!("{part}-deserializer"))? {
+            properties.push((format!("{part}.deserializer"), class.to_owned()));
+        }
+    }
+    let format =
+        given.value("formatter")?.and_then(|it| registry::format_of(it, "MessageFormatter"));
+    let decodes = properties.iter().any(|(key, class)| {
+        key.ends_with(".deserializer") && super::schemas::is_deserializer(class)
+    });
+    registry_choice::complete(given, client, properties, format.is_some() || decodes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_client::consumer::Reset;
+
+    fn parse(line: &str) -> Result<Options, Stop> {
+        let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
+        super::parse(&super::super::USAGE, &args)
+    }
+
+    #[test]
+    fn invalid_command_lines_are_reported() {
+        let says = |line: &str| match parse(&format!("--bootstrap-server 127.0.0.1:1 {line}")) {
+            Err(Stop::Usage(text)) => text,
+            Err(Stop::Throw(thrown)) => thrown.message,
+            _ => panic!("it makes no sense"),
+        };
+        let one = "Give either --include or --topic";
+        assert_eq!(says(""), one);
+        assert_eq!(says("--topic t --include t"), one);
+        assert_eq!(says("--topic t --offset 3"), "--offset needs --partition.");
+        assert!(says("--topic t --partition 0 --offset -5").ends_with("from 0 up, not '-5'."));
+        assert!(says("--topic t --group a --command-property group.id=b").ends_with("'a', 'b'"));
+        assert!(says("--topic t --isolation-level dirty").starts_with("Invalid value dirty"));
+    }
+
+    #[test]
+    fn options_select_the_start_offset_and_the_group() {
+        let options =
+            |line: &str| match parse(&format!("--bootstrap-server 127.0.0.1:1 --topic t {line}")) {
+                Ok(options) => options,
+                Err(stop) => panic!("{stop:?}"),
+            };
+        assert_eq!(options("--from-beginning").consumer.reset, Some(Reset::Earliest));
+        let plain = options("").consumer;
+        assert_eq!((plain.reset, plain.auto_commit), (Some(Reset::Latest), false));
+        assert!(plain.group.as_ref().is_some_and(|group| group.starts_with("console-consumer-")));
+        assert!(options("--group g").consumer.auto_commit);
+        let one = options("--partition 2 --offset 7").consumer;
+        let Subject::Partition(_, 2, start) = one.subject else { panic!("a partition") };
+        assert_eq!((start, &one.group), (Start::At(7), &None));
+    }
+}

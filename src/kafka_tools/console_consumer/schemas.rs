@@ -1,0 +1,148 @@
+//! Keys and values with a schema as JSON, with the properties of Confluent's `…MessageFormatter` classes.
+
+use std::cell::RefCell;
+use std::collections::HashSet;
+use std::ops::ControlFlow;
+
+use super::formatter::Message;
+use super::pieces::Source;
+use vltava_config::is_true;
+use vltava_protocol::wire::records::Record;
+use vltava_schemas::catalog::{Catalog, Decoded, Part, Readers, Refusal, Style, id_text};
+use vltava_schemas::framing::Frame;
+use vltava_tools::clients::registry::{self, Registry, serialization};
+use vltava_tools::options::Exception;
+use vltava_tools::tool::{Properties, property};
+
+/// Decodes keys and values by their schemas in the registry.
+pub(super) struct Decoding {
+    catalog: Catalog<Registry>,
+    /// Which of the printed record parts (key, value) have a schema.
+    parts: Vec<Part>,
+    /// The separator between a key or value and the id of its schema, if ids are printed.
+    id_separator: Option<String>,
+    readers: RefCell<Readers>,
+}
+
+/// Whether a class is one of Confluent's deserializers that use a registry.
+pub(super) fn is_deserializer(class: &str) -> bool {
+    let name = class.trim().rsplit('.').next().and_then(|name| name.strip_prefix("Kafka"));
+    name.is_some_and(|name| registry::format_of(name, "Deserializer").is_some())
+}
+
+/// The header with the schema id of a record's key or value, and that key or value unless it is null.
+fn framed<'a>(record: &Record<'a>, part: Part) -> Option<(Option<&'a [u8]>, &'a [u8])> {
+    let data = if part == Part::Key { record.key } else { record.value }?;
+    let header = record.headers.filter(|header| header.key == part.header()).last();
+    Some((header.and_then(|header| header.value), data))
+}
+
+impl Decoding {
+    /// A decoder; none unless a printed key or value has a schema. The configured deserializer decides whether it has;
+    /// without a deserializer, `has_schemas` does.
+    pub(super) fn new(
+        has_schemas: bool,
+        [prints_key, prints_value]: [bool; 2],
+        properties: &Properties,
+    ) -> Result<Option<Self>, Exception> {
+        let (mut parts, mut all) = (Vec::new(), properties.clone());
+        for (part, is_printed) in [(Part::Key, prints_key), (Part::Value, prints_value)] {
+            let name = format!("{}.deserializer", part.name());
+            if is_printed && property(properties, &name).map_or(has_schemas, is_deserializer) {
+                parts.push(part);
+                // A deserializer's properties are prefixed with its name.
+                all.extend(properties.iter().filter_map(|(given, value)| {
+                    Some((given.strip_prefix(&name)?.strip_prefix('.')?.to_owned(), value.clone()))
+                }));
+            }
+        }
+        if parts.is_empty() {
+            return Ok(None);
+        }
+        let ids = property(properties, "print.schema.ids");
+        let separator = property(properties, "schema.id.separator").unwrap_or("\t");
+        Ok(Some(Self {
+            catalog: registry::catalog(&all)?,
+            parts,
+            id_separator: ids.filter(|ids| is_true(ids)).map(|_| separator.to_owned()),
+            readers: RefCell::default(),
+        }))
+    }
+
+    pub(super) fn decodes(&self, part: Part) -> bool {
+        self.parts.contains(&part)
+    }
+
+    /// Fetches the schemas that the records need. A registry that fails or refuses the user is an error: the records
+    /// are valid, and must not be skipped. `is_guess` means that any bytes may only look like an id.
+    pub(super) async fn prepare(
+        &self,
+        records: &impl Source,
+        mut max: u64,
+        skips: bool,
+        is_guess: bool,
+    ) -> Result<(), Exception> {
+        let (mut ids, mut seen) = (Vec::new(), HashSet::new());
+        // A damaged chunk is reported later, when it is printed.
+        let _ = records.each(|_, record, _| {
+            let named = self.parts.iter().filter_map(|part| {
+                let (header, data) = framed(record, *part)?;
+                Some((*part, Frame::read(header, data).ok()?.id))
+            });
+            ids.extend(named.filter(|named| seen.insert(*named)));
+            max = max.saturating_sub(1);
+            if max == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        let mut readers = self.readers.take();
+        readers.forget_failures();
+        for (part, id) in ids {
+            match readers.learn(&self.catalog, (&records.place().topic, part), id).await {
+                Ok(()) => {}
+                Err(Refusal { status: 403 | 404 | 422, .. }) if is_guess => {}
+                Err(Refusal { status: 404 | 422, .. }) if skips => {}
+                Err(Refusal { status: 404 | 422, .. }) => break,
+                Err(refusal) => return Err(serialization(format!("Error retrieving {refusal}"))),
+            }
+        }
+        self.readers.replace(readers);
+        Ok(())
+    }
+
+    /// A record's key or value, if it has a known schema, and whether it is the first message of that schema.
+    pub(super) fn read(&self, message: &Message<'_>, part: Part) -> Option<(Decoded, bool)> {
+        let (header, data) = framed(&message.record, part).filter(|_| self.decodes(part))?;
+        let decoded =
+            self.readers.borrow().decode((message.topic, part), header, data, Style::Exact);
+        let decoded = decoded.ok()?;
+        let (indexes, _) = Frame::read(header, data).ok()?.payload(decoded.format).ok()?;
+        Some((decoded, matches!(indexes[..], [] | [0])))
+    }
+
+    /// Appends a record's key or value as JSON.
+    pub(super) fn print(
+        &self,
+        message: &Message<'_>,
+        part: Part,
+        null: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<(), Exception> {
+        let decode = |(header, data)| {
+            self.readers.borrow().decode((message.topic, part), header, data, Style::Exact)
+        };
+        let decoded = framed(&message.record, part).map(decode).transpose().map_err(|why| {
+            let Message { topic, partition, record, .. } = message;
+            let (part, offset) = (part.name(), record.offset);
+            serialization(format!(
+                "The {part} at offset {offset} of {topic}-{partition} cannot be read: {why}"
+            ))
+        })?;
+        let mut print =
+            |text: Option<String>| out.extend(text.as_ref().map_or(null, String::as_bytes));
+        print(decoded.as_ref().map(|decoded| decoded.value.to_string()));
+        if let Some(separator) = &self.id_separator {
+            print(Some(separator.clone()));
+            print(decoded.map(|decoded| id_text(decoded.id)));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,78 @@
+//! `--key`, `--find` and `--field`: the records that a search wants, by the rules of the console's search.
+
+use std::cell::Cell;
+
+use regex::bytes::{Regex, RegexBuilder};
+
+use super::formatter::Message;
+use super::schemas::Decoding;
+use vltava_protocol::field::Field;
+use vltava_schemas::catalog::Part;
+use vltava_schemas::framing::Frame;
+use vltava_tools::clients::registry;
+use vltava_tools::complain;
+use vltava_tools::options::{Exception, Given, Stop};
+use vltava_tools::output::note_failure;
+use vltava_tools::tool::Properties;
+
+/// The options of a search.
+pub(super) const OPTIONS: [&str; 3] = ["key", "find", "field"];
+
+/// Conditions that a record must all meet.
+pub(super) struct Search {
+    pub(super) key: Option<String>,
+    text: Option<Regex>,
+    field: Option<Field>,
+    /// The decoder of values whose field is searched, if a registry is named.
+    pub(super) decoding: Option<Decoding>,
+    has_skipped: Cell<bool>,
+}
+
+impl Search {
+    /// None without any of the options.
+    pub(super) fn of(given: &Given, formatting: &Properties) -> Result<Option<Self>, Stop> {
+        if !OPTIONS.iter().any(|name| given.has(name)) {
+            return Ok(None);
+        }
+        let text = |text| RegexBuilder::new(&regex::escape(text)).case_insensitive(true).build();
+        let text = given.value("find")?.map(text).transpose();
+        let field = |text: &str| {
+            let (path, value) = text.split_once('=').unwrap_or((text, ""));
+            Field::new(path, value)
+        };
+        let field = given.value("field")?.map(field).transpose().map_err(Stop::Usage)?;
+        let has_schemas = field.is_some() && registry::is_named(formatting);
+        Ok(Some(Self {
+            key: given.value("key")?.map(str::to_owned),
+            text: text.map_err(|error| Exception::plain(error.to_string()))?,
+            field,
+            decoding: Decoding::new(has_schemas, [false, has_schemas], formatting)?,
+            has_skipped: Cell::new(false),
+        }))
+    }
+
+    pub(super) fn wants(&self, message: &Message<'_>) -> bool {
+        let record = &message.record;
+        let headers = record.headers.flat_map(|header| [Some(header.key), header.value]);
+        let mut parts = [record.key, record.value].into_iter().chain(headers).flatten();
+        self.key.as_ref().is_none_or(|key| record.key == Some(key.as_bytes()))
+            && self.text.as_ref().is_none_or(|text| parts.any(|part| text.is_match(part)))
+            && self.field.as_ref().is_none_or(|field| self.has(field, message))
+    }
+
+    fn has(&self, field: &Field, message: &Message<'_>) -> bool {
+        if let Some((decoded, _)) =
+            self.decoding.as_ref().and_then(|it| it.read(message, Part::Value))
+        {
+            return field.is_in(decoded.value.to_string().as_bytes());
+        }
+        let value = message.record.value.unwrap_or_default();
+        if Frame::read(None, value).is_ok() && !self.has_skipped.replace(true) {
+            complain(
+                "Some values were not searched: they seem to have a schema, and no registry of the profile has it.\n",
+            );
+            note_failure();
+        }
+        field.is_in(value)
+    }
+}

@@ -1,0 +1,102 @@
+//! Lets only the records of a range through, and says when all of them have passed.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::time::{Duration, Instant};
+
+use super::pieces::Source;
+use crate::clients::consumer::Consumer;
+use vltava_client::ClientError;
+use vltava_client::consumer::{Chunk, Start};
+use vltava_client::offsets::LATEST;
+use vltava_protocol::types::{Millis, Offset, TopicPartition};
+use vltava_protocol::wire::records::{BatchHeader, Record};
+use vltava_tools::options::Exception;
+
+/// The time between two looks at the positions, which also move without a record.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// The partitions that are not finished, each with the offset at which it is.
+pub(super) type Ends = RefCell<BTreeMap<TopicPartition, Offset>>;
+
+/// The limits of the printed records. The default has none.
+#[derive(Default)]
+pub(super) struct Window {
+    pub(super) since: Option<Millis>,
+    pub(super) until: Option<Millis>,
+    /// Whether the first record from `until` on ends its partition. Otherwise it is only left out.
+    pub(super) stops_at_until: bool,
+    pub(super) ends: Option<Ends>,
+    /// Whether positions are committed, so that a finished partition must keep its own.
+    pub(super) is_in_group: bool,
+}
+
+impl Window {
+    /// Whether every partition of the consumer has reached its end.
+    pub(super) fn is_done(&self, consumer: &mut Consumer) -> bool {
+        let Some(mut ends) = self.ends.as_ref().map(RefCell::borrow_mut) else { return false };
+        ends.retain(|place, end| {
+            let is_open = consumer.consumed().get(place).is_none_or(|(next, _)| *next < *end);
+            if !is_open && !self.is_in_group {
+                // Do not fetch the rest of a long partition while the others are read.
+                consumer.seek_to(place, Start::Time(LATEST));
+            }
+            is_open
+        });
+        // A new member has no partitions until the others have given some up.
+        let own = consumer.assignment().filter(|own| !own.is_empty());
+        ends.is_empty() || own.is_some_and(|own| own.iter().all(|place| !ends.contains_key(place)))
+    }
+
+    /// The next chunk of an unfinished partition; none if there is none soon, or until `end`.
+    pub(super) async fn poll(
+        &self,
+        consumer: &mut Consumer,
+        end: Option<Instant>,
+    ) -> Result<Option<Chunk>, Exception> {
+        let Some(ends) = &self.ends else { return consumer.poll(end).await };
+        let soon = Instant::now() + LOOK;
+        let chunk = consumer.poll(Some(end.map_or(soon, |end| end.min(soon)))).await?;
+        Ok(chunk.filter(|chunk| ends.borrow().contains_key(&chunk.place)))
+    }
+
+    pub(super) fn part_of<'a>(&'a self, chunk: &'a Chunk) -> Part<'a> {
+        let end = self.ends.as_ref().and_then(|ends| ends.borrow().get(&chunk.place).copied());
+        Part { window: self, chunk, end: end.unwrap_or(Offset::MAX) }
+    }
+}
+
+/// The records of a chunk that are in the window.
+pub(super) struct Part<'a> {
+    window: &'a Window,
+    chunk: &'a Chunk,
+    end: Offset,
+}
+
+impl Source for Part<'_> {
+    fn place(&self) -> &TopicPartition {
+        &self.chunk.place
+    }
+
+    fn each(
+        &self,
+        mut see: impl FnMut(&BatchHeader, &Record<'_>, Option<i16>) -> ControlFlow<()>,
+    ) -> Result<Offset, ClientError> {
+        let Window { since, until, stops_at_until, .. } = *self.window;
+        let mut is_over = false;
+        let next = self.chunk.records(|header, record| {
+            let is_late = until.is_some_and(|until| record.timestamp >= until);
+            is_over = record.offset >= self.end || is_late && stops_at_until;
+            if is_over {
+                ControlFlow::Break(())
+            } else if is_late || since.is_some_and(|since| record.timestamp < since) {
+                ControlFlow::Continue(())
+            } else {
+                see(header, record, None)
+            }
+        })?;
+        // A group may be past the end already, and must not commit an earlier offset.
+        Ok(if is_over { self.end.max(self.chunk.position) } else { next })
+    }
+}

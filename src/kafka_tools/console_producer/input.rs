@@ -1,0 +1,79 @@
+//! The input as blocks of whole lines. As in Java, a line ends with LF, CR, or both.
+
+use std::io::{ErrorKind, Read};
+
+use bytes::{Buf, Bytes, BytesMut};
+
+use vltava_tools::{complain, say};
+
+/// The size of a block, in bytes. A longer line makes a longer block.
+const BLOCK_BYTES: usize = 256 << 10;
+
+fn ends_line(byte: &u8) -> bool {
+    matches!(byte, b'\n' | b'\r')
+}
+
+/// Gives `take` blocks of whole lines, until the input ends or `take` returns false.
+pub(super) fn read_blocks(mut input: impl Read, prompt: bool, mut take: impl FnMut(Bytes) -> bool) {
+    let mut buffer = BytesMut::new();
+    // A line that ends with CR is passed on without waiting for the LF that may follow.
+    let mut is_behind_cr = false;
+    loop {
+        if prompt {
+            say(">");
+        }
+        let start = buffer.len();
+        buffer.resize(start + BLOCK_BYTES, 0);
+        let read = input.read(&mut buffer[start..]);
+        buffer.truncate(start + read.as_ref().map_or(0, |count| *count));
+        match read {
+            Ok(0) => break,
+            Ok(_) => {}
+            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+            Err(error) => return complain(&format!("The input cannot be read: {error}\n")),
+        }
+        if is_behind_cr && buffer.starts_with(b"\n") {
+            buffer.advance(1);
+        }
+        is_behind_cr = buffer.ends_with(b"\r");
+        if let Some(end) = buffer[start..].iter().rposition(ends_line)
+            && !take(buffer.split_to(start + end + 1).freeze())
+        {
+            return;
+        }
+    }
+    if !buffer.is_empty() {
+        take(buffer.freeze());
+    }
+}
+
+/// The lines of a block, without their ends.
+pub(super) fn lines(mut block: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        if block.is_empty() {
+            return None;
+        }
+        let (line, rest) = block.split_at(block.iter().position(ends_line).unwrap_or(block.len()));
+        block = rest.strip_prefix(b"\r\n").or_else(|| rest.get(1..)).unwrap_or_default();
+        Some(line)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_end_in_three_ways_wherever_a_read_ends() {
+        let text = b"a\rb\r\n\nc\r\r\nd";
+        for at in 0..text.len() {
+            let (first, second) = text.split_at(at);
+            let mut found = Vec::new();
+            read_blocks(Read::chain(first, second), false, |block| {
+                found.extend(lines(&block).map(<[u8]>::to_vec));
+                true
+            });
+            assert_eq!(found, [&b"a"[..], b"b", b"", b"c", b"", b"d"], "{at}");
+        }
+    }
+}

@@ -1,0 +1,322 @@
+//! A line of JSON as a record, in the form that `console-consumer --json` prints. A line that could mean two things is
+//! refused.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use super::options::Options;
+use super::schemas;
+use vltava_protocol::extensions::header::MASKED;
+use vltava_protocol::types::Millis;
+use vltava_schemas::Format;
+use vltava_schemas::catalog::{Catalog, Choice, Naming, Part, Readers, Style, Writer};
+use vltava_schemas::framing::Frame;
+use vltava_tools::clients::registry::{self, Registry};
+use vltava_tools::options::Exception;
+use vltava_tools::tool::{Properties, property};
+
+type Bytes = Option<Vec<u8>>;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Fields<'a> {
+    #[serde(borrow, default, deserialize_with = "present")]
+    key: Option<&'a RawValue>,
+    key_base64: Option<String>,
+    key_schema_id: Option<Value>,
+    #[serde(default)]
+    key_other_message: bool,
+    #[serde(borrow, default, deserialize_with = "present")]
+    value: Option<&'a RawValue>,
+    value_base64: Option<String>,
+    value_schema_id: Option<Value>,
+    #[serde(default)]
+    value_other_message: bool,
+    #[serde(borrow)]
+    headers: Option<Vec<Header<'a>>>,
+    timestamp: Option<Millis>,
+    #[serde(rename = "topic")]
+    _topic: Option<String>,
+    #[serde(rename = "partition")]
+    _partition: Option<i32>,
+    #[serde(rename = "offset")]
+    _offset: Option<i64>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a header with key and value")]
+struct Header<'a> {
+    #[serde(borrow, default, deserialize_with = "present")]
+    key: Option<&'a RawValue>,
+    key_base64: Option<String>,
+    #[serde(borrow, default, deserialize_with = "present")]
+    value: Option<&'a RawValue>,
+    value_base64: Option<String>,
+}
+
+/// Tells a field that is null from one that is missing.
+fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>, D::Error> {
+    <&RawValue>::deserialize(from).map(Some)
+}
+
+/// The fields of a key or a value.
+struct Content<'a> {
+    json: Option<&'a RawValue>,
+    base64: Option<String>,
+    schema_id: Option<Value>,
+    /// Whether it is not the first message of its Protobuf file.
+    is_other_message: bool,
+}
+
+/// The record of a line.
+pub(super) struct Read {
+    /// None for the time of sending.
+    pub(super) timestamp: Option<Millis>,
+    pub(super) key: Bytes,
+    pub(super) value: Bytes,
+    pub(super) headers: Vec<(Vec<u8>, Bytes)>,
+}
+
+/// Reads lines, with the schemas that they name.
+pub(super) struct JsonReader {
+    topic: String,
+    properties: Properties,
+    /// The format of values that name no schema.
+    format: Option<Format>,
+    keeps_timestamps: bool,
+    allows_masked: bool,
+    catalog: Option<Catalog<Registry>>,
+    readers: Readers,
+    writers: HashMap<(Part, Option<i32>), Writer>,
+    latest: HashMap<Part, Option<Writer>>,
+}
+
+impl JsonReader {
+    pub(super) fn new(options: &Options) -> Result<Self, Exception> {
+        let has_registry = options.format.is_some() || registry::is_named(&options.reader);
+        Ok(Self {
+            topic: options.topic.clone(),
+            properties: options.reader.clone(),
+            format: options.format,
+            keeps_timestamps: options.keeps_timestamps,
+            allows_masked: options.allows_masked,
+            catalog: has_registry.then(|| registry::catalog(&options.reader)).transpose()?,
+            readers: Readers::default(),
+            writers: HashMap::new(),
+            latest: HashMap::new(),
+        })
+    }
+
+    pub(super) async fn read(&mut self, line: &[u8]) -> Result<Read, String> {
+        let fields = parse(line)?;
+        let mut headers = Vec::new();
+        for header in fields.headers.unwrap_or_default() {
+            let key = plain("key", header.key, header.key_base64)?;
+            let value = plain("value", header.value, header.value_base64)?;
+            headers.push((key.ok_or("a header needs a key")?, value));
+        }
+        if !self.allows_masked && headers.iter().any(|(key, _)| key == MASKED.as_bytes()) {
+            let why = "the record was masked for its reader, and lacks data: --allow-masked sends it as it is";
+            return Err(why.to_owned());
+        }
+        let timestamp = match fields.timestamp {
+            _ if !self.keeps_timestamps => None,
+            // Retention would delete a record of January 1970 at once.
+            Some(time @ 1_000_000_000..10_000_000_000) => {
+                return Err(format!("the timestamp {time} is in seconds: multiply it by 1000"));
+            }
+            Some(time @ -1..) => Some(time),
+            _ => {
+                return Err("--keep-timestamps needs a timestamp in milliseconds since 1970".into());
+            }
+        };
+        let key = Content {
+            json: fields.key,
+            base64: fields.key_base64,
+            schema_id: fields.key_schema_id,
+            is_other_message: fields.key_other_message,
+        };
+        let value = Content {
+            json: fields.value,
+            base64: fields.value_base64,
+            schema_id: fields.value_schema_id,
+            is_other_message: fields.value_other_message,
+        };
+        let key = self.bytes(Part::Key, key, &mut headers).await?;
+        let value = self.bytes(Part::Value, value, &mut headers).await?;
+        Ok(Read { timestamp, key, value, headers })
+    }
+
+    async fn bytes(
+        &mut self,
+        part: Part,
+        content: Content<'_>,
+        headers: &mut Vec<(Vec<u8>, Bytes)>,
+    ) -> Result<Bytes, String> {
+        let Content { json, base64, schema_id, is_other_message } = content;
+        let name = part.name();
+        let has_schema = schema_id.is_some() || part == Part::Value && self.format.is_some();
+        match (json, base64) {
+            (Some(json), Some(base64)) if schema_id.is_some() => {
+                let bytes = from_base64(name, &base64)?;
+                let header = headers.iter().rfind(|(key, _)| key == part.header());
+                self.compare(part, header.and_then(|(_, id)| id.as_deref()), &bytes, json).await?;
+                Ok(Some(bytes))
+            }
+            (Some(json), None) if has_schema && json.get() != "null" => {
+                let message = format!("{name}.schema.full.name");
+                if is_other_message && property(&self.properties, &message).is_none() {
+                    return Err(format!(
+                        "name the Protobuf message in the reader property {message}"
+                    ));
+                }
+                // The id is written as a prefix, and readers would prefer the header.
+                headers.retain(|(key, _)| key != part.header());
+                let encoded = self.writer(part, schema_id).await?.encode(json.get().as_bytes());
+                encoded.map(Some).map_err(|why| format!("the {name} cannot be encoded: {why}"))
+            }
+            (Some(json), None) if json.get().starts_with(['{', '[']) => {
+                match self.latest(part).await? {
+                    Some(writer) => {
+                        let encoded = writer.encode(json.get().as_bytes());
+                        encoded.map(Some).map_err(|why| {
+                            format!("the {name} does not fit {}: {why}", writer.subject)
+                        })
+                    }
+                    None => plain(name, Some(json), None),
+                }
+            }
+            (json, base64) => plain(name, json, base64),
+        }
+    }
+
+    /// Checks that the bytes still mean the JSON beside them: somebody may have edited it, and their id may mean
+    /// another schema in this registry.
+    async fn compare(
+        &mut self,
+        part: Part,
+        header: Option<&[u8]>,
+        bytes: &[u8],
+        json: &RawValue,
+    ) -> Result<(), String> {
+        let (name, of) = (part.name(), (self.topic.as_str(), part));
+        let unreadable = |why: String| format!("{name}_base64 cannot be read by its schema: {why}");
+        let id = Frame::read(header, bytes).map_err(|why| unreadable(why.message))?.id;
+        let catalog = self.catalog.as_ref().ok_or_else(|| no_registry(name))?;
+        self.readers.learn(catalog, of, id).await.map_err(|why| unreadable(why.message))?;
+        let decoded = self.readers.decode(of, header, bytes, Style::Exact);
+        let decoded = decoded.map_err(|why| unreadable(why.message))?.value.to_string();
+        let value = |text: &str| serde_json::from_str::<Value>(text).ok();
+        let is_equal = || value(&decoded).zip(value(json.get())).is_some_and(|(a, b)| same(&a, &b));
+        if decoded == json.get() || is_equal() {
+            return Ok(());
+        }
+        Err(format!(
+            "{name} and {name}_base64 differ by this registry's schema: remove one of them"
+        ))
+    }
+
+    /// The writer for the latest version of the topic's subject; none without a registry or such a subject. Text in a
+    /// topic with a schema would stop its consumers.
+    async fn latest(&mut self, part: Part) -> Result<Option<&Writer>, String> {
+        let Some(catalog) = &self.catalog else { return Ok(None) };
+        if let Entry::Vacant(free) = self.latest.entry(part) {
+            let of = (self.topic.as_str(), part);
+            free.insert(
+                match catalog.writer(of, &Naming::Topic, &Choice::Version(-1), None).await {
+                    Err(refusal) if refusal.is_missing() => None,
+                    found => Some(found.map_err(|why| format!("{}: {why}", part.subject(of.0)))?),
+                },
+            );
+        }
+        Ok(self.latest.get(&part).and_then(Option::as_ref))
+    }
+
+    /// The writer for an id, or without one for the reader properties.
+    async fn writer(&mut self, part: Part, id: Option<Value>) -> Result<&Writer, String> {
+        let name = part.name();
+        let number = |id: Value| id.as_i64().and_then(|id| i32::try_from(id).ok());
+        let wrong = || format!("{name}_schema_id must be a number to encode the {name}");
+        let id = id.map(|id| number(id).ok_or_else(wrong)).transpose()?;
+        let catalog = self.catalog.as_ref().ok_or_else(|| no_registry(name))?;
+        let free = match self.writers.entry((part, id)) {
+            Entry::Occupied(known) => return Ok(known.into_mut()),
+            Entry::Vacant(free) => free,
+        };
+        let (topic, properties) = (self.topic.as_str(), &self.properties);
+        let format = self.format.unwrap_or(Format::Avro);
+        let wanted = schemas::SchemaProperties { format, topic, part, properties };
+        let writer = match id {
+            None => wanted.writer(catalog).await.map_err(|thrown| thrown.message)?,
+            Some(id) => {
+                let naming = wanted.naming().map_err(|thrown| thrown.message)?;
+                let (choice, message) = (Choice::Id(id), wanted.get("schema.full.name"));
+                let found = catalog.writer((topic, part), &naming, &choice, message).await;
+                found.map_err(|why| format!("{name}_schema_id {id}: {why}"))?
+            }
+        };
+        Ok(free.insert(writer))
+    }
+}
+
+fn parse(line: &[u8]) -> Result<Fields<'_>, String> {
+    schemas::check_start(line).map_err(|_| "the input is UTF-16: save it as UTF-8")?;
+    let line = std::str::from_utf8(line).map_err(|_| "the line is not UTF-8: save it as that")?;
+    if !line.trim_start().starts_with('{') {
+        return Err(r#"each line must be one object, such as {"key":"k","value":"v"}"#.to_owned());
+    }
+    let fields: Fields<'_> = serde_json::from_str(line).map_err(|error| match error.is_eof() {
+        true => "the object does not end in its line".to_owned(),
+        false => error.to_string().replace(" at line 1 column ", " at column "),
+    })?;
+    if fields.value.is_none() && fields.value_base64.is_none() {
+        return Err(r#"there is no value: a tombstone has "value":null"#.to_owned());
+    }
+    Ok(fields)
+}
+
+/// The bytes of a field without a schema: the text of a string, or other JSON as it is written.
+fn plain(name: &str, json: Option<&RawValue>, base64: Option<String>) -> Result<Bytes, String> {
+    match (json.map(RawValue::get), base64) {
+        (Some(_), Some(_)) => Err(format!("{name} and {name}_base64 exclude each other")),
+        (None, Some(base64)) => from_base64(name, &base64).map(Some),
+        (None | Some("null"), None) => Ok(None),
+        (Some(text), None) if text.starts_with('"') => serde_json::from_str::<String>(text)
+            .map(|text| Some(text.into_bytes()))
+            .map_err(|_| format!("{name} has an escape that is no character")),
+        (Some(text), None) => Ok(Some(text.as_bytes().to_vec())),
+    }
+}
+
+fn from_base64(name: &str, text: &str) -> Result<Vec<u8>, String> {
+    STANDARD.decode(text).map_err(|why| format!("{name}_base64 is not base64: {why}"))
+}
+
+fn no_registry(name: &str) -> String {
+    format!(
+        "the {name} has a schema: name the registry in a profile, or in the reader property {}",
+        registry::URL
+    )
+}
+
+/// Equality in which 1.0 is 1, as programs such as jq print it.
+fn same(one: &Value, other: &Value) -> bool {
+    match (one, other) {
+        (Value::Number(a), Value::Number(b)) if a.is_f64() || b.is_f64() => {
+            a.as_f64() == b.as_f64()
+        }
+        (Value::Array(a), Value::Array(b)) => {
+            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same(a, b))
+        }
+        (Value::Object(a), Value::Object(b)) => {
+            a.len() == b.len() && a.iter().all(|(key, a)| b.get(key).is_some_and(|b| same(a, b)))
+        }
+        _ => one == other,
+    }
+}

@@ -1,0 +1,231 @@
+//! `kafka-console-producer`: sends the lines of standard input as records to a topic, with Kafka's options and
+//! output.
+
+mod input;
+mod json;
+mod line;
+mod options;
+mod schemas;
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use json::JsonReader;
+use line::LineReader;
+use options::Options;
+use schemas::Encoding;
+use vltava_client::producer::{Producer, ProducerError, Record};
+use vltava_protocol::clock::Clock;
+use vltava_schemas::Format;
+use vltava_tools::help::commands::records::CONSOLE_PRODUCER;
+use vltava_tools::options::{Exception, Usage};
+use vltava_tools::{complain, tool};
+
+const USAGE: Usage = Usage::new(&CONSOLE_PRODUCER);
+/// The number of blocks of input lines that are read ahead.
+const BLOCKS_AHEAD: usize = 8;
+/// The longest wait for input between two checks for responses.
+const IDLE: Duration = Duration::from_secs(1);
+
+/// The lengths of a record's key and value, for error messages.
+type Lengths = (Option<usize>, Option<usize>);
+
+/// Runs the tool and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    start(None, args)
+}
+
+/// Runs the tool for records with a schema of this format.
+pub(crate) fn run_with(format: Format, args: &[String]) -> i32 {
+    start(Some(format), args)
+}
+
+fn start(format: Option<Format>, args: &[String]) -> i32 {
+    let options = match options::parse(&USAGE, args, format) {
+        Ok(options) => options,
+        Err(stop) => return tool::stopped(stop, &USAGE),
+    };
+    match tool::run(produce(options)) {
+        Ok(code) => code,
+        Err(thrown) => thrown.report(),
+    }
+}
+
+/// Sends the input until it ends or the user interrupts the tool. Returns the exit code.
+async fn produce(options: Options) -> Result<i32, Exception> {
+    let reader = LineReader::new(&options.reader)?;
+    let json = options.is_json.then(|| JsonReader::new(&options)).transpose()?;
+    let encoding = match options.format.filter(|_| json.is_none()) {
+        Some(format) => Some(Encoding::new(format, &options.topic, &options.reader).await?),
+        None => None,
+    };
+    let (blocks, read) = mpsc::channel(BLOCKS_AHEAD);
+    std::thread::spawn(move || {
+        let stdin = std::io::stdin();
+        let prompt = stdin.is_terminal();
+        input::read_blocks(stdin.lock(), prompt, |block| blocks.blocking_send(block).is_ok());
+    });
+    let mut sending = Sending {
+        reader,
+        encoding,
+        json,
+        producer: options.producer.producer(&options.topic),
+        topic: options.topic,
+        sync: options.sync,
+        number: 0,
+        failures: 0,
+    };
+    let mut outcome = tokio::select! {
+        outcome = sending.run(read) => outcome.map(|()| 0),
+        signal = tool::told_to_end() => Ok(signal),
+    };
+    // Buffered records are still sent. A second interrupt ends the wait for them.
+    tokio::select! {
+        () = sending.producer.flush() => {}
+        signal = tool::interrupted() => outcome = Ok(signal),
+    }
+    sending.report();
+    match outcome {
+        Ok(0) if sending.failures > 0 => {
+            Err(Exception::plain(format!("{} of the records were not stored.", sending.failures)))
+        }
+        outcome => outcome,
+    }
+}
+
+/// The name of the file behind standard input, for messages.
+fn input_name() -> String {
+    let file = std::fs::canonicalize("/dev/stdin").ok().filter(|path| path.is_file());
+    file.map_or_else(|| "standard input".to_owned(), |path| path.display().to_string())
+}
+
+struct Sending {
+    reader: LineReader,
+    encoding: Option<Encoding>,
+    json: Option<JsonReader>,
+    producer: Producer<Lengths>,
+    topic: String,
+    sync: bool,
+    number: usize,
+    /// The number of records that could not be sent.
+    failures: usize,
+}
+
+impl Sending {
+    async fn run(&mut self, mut blocks: mpsc::Receiver<Bytes>) -> Result<(), Exception> {
+        loop {
+            if self.producer.is_stale() {
+                // Not in the `select!`: each input block would cancel the poll and restart the metadata refresh.
+                self.producer.poll(None).await;
+                self.report();
+            }
+            let idle = (Instant::now() + IDLE).into_std();
+            tokio::select! {
+                block = blocks.recv() => match block {
+                    Some(block) => self.send(&block).await?,
+                    None => return Ok(()),
+                },
+                () = self.producer.poll(Some(idle)) => {}
+            }
+            self.report();
+        }
+    }
+
+    /// Sends a block of input lines. An error ends the tool, and the remaining lines are not sent.
+    async fn send(&mut self, block: &[u8]) -> Result<(), Exception> {
+        for text in input::lines(block) {
+            self.number += 1;
+            if self.json.is_some() {
+                self.send_json(text).await?;
+                continue;
+            }
+            if self.number == 1 && self.encoding.is_some() {
+                schemas::check_start(text)?;
+            }
+            let text = match &self.encoding {
+                Some(_) if text.trim_ascii().is_empty() => continue,
+                Some(_) => text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text),
+                None => text,
+            };
+            let mut line = self.reader.parse(text, self.number)?;
+            let encoded = self.encoding.as_ref().map(|one| one.encode(&line, self.number));
+            let encoded = encoded.transpose()?;
+            if let Some([key, value]) = &encoded {
+                (line.key, line.value) = (key.as_deref(), value.as_deref());
+            }
+            let record = Record {
+                timestamp: Clock::System.now(),
+                key: line.key,
+                value: line.value,
+                headers: &line.headers,
+            };
+            self.send_record(record).await?;
+        }
+        Ok(())
+    }
+
+    async fn send_json(&mut self, text: &[u8]) -> Result<(), Exception> {
+        let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+        let Some(json) = self.json.as_mut().filter(|_| !text.trim_ascii().is_empty()) else {
+            return Ok(());
+        };
+        let read = json.read(text).await.map_err(|why| {
+            let (name, number) = (input_name(), self.number);
+            Exception::plain(format!(
+                "{name}, line {number}: {why}\nOnly the lines before it are sent."
+            ))
+        })?;
+        let headers = read.headers.iter().map(|(key, value)| (key.as_slice(), value.as_deref()));
+        let record = Record {
+            timestamp: read.timestamp.unwrap_or_else(|| Clock::System.now()),
+            key: read.key.as_deref(),
+            value: read.value.as_deref(),
+            headers: &headers.collect::<Vec<_>>(),
+        };
+        self.send_record(record).await
+    }
+
+    async fn send_record(&mut self, record: Record<'_>) -> Result<(), Exception> {
+        let lengths = (record.key.map(<[u8]>::len), record.value.map(<[u8]>::len));
+        match self.producer.send(record, lengths).await {
+            Err(error @ ProducerError::Uninitialised(_)) => return Err(error.into()),
+            Err(error) if self.sync => return Err(Exception::from(error)),
+            Err(error) => self.complain(lengths, &error.into()),
+            Ok(()) if self.sync => self.wait().await?,
+            Ok(()) => {}
+        }
+        Ok(())
+    }
+
+    /// Waits for the outcome of the last record.
+    async fn wait(&mut self) -> Result<(), Exception> {
+        self.producer.flush().await;
+        self.producer.done().map_or(Ok(()), |done| done.outcome.map(drop).map_err(Exception::from))
+    }
+
+    /// Prints errors of records that could not be sent.
+    fn report(&mut self) {
+        while let Some(done) = self.producer.done() {
+            if let Err(thrown) = done.outcome.map_err(Exception::from) {
+                done.tags.iter().for_each(|lengths| self.complain(*lengths, &thrown));
+            }
+        }
+    }
+
+    fn complain(&mut self, (key, value): Lengths, thrown: &Exception) {
+        self.failures += 1;
+        let length = |length: Option<usize>| {
+            length.map_or("null".to_owned(), |length| format!("{length} bytes"))
+        };
+        let (topic, key, value) = (&self.topic, length(key), length(value));
+        vltava_tools::output::begin_error("ERROR ");
+        complain(&format!(
+            "Error when sending message to topic {topic} with key: {key}, value: {value} with error:\n"
+        ));
+        thrown.report();
+    }
+}

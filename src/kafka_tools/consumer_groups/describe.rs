@@ -1,0 +1,193 @@
+//! `--describe`: prints offsets and lag, members, or the state of groups.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::Failure;
+use super::groups::selected_groups;
+use super::scope::known_ends;
+use crate::columns::{Table, or_dash};
+use vltava_client::Cluster;
+use vltava_client::admin::groups::describe_group;
+use vltava_client::admin::groups::{Assignment, Group, Member};
+use vltava_client::cluster::Node;
+use vltava_client::offsets::{Committed, committed};
+use vltava_protocol::types::{Offset, TopicPartition};
+use vltava_tools::options::{Exception, Given};
+use vltava_tools::tool::{joined, say_json};
+use vltava_tools::{complain, say};
+
+pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
+    let verbose = given.has("verbose");
+    let mut groups = Vec::new();
+    for name in selected_groups(cluster, given).await? {
+        let found = describe_group(cluster, &name).await;
+        groups.push(found.map_err(Exception::from)?);
+    }
+    if given.has("json") {
+        let mut all = Vec::new();
+        for group in &groups {
+            all.push(whole(cluster, group).await?);
+        }
+        say_json(all);
+        return Ok(());
+    }
+    for group in &groups {
+        let text = if given.has("members") {
+            comment(group);
+            members(group, verbose)
+        } else if given.has("state") {
+            comment(group);
+            state(group, verbose)
+        } else {
+            let committed = committed(cluster, &group.name, None).await?;
+            let rows = rows(group, &committed);
+            let places: Vec<_> = rows.iter().map(|row| row.place.clone()).collect();
+            let ends = known_ends(cluster, &places).await?;
+            comment(group);
+            offsets(group, &rows, &ends, verbose)
+        };
+        say(&text);
+    }
+    Ok(())
+}
+
+/// All three views of a group, as JSON.
+async fn whole(cluster: &mut Cluster, group: &Group) -> Result<Value, Failure> {
+    let committed = committed(cluster, &group.name, None).await?;
+    let rows = rows(group, &committed);
+    let places: Vec<_> = rows.iter().map(|row| row.place.clone()).collect();
+    let ends = known_ends(cluster, &places).await?;
+    let offsets = rows.iter().map(|row| {
+        let (current, end) = (row.committed.map(|it| it.offset), ends.get(&row.place));
+        json!({
+            "topic": row.place.topic,
+            "partition": row.place.partition,
+            "current_offset": current,
+            "log_end_offset": end,
+            "lag": end.zip(current).map(|(end, at)| end - at),
+            "member": row.member.map(|it| &it.id),
+        })
+    });
+    let members = group.members.iter().map(|it| {
+        json!({
+            "id": it.id,
+            "instance_id": it.instance_id,
+            "client_id": it.client_id,
+            "host": it.host,
+            "assignment": it.assignment,
+        })
+    });
+    Ok(json!({
+        "name": group.name,
+        "state": group.state,
+        "coordinator": group.coordinator.id,
+        "assignor": group.assignor,
+        "members": Value::from_iter(members),
+        "offsets": Value::from_iter(offsets),
+    }))
+}
+
+/// Prints a note about a group that is not stable.
+fn comment(group: &Group) {
+    let name = &group.name;
+    match group.state.as_str() {
+        "Dead" => complain(&format!("\nConsumer group '{name}' does not exist.\n")),
+        "Empty" => complain(&format!("\nConsumer group '{name}' has no active members.\n")),
+        "Stable" => {}
+        _ => complain(&format!("\nWarning: Consumer group '{name}' is rebalancing.\n")),
+    }
+}
+
+/// A partition that is assigned to a member, has a committed offset, or both.
+struct Row<'a> {
+    place: TopicPartition,
+    committed: Option<&'a Committed>,
+    member: Option<&'a Member>,
+}
+
+fn rows<'a>(group: &'a Group, committed: &'a BTreeMap<TopicPartition, Committed>) -> Vec<Row<'a>> {
+    let row = |place, member| Row { committed: committed.get(&place), place, member };
+    let mut rows = Vec::new();
+    for member in &group.members {
+        rows.extend(member.partitions().map(|place| row(place, Some(member))));
+    }
+    let unassigned = |place: &&TopicPartition| !group.members.iter().any(|it| it.owns(place));
+    rows.extend(committed.keys().filter(unassigned).map(|place| row(place.clone(), None)));
+    rows
+}
+
+fn offsets(
+    group: &Group,
+    rows: &[Row<'_>],
+    ends: &BTreeMap<TopicPartition, Offset>,
+    verbose: bool,
+) -> String {
+    if rows.is_empty() {
+        return String::new();
+    }
+    let current = |row: &Row<'_>| row.committed.map(|it| it.offset);
+    let end = |row: &Row<'_>| ends.get(&row.place).copied();
+    let epoch = |row: &Row<'_>| row.committed.map(|it| it.leader_epoch).filter(|it| *it >= 0);
+    let table = Table::of(rows)
+        .fit("GROUP", |_| &group.name)
+        .fit("TOPIC", |row| &row.place.topic)
+        .fixed("PARTITION", 10, |row| row.place.partition)
+        .when(verbose, |table| table.fixed("LEADER-EPOCH", 15, |row| or_dash(epoch(row))))
+        .fixed("CURRENT-OFFSET", 15, |row| or_dash(current(row)))
+        .fixed("LOG-END-OFFSET", 15, |row| or_dash(end(row)))
+        .fixed("LAG", 15, |row| or_dash(end(row).zip(current(row)).map(|(end, at)| end - at)))
+        .fit("CONSUMER-ID", |row| or_dash(row.member.map(|it| &it.id)))
+        .fit("HOST", |row| or_dash(row.member.map(|it| &it.host)));
+    format!("\n{}", table.last("CLIENT-ID", |row| or_dash(row.member.map(|it| &it.client_id))))
+}
+
+/// An assignment as `a:0,1;b:2`, or `-` if it is empty.
+fn assignment(assignment: &Assignment) -> String {
+    let topics = assignment.iter().filter(|(_, partitions)| !partitions.is_empty());
+    let topics: Vec<_> = topics.map(|(topic, all)| format!("{topic}:{}", joined(all))).collect();
+    if topics.is_empty() { "-".to_owned() } else { topics.join(";") }
+}
+
+fn members(group: &Group, verbose: bool) -> String {
+    let with_instance = group.members.iter().any(|member| member.instance_id.is_some());
+    let table = Table::of(&group.members)
+        .fit("GROUP", |_| &group.name)
+        .fit("CONSUMER-ID", |it| &it.id)
+        .when(with_instance, |table| {
+            table.at_least("GROUP-INSTANCE-ID", 17, |it| or_dash(it.instance_id.as_ref()))
+        })
+        .fit("HOST", |it| &it.host)
+        .fit("CLIENT-ID", |it| &it.client_id)
+        .fixed("#PARTITIONS", 15, |it| it.assignment.values().map(Vec::len).sum::<usize>())
+        .when(verbose, |table| {
+            table
+                .fixed("CURRENT-EPOCH", 15, |it| or_dash(it.epoch))
+                .fixed("CURRENT-ASSIGNMENT", 20, |it| assignment(&it.assignment))
+                .fixed("TARGET-EPOCH", 15, |_| or_dash(group.epochs.map(|(_, target)| target)))
+                .fixed("TARGET-ASSIGNMENT", 20, |it| or_dash(it.target.as_ref().map(assignment)))
+                .tight()
+        });
+    format!("\n{}", table.text())
+}
+
+fn state(group: &Group, verbose: bool) -> String {
+    let Node { id, host, port } = &group.coordinator;
+    let (epoch, target) = group.epochs.unzip();
+    let table = Table::of(&[()])
+        .fit("GROUP", |()| &group.name)
+        .at_least("COORDINATOR (ID)", 25, |()| format!("{host}:{port}  ({id})"))
+        .fixed("ASSIGNMENT-STRATEGY", 20, |()| {
+            if group.assignor.is_empty() { "-" } else { &group.assignor }
+        })
+        .fixed("STATE", 20, |()| &group.state)
+        .when(verbose, |table| {
+            table.fixed("GROUP-EPOCH", 15, |()| or_dash(epoch)).fixed(
+                "TARGET-ASSIGNMENT-EPOCH",
+                25,
+                |()| or_dash(target),
+            )
+        });
+    format!("\n{}", table.last("#MEMBERS", |()| group.members.len()))
+}

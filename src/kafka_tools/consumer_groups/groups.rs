@@ -1,0 +1,37 @@
+//! Lists and describes groups: classic ones and consumer groups (KIP-848).
+
+use vltava_client::admin::groups::every_group;
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::wire::messages::list_groups::ListedGroup;
+
+/// A group in a list.
+pub(super) struct Listed {
+    pub(super) name: String,
+    /// `Classic` or `Consumer`.
+    pub(super) kind: String,
+    pub(super) state: String,
+}
+
+/// Every consumer group, sorted by name.
+pub(super) async fn list_groups(cluster: &mut Cluster) -> Result<Vec<Listed>, ClientError> {
+    let of_consumers = |group: ListedGroup| {
+        let kind = match group.group_type.to_ascii_lowercase().as_str() {
+            "" | "classic" if ["", "consumer"].contains(&group.protocol_type.as_str()) => "Classic",
+            "consumer" => "Consumer",
+            _ => return None,
+        };
+        Some(Listed { name: group.group_id, kind: kind.to_owned(), state: group.group_state })
+    };
+    Ok(every_group(cluster).await?.into_iter().filter_map(of_consumers).collect())
+}
+
+/// The groups named by `--group`, or all groups.
+pub(super) async fn selected_groups(
+    cluster: &mut Cluster,
+    given: &vltava_tools::options::Given,
+) -> Result<Vec<String>, ClientError> {
+    if given.has("all-groups") {
+        return Ok(list_groups(cluster).await?.into_iter().map(|group| group.name).collect());
+    }
+    Ok(given.values("group").into_iter().map(str::to_owned).collect())
+}

@@ -1,0 +1,73 @@
+//! `--list`: prints the groups, with `--type` and `--state` also their types and states.
+
+use serde_json::json;
+
+use super::Failure;
+use super::groups::list_groups;
+use crate::columns::Table;
+use vltava_client::Cluster;
+use vltava_protocol::java;
+use vltava_tools::options::Given;
+use vltava_tools::{say, tool};
+
+/// The states of consumer groups.
+const STATES: [&str; 7] = [
+    "Assigning",
+    "CompletingRebalance",
+    "Dead",
+    "Empty",
+    "PreparingRebalance",
+    "Reconciling",
+    "Stable",
+];
+const TYPES: [&str; 2] = ["Classic", "Consumer"];
+
+pub(super) async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
+    let states = filter(given, "state", "state", "states", &STATES)?;
+    let types = filter(given, "type", "types", "types", &TYPES)?;
+    let mut groups = list_groups(cluster).await?;
+    groups.retain(|group| {
+        states.as_ref().is_none_or(|states| states.contains(&group.state))
+            && types.as_ref().is_none_or(|types| types.contains(&group.kind))
+    });
+    if given.has("json") {
+        let all = groups.iter();
+        tool::say_json(all.map(|it| json!({"name": it.name, "type": it.kind, "state": it.state})));
+        return Ok(());
+    }
+    let (with_state, with_type) = (given.has("state"), given.has("type"));
+    if !with_state && !with_type {
+        let names: Vec<_> = groups.into_iter().map(|group| group.name + "\n").collect();
+        say(&names.concat());
+        return Ok(());
+    }
+    let table = Table::of(&groups)
+        .at_least("GROUP", 25, |group| &group.name)
+        .when(with_type, |table| table.fixed("TYPE", 20, |group| &group.kind))
+        .when(with_state, |table| table.fixed("STATE", 20, |group| &group.state));
+    say(&table.tight().text());
+    Ok(())
+}
+
+/// The values of a filter in Kafka's spelling; none if the filter is not given.
+pub(crate) fn filter(
+    given: &Given,
+    option: &str,
+    list: &str,
+    plural: &str,
+    known: &[&str],
+) -> Result<Option<Vec<String>>, Failure> {
+    let Some(text) = given.value(option)?.filter(|text| !text.is_empty()) else { return Ok(None) };
+    let find = |name: &str| known.iter().find(|known| known.eq_ignore_ascii_case(name.trim()));
+    let found: Option<Vec<_>> = java::split(text, ',')
+        .into_iter()
+        .map(|name| find(name).map(|name| (*name).to_owned()))
+        .collect();
+    match found {
+        Some(found) => Ok(Some(found)),
+        None => Err(Failure::Usage(format!(
+            "Invalid {list} list '{text}'. Valid {plural} are: {}",
+            known.join(", ")
+        ))),
+    }
+}

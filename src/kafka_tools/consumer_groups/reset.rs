@@ -1,0 +1,281 @@
+//! `--reset-offsets`: plans new offsets for groups without members, and prints, exports or commits them.
+
+use std::collections::BTreeMap;
+
+use super::groups::selected_groups;
+use super::scope::{
+    begin_offsets, committed_partitions, end_offsets, existing_partitions, offsets_at,
+};
+use super::{Failure, plan_file, print_error};
+use crate::columns::{Table, WIDTH_MIN};
+use crate::hash_order::sort_as_hash_map;
+use vltava_client::Cluster;
+use vltava_client::admin::groups::describe_group;
+use vltava_client::offsets::{Committer, commit, committed};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::collect::CollectMap;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::java;
+use vltava_protocol::types::{Millis, Offset, TopicPartition};
+use vltava_tools::options::{Exception, Given};
+use vltava_tools::{say, time};
+
+/// An offset for each partition.
+pub(crate) type Offsets = BTreeMap<TopicPartition, Offset>;
+
+pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
+    let groups = selected_groups(cluster, given).await?;
+    let file = match given.value("from-file")? {
+        Some(path) => Some(plan_file::read(path, &groups)?),
+        None => None,
+    };
+    let mut planned: BTreeMap<String, Offsets> = BTreeMap::new();
+    for group in &groups {
+        match describe_group(cluster, group).await {
+            Ok(found) if !matches!(&*found.state, "Empty" | "Dead") => {
+                print_error(&format!(
+                    "Assignments can only be reset if the group '{group}' is inactive, but the current state is {}. \
+                     Stop its consumers first: --describe --members lists them.",
+                    found.state
+                ));
+                planned.insert(group.clone(), Offsets::new());
+                continue;
+            }
+            Err(error) if error.code() != Some(ErrorCode::GroupIdNotFound) => {
+                return Err(Exception::from(error).into());
+            }
+            _ => {}
+        }
+        let offsets = match &file {
+            Some(file) => match file.get(group) {
+                Some(wanted) => within_range(cluster, wanted.clone()).await?,
+                None => {
+                    print_error(&format!("No reset plan for group {group} found"));
+                    Offsets::new()
+                }
+            },
+            None => {
+                let partitions = partitions(cluster, given, group).await?;
+                let current = match given.has("shift-by") || given.has("to-current") {
+                    true => committed(cluster, group, Some(&partitions)).await?,
+                    false => BTreeMap::new(),
+                };
+                let current = current.into_iter().map(|(place, known)| (place, known.offset));
+                plan(cluster, given, partitions, &current.collect_map()).await?
+            }
+        };
+        planned.insert(group.clone(), offsets);
+    }
+    if given.has("execute") {
+        for (group, offsets) in planned.iter().filter(|(_, offsets)| !offsets.is_empty()) {
+            commit(cluster, group, &Committer::default(), offsets).await?;
+        }
+    }
+    let text = match given.has("export") {
+        true => exported(&planned, given.values("group").len() != 1),
+        false => table(&planned),
+    };
+    say(&text);
+    planned.retain(|_, offsets| given.has("execute") && !offsets.is_empty());
+    crate::destroyed::tell(cluster, "Reset the offsets of", &Vec::from_iter(planned.into_keys()))
+        .await;
+    Ok(())
+}
+
+/// The offsets that the options choose for `partitions`. `current` holds the group's committed offsets.
+pub(crate) async fn plan(
+    cluster: &mut Cluster,
+    given: &Given,
+    partitions: Vec<TopicPartition>,
+    current: &Offsets,
+) -> Result<Offsets, Failure> {
+    if given.has("to-earliest") {
+        return Ok(begin_offsets(cluster, &partitions).await?);
+    }
+    if given.has("to-latest") {
+        return Ok(end_offsets(cluster, &partitions).await?);
+    }
+    if let Some(offset) = given.number::<Offset>("to-offset")? {
+        let wanted = partitions.into_iter().map(|partition| (partition, offset)).collect_map();
+        return within_range(cluster, wanted).await;
+    }
+    if let Some(text) = given.value("to-datetime")? {
+        let time = datetime(text)?;
+        return at_time(cluster, &partitions, time).await;
+    }
+    if let Some(text) = given.value("by-duration")? {
+        let wrong =
+            || format!("--by-duration takes a time such as 15m, 7d or PT15M, not '{text}'.");
+        let ago = java::parse_duration(text).or_else(|| vltava_protocol::text::parse_span(text));
+        let ago = ago.ok_or_else(|| Exception::plain(wrong()))?;
+        return at_time(cluster, &partitions, Clock::System.now().saturating_sub(ago)).await;
+    }
+    if let Some(by) = given.number::<i64>("shift-by")? {
+        let mut wanted = Offsets::new();
+        for partition in partitions {
+            let Some(known) = current.get(&partition) else {
+                return Err(Failure::Usage(format!(
+                    "--shift-by needs a committed offset, and {}-{} has none",
+                    partition.topic, partition.partition
+                )));
+            };
+            wanted.insert(partition, known.saturating_add(by));
+        }
+        return within_range(cluster, wanted).await;
+    }
+    // `--to-current`: partitions without a committed offset start at their end.
+    let (known, new): (Vec<_>, Vec<_>) =
+        partitions.into_iter().partition(|partition| current.contains_key(partition));
+    let mut offsets = end_offsets(cluster, &new).await?;
+    for partition in known {
+        if let Some(offset) = current.get(&partition) {
+            offsets.insert(partition, *offset);
+        }
+    }
+    Ok(offsets)
+}
+
+fn datetime(text: &str) -> Result<Millis, Exception> {
+    let time = time::parse_datetime(text).or_else(|| time::parse_moment(text, Clock::System.now()));
+    time.ok_or_else(|| {
+        Exception::plain(format!("--to-datetime takes {}, not '{text}'.", time::MOMENTS))
+    })
+}
+
+/// The partitions given by `--topic` or `--all-topics`.
+async fn partitions(
+    cluster: &mut Cluster,
+    given: &Given,
+    group: &str,
+) -> Result<Vec<TopicPartition>, Failure> {
+    if given.has("all-topics") {
+        return committed_partitions(cluster, group).await;
+    }
+    if !given.has("topic") {
+        return Err(Failure::Usage("A reset needs --topic or --all-topics.".to_owned()));
+    }
+    existing_partitions(cluster, &given.values("topic")).await
+}
+
+/// The first offset at or after a time, or the end of the partition if there is none.
+async fn at_time(
+    cluster: &mut Cluster,
+    partitions: &[TopicPartition],
+    time: Millis,
+) -> Result<Offsets, Failure> {
+    let mut offsets = offsets_at(cluster, partitions, time).await?;
+    let ends = end_offsets(cluster, partitions).await?;
+    for (partition, offset) in &mut offsets {
+        if *offset < 0 {
+            say(&format!(
+                "\nWarn: Partition {} of {} has no record from that time on, so its end is taken.\n",
+                partition.partition, partition.topic
+            ));
+            *offset = ends.get(partition).copied().unwrap_or(0);
+        }
+    }
+    Ok(offsets)
+}
+
+/// The wanted offsets, clamped to the ranges of their partitions.
+pub(crate) async fn within_range(
+    cluster: &mut Cluster,
+    mut wanted: Offsets,
+) -> Result<Offsets, Failure> {
+    let partitions: Vec<_> = wanted.keys().cloned().collect();
+    let begins = begin_offsets(cluster, &partitions).await?;
+    let ends = end_offsets(cluster, &partitions).await?;
+    for (partition, offset) in &mut wanted {
+        let begin = begins.get(partition).copied().unwrap_or(0);
+        // The start offset may exceed the end offset read earlier: retention continues between the two requests.
+        let end = ends.get(partition).copied().unwrap_or(*offset).max(begin);
+        if let Some((bound, why)) = beyond(partition, *offset, (begin, end)) {
+            vltava_tools::output::warn(&why);
+            *offset = bound;
+        }
+    }
+    Ok(wanted)
+}
+
+/// For an offset outside of a range: the nearest one within it, and Kafka's warning. None for an offset within it.
+fn beyond(
+    partition: &TopicPartition,
+    offset: Offset,
+    (begin, end): (Offset, Offset),
+) -> Option<(Offset, String)> {
+    let (is, bound) = match offset {
+        _ if offset > end => ("beyond the end", end),
+        _ if offset < begin => ("before the first", begin),
+        _ => return None,
+    };
+    let why = format!("Offset {offset} is {is} offset of {partition}, so {bound} is taken");
+    Some((bound, why))
+}
+
+/// The offsets in the order of Java's hash map.
+pub(crate) fn in_order(offsets: &Offsets) -> impl Iterator<Item = (TopicPartition, Offset)> {
+    let mut partitions: Vec<_> = offsets.keys().cloned().collect();
+    sort_as_hash_map(&mut partitions);
+    partitions
+        .into_iter()
+        .filter_map(|partition| offsets.get(&partition).map(|offset| (partition.clone(), *offset)))
+}
+
+/// Formats the planned offsets as CSV for `--from-file`.
+pub(crate) fn exported(planned: &BTreeMap<String, Offsets>, with_groups: bool) -> String {
+    let mut text = String::new();
+    for (group, offsets) in planned {
+        let group = with_groups.then_some(group.as_str());
+        for (partition, offset) in in_order(offsets) {
+            text.push_str(&plan_file::line(group, &partition, offset));
+        }
+    }
+    text.push('\n');
+    text
+}
+
+/// Formats the planned offsets as a table.
+pub(crate) fn table(planned: &BTreeMap<String, Offsets>) -> String {
+    let rows: Vec<_> = planned
+        .iter()
+        .flat_map(|(group, all)| in_order(all).map(move |one| (group, one)))
+        .collect();
+    // A group without offsets gets no row, but its name still counts for the column width.
+    let names = planned.keys().map(|group| group.chars().count()).fold(WIDTH_MIN, usize::max);
+    let table = Table::of(&rows)
+        .fixed("GROUP", names, |(group, _)| group)
+        .fit("TOPIC", |(_, (place, _))| &place.topic)
+        .fixed("PARTITION", 10, |(_, (place, _))| place.partition);
+    format!("\n{}", table.last("NEW-OFFSET", |(_, (_, offset))| offset))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn planned(groups: &[&str]) -> BTreeMap<String, Offsets> {
+        let offsets = Offsets::from([(TopicPartition::new("t", 0), 3)]);
+        groups.iter().map(|group| ((*group).to_owned(), offsets.clone())).collect()
+    }
+
+    #[test]
+    fn offsets_beyond_a_partition_are_clamped_with_a_warning() {
+        let told = |offset| beyond(&TopicPartition::new("t", 0), offset, (5, 9));
+        assert_eq!((told(5), told(9)), (None, None));
+        let (bound, why) = told(4).expect("it was deleted");
+        assert!(bound == 5 && why.starts_with("Offset 4 is before the first"), "{why}");
+        let (bound, why) = told(12).expect("it is not there yet");
+        assert!(bound == 9 && why.ends_with("of t-0, so 9 is taken"), "{why}");
+    }
+
+    #[test]
+    fn exports_and_tables() {
+        assert_eq!(exported(&planned(&["g"]), false), "t,0,3\n\n");
+        assert_eq!(exported(&planned(&["g", "h"]), true), "g,t,0,3\nh,t,0,3\n\n");
+        assert_eq!(
+            table(&planned(&["g"])),
+            "\nGROUP           TOPIC           PARTITION  NEW-OFFSET\n\
+             g               t               0          3\n"
+        );
+    }
+}

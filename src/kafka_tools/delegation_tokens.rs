@@ -1,0 +1,243 @@
+//! `kafka-delegation-tokens`: manages delegation tokens (KIP-48), with Kafka's options, output and exit codes.
+//!
+//! A cluster without authentication refuses every request.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::types::Millis;
+use vltava_protocol::wire::messages::create_delegation_token::{
+    CreatableRenewers, CreateDelegationTokenRequest,
+};
+use vltava_protocol::wire::messages::describe_delegation_token::{
+    DescribeDelegationTokenOwner, DescribeDelegationTokenRequest, DescribedDelegationToken,
+};
+use vltava_protocol::wire::messages::expire_delegation_token::ExpireDelegationTokenRequest;
+use vltava_protocol::wire::messages::renew_delegation_token::RenewDelegationTokenRequest;
+use vltava_tools::help::commands::security::DELEGATION_TOKENS;
+use vltava_tools::options::{Exception, Given, Stop, Usage};
+use vltava_tools::{say, time, tool};
+
+const USAGE: Usage = Usage::new(&DELEGATION_TOKENS);
+
+/// Runs the tool and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    tool::outcome(execute(args), &USAGE)
+}
+
+fn execute(args: &[String]) -> Result<(), Stop> {
+    let given = USAGE.parse(args)?;
+    let actions = ["create", "renew", "expire", "describe"];
+    let action = given.action(&actions, "--create, --renew, --expire or --describe")?;
+    check(&given)?;
+    let mut cluster = tool::admin_cluster(&given, "bootstrap-server")?;
+    tool::run(async {
+        match action {
+            "create" => create(&mut cluster, &given).await,
+            "renew" => renew(&mut cluster, &given).await,
+            "expire" => expire(&mut cluster, &given).await,
+            _ => describe(&mut cluster, &given).await,
+        }
+    })?;
+    Ok(())
+}
+
+fn check(given: &Given) -> Result<(), Stop> {
+    given.require(&["bootstrap-server", "command-config"])?;
+    for (action, needs, excludes) in [
+        (
+            "create",
+            &["max-life-time-period"][..],
+            &["hmac", "renew-time-period", "expiry-time-period"][..],
+        ),
+        (
+            "renew",
+            &["hmac", "renew-time-period"],
+            &["renewer-principal", "max-life-time-period", "expiry-time-period", "owner-principal"],
+        ),
+        (
+            "expire",
+            &["hmac", "expiry-time-period"],
+            &["renew", "max-life-time-period", "renew-time-period", "owner-principal"],
+        ),
+        (
+            "describe",
+            &[],
+            &["renew-time-period", "max-life-time-period", "hmac", "expiry-time-period"],
+        ),
+    ] {
+        if given.has(action) {
+            given.require(needs)?;
+        }
+        given.exclude(action, excludes)?;
+    }
+    Ok(())
+}
+
+/// The type and the name of each principal given by an option.
+fn principals(given: &Given, option: &str) -> Result<Vec<(String, String)>, Exception> {
+    let principal = |text: &str| match text.trim().split_once(':') {
+        Some((kind, name)) if !kind.is_empty() => Ok((kind.to_owned(), name.to_owned())),
+        _ => {
+            Err(Exception::plain(format!("{} is not a principal such as User:alice", text.trim())))
+        }
+    };
+    given.values(option).into_iter().map(principal).collect()
+}
+
+fn shown(principals: &[(String, String)]) -> String {
+    let names: Vec<_> = principals.iter().map(|(kind, name)| format!("{kind}:{name}")).collect();
+    format!("[{}]", names.join(", "))
+}
+
+async fn create(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
+    let renewers = principals(given, "renewer-principal")?;
+    let max_lifetime_ms = given.number::<i64>("max-life-time-period")?.unwrap_or(-1);
+    say(&format!(
+        "Calling create token operation with renewers :{} , max-life-time-period :{max_lifetime_ms}\n",
+        shown(&renewers)
+    ));
+    let owner = principals(given, "owner-principal")?.into_iter().next();
+    let (owner_type, owner_name) = owner.unwrap_or_default();
+    let renewer = |(principal_type, principal_name)| CreatableRenewers {
+        principal_type,
+        principal_name,
+        ..Default::default()
+    };
+    let renewers_shown = shown(&renewers);
+    let request = CreateDelegationTokenRequest {
+        owner_principal_type: Some(owner_type),
+        owner_principal_name: Some(owner_name),
+        renewers: renewers.into_iter().map(renewer).collect(),
+        max_lifetime_ms,
+        ..Default::default()
+    };
+    let answer = cluster.ask(&request).await?;
+    ClientError::check(answer.error_code, None).map_err(Exception::from)?;
+    say(&format!("Created delegation token with tokenId : {}\n", answer.token_id));
+    let token = DescribedDelegationToken {
+        principal_type: answer.principal_type,
+        principal_name: answer.principal_name,
+        token_requester_principal_type: answer.token_requester_principal_type,
+        token_requester_principal_name: answer.token_requester_principal_name,
+        issue_timestamp: answer.issue_timestamp_ms,
+        expiry_timestamp: answer.expiry_timestamp_ms,
+        max_timestamp: answer.max_timestamp_ms,
+        token_id: answer.token_id,
+        hmac: answer.hmac,
+        ..Default::default()
+    };
+    say(&(headers() + &row(&token, &renewers_shown)));
+    Ok(())
+}
+
+/// A line of the table of tokens.
+fn line(cells: [&str; 8]) -> String {
+    let [id, hmac, owner, requester, renewers, issued, expires, max] = cells;
+    format!(
+        "\n{id:<15} {hmac:<30} {owner:<15} {requester:<15} {renewers:<25} {issued:<15} {expires:<15} {max:<15}\n"
+    )
+}
+
+fn headers() -> String {
+    line([
+        "TOKENID",
+        "HMAC",
+        "OWNER",
+        "REQUESTER",
+        "RENEWERS",
+        "ISSUEDATE",
+        "EXPIRYDATE",
+        "MAXDATE",
+    ])
+}
+
+fn row(token: &DescribedDelegationToken, renewers: &str) -> String {
+    let principal = |kind: &str, name: &str| format!("{kind}:{name}");
+    line([
+        &token.token_id,
+        &STANDARD.encode(&token.hmac),
+        &principal(&token.principal_type, &token.principal_name),
+        &principal(&token.token_requester_principal_type, &token.token_requester_principal_name),
+        renewers,
+        &minute(token.issue_timestamp),
+        &minute(token.expiry_timestamp),
+        &minute(token.max_timestamp),
+    ])
+}
+
+/// A time to the minute, as the tool prints it.
+fn minute(at: Millis) -> String {
+    time::iso(at).chars().take("2026-08-01T12:34".len()).collect()
+}
+
+/// The value of an option, decoded from base64.
+fn hmac(given: &Given) -> Result<(String, Bytes), Exception> {
+    let text = given.value("hmac")?.unwrap_or_default().to_owned();
+    let bytes = STANDARD.decode(&text).map_err(|_| Exception::plain("Illegal base64 character"))?;
+    // Kafka's tool prints the secret.
+    let shown = if vltava_tools::convention::is_kafkas() {
+        text
+    } else {
+        vltava_protocol::events::HIDDEN.to_owned()
+    };
+    Ok((shown, bytes.into()))
+}
+
+async fn renew(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
+    let (text, hmac) = hmac(given)?;
+    let renew_period_ms = given.number::<i64>("renew-time-period")?.unwrap_or(-1);
+    say(&format!(
+        "Calling renew token operation with hmac :{text} , renew-time-period :{renew_period_ms}\n"
+    ));
+    let request = RenewDelegationTokenRequest { hmac, renew_period_ms, ..Default::default() };
+    let answer = cluster.ask(&request).await?;
+    ClientError::check(answer.error_code, None).map_err(Exception::from)?;
+    let end = minute(answer.expiry_timestamp_ms);
+    say(&format!("Completed renew operation. New expiry date : {end}"));
+    Ok(())
+}
+
+async fn expire(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
+    let (text, hmac) = hmac(given)?;
+    let expiry_time_period_ms = given.number::<i64>("expiry-time-period")?.unwrap_or(-1);
+    say(&format!(
+        "Calling expire token operation with hmac :{text} , expire-time-period :{expiry_time_period_ms}\n"
+    ));
+    let request =
+        ExpireDelegationTokenRequest { hmac, expiry_time_period_ms, ..Default::default() };
+    let answer = cluster.ask(&request).await?;
+    ClientError::check(answer.error_code, None).map_err(Exception::from)?;
+    let end = minute(answer.expiry_timestamp_ms);
+    say(&format!("Completed expire operation. New expiry date : {end}"));
+    Ok(())
+}
+
+async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
+    let owners = principals(given, "owner-principal")?;
+    match owners.is_empty() {
+        true => say("Calling describe token operation for current user.\n"),
+        false => say(&format!("Calling describe token operation for owners: {}\n", shown(&owners))),
+    }
+    let owner = |(principal_type, principal_name)| DescribeDelegationTokenOwner {
+        principal_type,
+        principal_name,
+        ..Default::default()
+    };
+    let owners = (!owners.is_empty()).then(|| owners.into_iter().map(owner).collect());
+    let request = DescribeDelegationTokenRequest { owners, ..Default::default() };
+    let answer = cluster.ask(&request).await?;
+    ClientError::check(answer.error_code, None).map_err(Exception::from)?;
+    let mut text = format!("Total number of tokens : {}{}", answer.tokens.len(), headers());
+    for token in answer.tokens {
+        let renewers = token.renewers.iter();
+        let renewers: Vec<_> = renewers
+            .map(|renewer| (renewer.principal_type.clone(), renewer.principal_name.clone()))
+            .collect();
+        text.push_str(&row(&token, &shown(&renewers)));
+    }
+    say(&text);
+    Ok(())
+}

@@ -1,0 +1,176 @@
+//! `kafka-delete-records`: deletes the records before the offsets of a file, with Kafka's options, output and exit
+//! codes.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use crate::json;
+use vltava_client::admin::{partitions, topics};
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::collect::CollectMap;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, Offset, TopicPartition};
+use vltava_runtime::pause::Pause;
+use vltava_tools::help::commands::topics::DELETE_RECORDS;
+use vltava_tools::options::{Exception, Given, Stop, Usage};
+use vltava_tools::tool::{duplicates, joined};
+use vltava_tools::{say, tool, user_file};
+
+const USAGE: Usage = Usage::new(&DELETE_RECORDS);
+const TIMEOUT_MS: i32 = 30_000;
+
+/// Runs the tool and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    tool::outcome(execute(args), &USAGE)
+}
+
+fn execute(args: &[String]) -> Result<(), Stop> {
+    let given = USAGE.parse_some(args)?;
+    given.require(&["bootstrap-server", "offset-json-file"])?;
+    let mut cluster = tool::admin_cluster(&given, "bootstrap-server")?;
+    let offsets = offsets(&given)?;
+    say("Executing records delete operation\n");
+    let marks = tool::run(delete(&mut cluster, offsets));
+    say("Records delete operation completed:\n");
+    let mut shortened = Vec::new();
+    for (partition, mark) in marks {
+        match mark {
+            Ok(mark) => shortened.push(format!("{partition} before offset {mark}")),
+            Err(_) => {
+                vltava_tools::output::begin_error(&format!(
+                    "ERROR The records of {partition} were not deleted.\n"
+                ));
+                vltava_tools::output::note_soft_failure();
+            }
+        }
+        say(&match mark {
+            Ok(mark) => format!("partition: {partition}\tlow_watermark: {mark}\n"),
+            Err(thrown) => format!("partition: {partition}\terror: {thrown}\n"),
+        });
+    }
+    tool::run(crate::destroyed::tell(&mut cluster, "Deleted the records of", &shortened));
+    Ok(())
+}
+
+/// The offsets in the file. A partition may be listed once.
+fn offsets(given: &Given) -> Result<BTreeMap<TopicPartition, Offset>, Exception> {
+    let text = user_file::read_text(given.value("offset-json-file")?.unwrap_or_default())?;
+    let listed = parse(&text)?;
+    let twice = joined(duplicates(listed.iter().map(|(partition, _)| partition.to_string())));
+    if twice.is_empty() {
+        return Ok(listed.into_iter().collect_map());
+    }
+    Err(Exception::plain(format!("Offset json file contains duplicate topic partitions: {twice}")))
+}
+
+fn parse(text: &str) -> Result<Vec<(TopicPartition, Offset)>, Exception> {
+    let refuse = |why: &str| Exception::plain(why);
+    let file =
+        json::parse(text).map_err(|why| refuse(&format!("The file is not valid JSON: {why}")))?;
+    let version = json::version(&file)?;
+    if version != 1 {
+        return Err(refuse(&format!("Not supported version field value {version}")));
+    }
+    let partitions = json::optional(&file, "partitions")?;
+    partitions.ok_or_else(|| refuse("Missing partitions field"))?;
+    let entry = |entry: &Value| -> Result<_, Exception> {
+        let topic = json::field(entry, "topic", json::text)?;
+        let partition = json::field(entry, "partition", json::integer)?;
+        let offset = json::field(entry, "offset", json::long)?;
+        Ok((TopicPartition::new(topic, partition), offset))
+    };
+    json::entries(&file, "partitions", entry)
+}
+
+type Marks = BTreeMap<TopicPartition, Result<Offset, Exception>>;
+
+/// Sends DeleteRecords to the partitions' leaders, and retries transient errors.
+async fn delete(cluster: &mut Cluster, mut left: BTreeMap<TopicPartition, Offset>) -> Marks {
+    let mut marks = Marks::new();
+    let mut pause = Pause::until(cluster.deadline());
+    loop {
+        let round = round(cluster, &left).await;
+        for (partition, outcome) in round {
+            match outcome {
+                Err(error) if error.is_retriable() => {}
+                Err(error) => {
+                    left.remove(&partition);
+                    marks.insert(partition, Err(error.into()));
+                }
+                Ok(mark) => {
+                    left.remove(&partition);
+                    marks.insert(partition, Ok(mark));
+                }
+            }
+        }
+        if left.is_empty() || !pause.again().await {
+            break;
+        }
+    }
+    let late = |_| Err(tool::call_timed_out(cluster));
+    marks.extend(left.into_iter().map(|(partition, offset)| (partition, late(offset))));
+    marks
+}
+
+async fn round(
+    cluster: &mut Cluster,
+    left: &BTreeMap<TopicPartition, Offset>,
+) -> Vec<(TopicPartition, Result<Offset, ClientError>)> {
+    if let Err(error) = topics::refresh(cluster, left.keys()).await {
+        let why = error.to_string();
+        let failed = |topic_partition: &TopicPartition| {
+            (topic_partition.clone(), Err(ClientError::Timeout(why.clone())))
+        };
+        return left.keys().map(failed).collect();
+    }
+    let mut outcomes = Vec::new();
+    let mut leaders: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
+    for (topic_partition, &offset) in left {
+        let Some(leader) = cluster.leader(&topic_partition.topic, topic_partition.partition) else {
+            let error = ClientError::Api(ErrorCode::LeaderNotAvailable.into());
+            outcomes.push((topic_partition.clone(), Err(error)));
+            continue;
+        };
+        leaders.entry(leader).or_default().push((topic_partition, offset));
+    }
+    for (leader, offsets) in leaders {
+        let request = partitions::delete_records_request(offsets, TIMEOUT_MS);
+        let asked = async { cluster.node(leader).await?.ask(&request).await };
+        let Ok(answer) = asked.await else { continue };
+        for topic in answer.topics {
+            outcomes.extend(topic.partitions.iter().map(|one| {
+                let mark = ClientError::check(one.error_code, None).map(|()| one.low_watermark);
+                (TopicPartition::new(&topic.name, one.partition_index), mark)
+            }));
+        }
+    }
+    outcomes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn offset_files_are_parsed_and_checked() {
+        let good = parse(r#"{"partitions":[{"topic":"t","partition":1,"offset":-1}]}"#);
+        assert_eq!(good, Ok(vec![(TopicPartition::new("t", 1), -1)]));
+        let says = |text| parse(text).expect_err("it is wrong").message;
+        assert!(says("{").starts_with("The file is not valid JSON: "));
+        assert_eq!(says(r#"{"version":2}"#), "Not supported version field value 2");
+        assert_eq!(says("{}"), "Missing partitions field");
+        assert_eq!(
+            says(r#"{"partitions":[{"topic":"t"}]}"#),
+            r#""partitions": entry 1: "partition" is missing"#
+        );
+        assert_eq!(
+            says(r#"{"version":"1"}"#),
+            r#""version": "1" is not a whole number of 32 bits"#
+        );
+        assert_eq!(
+            says(r#"{"partitions":[{"topic":"t","partition":0,"offset":"5"}]}"#),
+            r#""partitions": entry 1: "offset": "5" is not a whole number"#
+        );
+    }
+}

@@ -1,0 +1,245 @@
+//! `kafka-metadata-shell`: shows a snapshot of the cluster's metadata as a tree of directories and files. It runs one
+//! command from its arguments, or many from standard input.
+//!
+//! Caveat: it has no history and no completion.
+
+mod tree;
+
+use std::io::BufRead;
+use std::path::Path;
+use std::sync::Arc;
+
+use tree::{Node, find};
+use vltava_log::files::disk::Disk;
+use vltava_log::files::{File, Files as _};
+use vltava_log::log_dir;
+use vltava_metadata::snapshot::{self, SnapshotId};
+use vltava_protocol::java::Pattern;
+use vltava_tools::help::commands::files::METADATA_SHELL as TOOL;
+use vltava_tools::{complain, say};
+
+/// The name, the usage and the description of each command.
+const COMMANDS: [(&str, &str, &str); 8] = [
+    ("cat", "cat [path]...", "Print files."),
+    ("cd", "cd [path]", "Go to a directory, by default to the root."),
+    ("exit", "exit", "Leave."),
+    ("find", "find [path]...", "Print every path below a directory."),
+    ("help", "help", "Print this list."),
+    ("ls", "ls [path]...", "Print the names in a directory."),
+    ("man", "man command", "Explain one command."),
+    ("tree", "tree [path]...", "Print all files below a directory, with their contents."),
+];
+/// The commands that may be given as arguments.
+const ONCE: [&str; 4] = ["cat", "find", "ls", "tree"];
+
+/// Runs the tool and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    let parsed = match TOOL.parse(args) {
+        Ok(parsed) => parsed,
+        Err(stop) => return stop.report(1),
+    };
+    let path = Path::new(parsed.value("snapshot").unwrap_or_default());
+    let lock = match lock(path) {
+        Ok(lock) => lock,
+        Err(why) => {
+            complain(&format!("{why}\n"));
+            return 1;
+        }
+    };
+    let root = match load(path) {
+        Ok(root) => root,
+        Err(why) => {
+            complain(&format!("{why}\n"));
+            return 1;
+        }
+    };
+    let mut shell = Shell { root, directory: "/".to_owned() };
+    match parsed.arguments.split_first() {
+        None => shell.read_commands(),
+        Some((name, _)) if !ONCE.contains(&name.as_str()) => {
+            let known = ONCE.map(|name| format!("'{name}'")).join(", ");
+            say(&format!("invalid choice: '{name}' (choose from {known})\n"));
+            return vltava_tools::output::note_soft_failure();
+        }
+        Some((name, paths)) => say(&shell.act(name, paths)),
+    }
+    drop(lock);
+    0
+}
+
+/// Locks the log directory of the snapshot, if it is in one, so that no node uses it meanwhile.
+fn lock(snapshot: &Path) -> Result<Option<Arc<dyn File>>, String> {
+    let above = |path: &Path| match path.parent() {
+        Some(parent) if parent.as_os_str().is_empty() => path.to_owned(),
+        Some(parent) => parent.to_owned(),
+        None => path.to_owned(),
+    };
+    let directory = above(&above(snapshot));
+    let file = directory.join(log_dir::LOCK);
+    if !file.exists() {
+        return Ok(None);
+    }
+    match Disk.lock(&file) {
+        Ok(Some(lock)) => Ok(Some(lock)),
+        Ok(None) => Err(format!(
+            "Unable to lock {}: a node is using it. Stop the node, or open a copy of the snapshot.",
+            directory.display()
+        )),
+        Err(error) => Err(format!("{}: {error}", file.display())),
+    }
+}
+
+fn load(path: &Path) -> Result<Node, String> {
+    let bytes = std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    let id = SnapshotId::parse(name).unwrap_or_default();
+    let (image, _) = snapshot::image(&bytes, id).map_err(|error| error.to_string())?;
+    Ok(tree::of(&image))
+}
+
+struct Shell {
+    root: Node,
+    directory: String,
+}
+
+impl Shell {
+    /// Runs the commands of standard input.
+    fn read_commands(&mut self) {
+        for line in std::io::stdin().lock().split(b'\n').map_while(Result::ok) {
+            let line = String::from_utf8_lossy(&line);
+            let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+            match words.split_first() {
+                None => {}
+                Some((name, _)) if name == "exit" => return,
+                Some((name, paths)) => say(&self.act(name, paths)),
+            }
+        }
+    }
+
+    /// Runs a command and returns its output.
+    fn act(&mut self, name: &str, paths: &[String]) -> String {
+        match name {
+            "help" => {
+                let mut text = "These commands browse the snapshot:\n\n".to_owned();
+                for (_, usage, what) in COMMANDS {
+                    text.push_str(&format!("{usage:<20}  {what}\n"));
+                }
+                text
+            }
+            "man" => {
+                let wanted = paths.first().map(String::as_str).unwrap_or_default();
+                match COMMANDS.iter().find(|(name, _, _)| *name == wanted) {
+                    Some((name, usage, what)) => format!("{name}: {what}\n\nusage: {usage}\n"),
+                    None => format!(
+                        "man: unknown command {wanted}. Type help to get a list of commands.\n"
+                    ),
+                }
+            }
+            "pwd" => format!("{}\n", self.directory),
+            "cd" => self.change(paths.first().map_or("/", String::as_str)),
+            "ls" | "cat" | "find" | "tree" => {
+                let here = [".".to_owned()];
+                let paths = if paths.is_empty() && name != "cat" { &here } else { paths };
+                let paths: Vec<_> = paths.iter().flat_map(|path| self.expand(path)).collect();
+                paths.iter().map(|path| self.look(name, path, paths.len() > 1)).collect()
+            }
+            other => format!("Unknown command {other}. Type help to get a list of commands.\n"),
+        }
+    }
+
+    fn absolute(&self, path: &str) -> String {
+        if path.starts_with('/') { path.to_owned() } else { format!("{}/{path}", self.directory) }
+    }
+
+    /// The paths that a pattern with `*`, `?` or `{a,b}` matches, or else `path` itself.
+    fn expand(&self, path: &str) -> Vec<String> {
+        let mut found = vec![String::new()];
+        for (at, part) in path.split('/').enumerate() {
+            let slash = if at == 0 { "" } else { "/" };
+            let pattern = glob(part);
+            let below = |above: &String| {
+                let above = format!("{above}{slash}");
+                match (&pattern, find(&self.root, &self.absolute(&above))) {
+                    (Some(pattern), Some((Node::Directory(children), _))) => {
+                        let names = children.keys().filter(|it| pattern.matches(it) == Some(true));
+                        names.map(|name| format!("{above}{name}")).collect()
+                    }
+                    _ => vec![above + part],
+                }
+            };
+            found = found.iter().flat_map(below).collect();
+        }
+        found.retain(|path| find(&self.root, &self.absolute(path)).is_some());
+        if found.is_empty() { vec![path.to_owned()] } else { found }
+    }
+
+    fn change(&mut self, path: &str) -> String {
+        let absolute = self.absolute(path);
+        match find(&self.root, &absolute) {
+            Some((Node::Directory(_), clean)) => {
+                self.directory = clean;
+                String::new()
+            }
+            Some(_) => format!("cd: {path}: not a directory.\n"),
+            None => format!("cd: {path}: no such file or directory.\n"),
+        }
+    }
+
+    fn look(&self, command: &str, path: &str, titled: bool) -> String {
+        let Some((node, _)) = find(&self.root, &self.absolute(path)) else {
+            return format!("{command}: {path}: no such file or directory.\n");
+        };
+        match (command, node) {
+            ("cat", Node::File(text)) => format!("{text}\n"),
+            ("cat", Node::Directory(_)) => format!("cat: {path}: Is a directory\n"),
+            ("find", node) => node.find(path),
+            ("tree", node) => node.tree(0),
+            (_, Node::File(_)) => format!("{path}\n"),
+            (_, Node::Directory(children)) => {
+                let names: String = children.keys().map(|name| format!("{name}\n")).collect();
+                if titled { format!("{path}:\n{names}\n") } else { names }
+            }
+        }
+    }
+}
+
+/// The regular expression for a part of a path; none for a plain name.
+fn glob(part: &str) -> Option<Pattern> {
+    part.find(['*', '?', '{'])?;
+    let translate = |character: char| match character {
+        '*' => ".*".to_owned(),
+        '?' => ".".to_owned(),
+        '{' => "(".to_owned(),
+        '}' => ")".to_owned(),
+        ',' if part.contains('{') => "|".to_owned(),
+        _ if r"\.+^$|()[]".contains(character) => format!("\\{character}"),
+        _ => character.to_string(),
+    };
+    Pattern::new(&part.chars().map(translate).collect::<String>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_metadata::Image;
+
+    #[test]
+    fn commands_navigate_the_metadata_tree() {
+        let mut shell = Shell { root: tree::of(&Image::default()), directory: "/".to_owned() };
+        let mut act = |line: &str| {
+            let words: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
+            shell.act(&words[0], &words[1..])
+        };
+        assert_eq!(act("ls"), "image\nlocal\n");
+        assert_eq!(act("cat /local/version"), "4.4.0\n");
+        assert_eq!(act("cat /*/vers?on {none,local}/v*"), "4.4.0\n4.4.0\n");
+        assert_eq!(act("cat image"), "cat: image: Is a directory\n");
+        assert_eq!(act("ls /none"), "ls: /none: no such file or directory.\n");
+        assert_eq!(act("cd image/cluster"), "");
+        assert_eq!(act("pwd"), "/image/cluster\n");
+        assert_eq!(act("tree ."), "brokers:\ncontrollers:\n");
+        assert_eq!(act("find ../topics"), "../topics\n../topics/byId\n../topics/byName\n");
+        assert!(act("man ls").contains("usage: ls"));
+        assert!(act("fly").starts_with("Unknown command fly."));
+    }
+}

@@ -1,0 +1,102 @@
+//! `--generate`: proposes an assignment that spreads topics over racks and brokers, as the controller would.
+
+use super::{Assignment, LogDirs, files, joined, state};
+use vltava_client::Cluster;
+use vltava_metadata::placement::{UsableBroker, place};
+use vltava_protocol::java;
+use vltava_protocol::random::Random;
+use vltava_protocol::types::{NodeId, TopicPartition, by_topic};
+use vltava_tools::options::{Exception, Given};
+use vltava_tools::{say, tool, user_file};
+
+pub(super) async fn generate(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
+    let text = user_file::read_text(given.value("topics-to-move-json-file")?.unwrap_or_default())?;
+    let brokers = brokers(given.value("broker-list")?.unwrap_or_default())?;
+    let topics = files::topics(&text)?;
+    let current = state::assignment_of(cluster, &topics).await?;
+    let heeds_racks = !given.has("disable-rack-aware");
+    let running = cluster.metadata(Some(&[]), false).await?.brokers.into_iter();
+    let usable: Vec<_> = running
+        .filter(|broker| brokers.contains(&broker.node_id))
+        .map(|broker| UsableBroker {
+            id: broker.node_id,
+            rack: broker.rack.filter(|_| heeds_racks),
+            fenced: false,
+        })
+        .collect();
+    let absent = joined(brokers.iter().filter(|id| !usable.iter().any(|it| it.id == **id)));
+    let proposed = spread(&current, &usable).map_err(|thrown| match absent.as_str() {
+        "" => thrown,
+        _ => Exception::plain(format!(
+            "{thrown}\nThese brokers of --broker-list are unknown or down: {absent}."
+        )),
+    })?;
+    let dirs = state::log_dirs(cluster, &current).await?.current;
+    say(&format!("Current partition replica assignment\n{}\n\n", files::write(&current, &dirs)));
+    let proposed = files::write(&proposed, &LogDirs::new());
+    say(&format!("Proposed partition reassignment configuration\n{proposed}\n"));
+    Ok(())
+}
+
+fn brokers(list: &str) -> Result<Vec<NodeId>, Exception> {
+    let number =
+        |text: &str| java::parse_integer(text).ok_or_else(|| Exception::not_a_number(text));
+    let brokers =
+        java::split(list, ',').into_iter().map(number).collect::<Result<Vec<NodeId>, _>>()?;
+    match tool::duplicates(&brokers) {
+        twice if twice.is_empty() => Ok(brokers),
+        twice => Err(Exception::plain(format!(
+            "Broker list contains duplicate entries: {}",
+            joined(twice)
+        ))),
+    }
+}
+
+/// Places each topic anew. A partition keeps its number of replicas, and the same input gives the same plan.
+fn spread(current: &Assignment, brokers: &[UsableBroker]) -> Result<Assignment, Exception> {
+    let rackless: Vec<_> =
+        brokers.iter().filter(|one| one.rack.is_none()).map(|one| one.id).collect();
+    if !rackless.is_empty() && rackless.len() < brokers.len() {
+        let why = format!(
+            "These brokers have no rack, and others have one: {}. Set their broker.rack, or add --disable-rack-aware.",
+            joined(rackless)
+        );
+        return Err(Exception::plain(why));
+    }
+    let topics =
+        by_topic(current.iter().map(|(name, nodes)| (name, (name.partition, nodes.len()))));
+    let (mut proposed, mut random) = (Assignment::new(), Random::new(0));
+    for (topic, partitions) in topics {
+        let most = partitions.iter().map(|(_, factor)| *factor).max().unwrap_or(0);
+        let placed =
+            place(brokers, partitions.len(), i16::try_from(most).unwrap_or(i16::MAX), &mut random)
+                .map_err(|error| {
+                    // An error with this class would advise --replication-factor, which this tool lacks.
+                    Exception::plain(format!(
+                        "{}: {}",
+                        tool::exception_class(error.code),
+                        error.text()
+                    ))
+                })?;
+        for ((partition, factor), mut replicas) in partitions.into_iter().zip(placed) {
+            replicas.truncate(factor);
+            proposed.insert(TopicPartition::new(topic, partition), replicas);
+        }
+    }
+    Ok(proposed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_keep_their_size_and_need_enough_brokers() {
+        let current: Assignment =
+            (0..3).map(|at| (TopicPartition::new("t", at), (0..=at).collect())).collect();
+        let brokers = [1, 2, 3].map(|id| UsableBroker { id, rack: None, fenced: false });
+        let proposed = spread(&current, &brokers).expect("there are enough");
+        assert_eq!(proposed.values().map(Vec::len).collect::<Vec<_>>(), [1, 2, 3]);
+        assert!(spread(&current, &brokers[..2]).is_err() && spread(&current, &[]).is_err());
+    }
+}

@@ -1,0 +1,105 @@
+//! `--compare`: has the brokers compare all records of the replicas now, and prints the result. Kafka's tool lacks it.
+
+use vltava_client::{ClientError, Cluster, admin};
+use vltava_protocol::comparison::{Answer, Question, Subject};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::NodeId;
+use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsResponse;
+use vltava_tools::options::Exception;
+use vltava_tools::say;
+use vltava_tools::tool::IncludeList;
+
+/// The exit code if replicas differ, and if none does, but some could not be compared.
+const DIFFERENT: i32 = 1;
+const UNKNOWN: i32 = 2;
+
+/// Compares the partitions of `topics`, one at a time. Returns the exit code.
+pub(super) async fn compare(cluster: &mut Cluster, topics: &IncludeList) -> Result<i32, Exception> {
+    let mut all = admin::topics::whole(cluster).await?.topics;
+    all.sort_by(|one, other| one.name.cmp(&other.name));
+    let (mut equal, mut different, mut unknown, mut alone) = (0, 0, 0, 0);
+    for mut topic in all {
+        let name = topic.name.take().unwrap_or_default();
+        if !topics.includes(&name)? {
+            continue;
+        }
+        if admin::topics::is_hidden(&topic) {
+            unknown += 1;
+            say(&format!("{name}: unknown: this user lacks the permission Describe on it\n"));
+        }
+        topic.partitions.sort_by_key(|partition| partition.partition_index);
+        for partition in topic.partitions {
+            if partition.replica_nodes.len() == 1 {
+                alone += 1;
+                continue;
+            }
+            let number = partition.partition_index;
+            let question =
+                Question { topic_id: topic.topic_id, partition: number, subject: Subject::Verdict };
+            let Some(answer) = ask(cluster, partition.leader_id, question).await else {
+                say("Unknown: --compare needs the permission Alter on the cluster.\n");
+                return Ok(UNKNOWN);
+            };
+            let why = match answer {
+                Answer::Different(difference) => {
+                    different += 1;
+                    say(&format!("{name}-{number}: {difference}\n"));
+                    continue;
+                }
+                Answer::Equal(brokers) => {
+                    match partition.replica_nodes.iter().find(|node| !brokers.contains(node)) {
+                        None => {
+                            equal += 1;
+                            continue;
+                        }
+                        Some(node) if partition.isr_nodes.contains(node) => {
+                            format!("broker {node} runs Apache Kafka or an earlier Vltava")
+                        }
+                        Some(node) => format!("broker {node} is not in sync"),
+                    }
+                }
+                Answer::Unknown(why) => why,
+                _ => "its leader has answered another question".to_owned(),
+            };
+            unknown += 1;
+            say(&format!("{name}-{number}: unknown: {why}\n"));
+        }
+    }
+    if equal + different + unknown + alone == 0 {
+        say("No topic matches --topics-include, or this user may describe none.\n");
+        return Ok(UNKNOWN);
+    }
+    say(&format!(
+        "Partitions: {equal} equal, {different} different, {unknown} unknown, {alone} with one replica.\n"
+    ));
+    if different > 0 {
+        say("Nothing was changed. docs/recovery.md says what to do, under \"Replicas differ\".\n");
+        return Ok(DIFFERENT);
+    }
+    Ok(if unknown > 0 { UNKNOWN } else { 0 })
+}
+
+/// Asks the leader until it has an answer. None if the user lacks the permission.
+async fn ask(cluster: &mut Cluster, leader: NodeId, question: Question) -> Option<Answer> {
+    if leader < 0 {
+        return Some(Answer::Unknown("it has no leader".into()));
+    }
+    loop {
+        let asked: Result<DescribeLogDirsResponse, ClientError> =
+            async { cluster.node(leader).await?.ask(&question.request()).await }.await;
+        let response = match asked {
+            Ok(response) => response,
+            Err(error) => {
+                return Some(Answer::Unknown(format!("broker {leader} does not answer: {error}")));
+            }
+        };
+        if response.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
+            return None;
+        }
+        match Answer::of(&response) {
+            Ok(Answer::Pending) => {}
+            Ok(answer) => return Some(answer),
+            Err(why) => return Some(Answer::Unknown(format!("broker {leader} {why}"))),
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! `kafka-replica-verification`: checks that all replicas of partitions have the same records, until it is stopped,
+//! with Kafka's options, output and exit codes.
+//!
+//! Like Kafka's tool it fetches with the replica id of a debugging consumer, so that followers answer too.
+
+mod compare;
+mod digests;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use compare::{CompareError, Copy, compare};
+use vltava_client::offsets::list_offsets;
+use vltava_client::{ClientError, Cluster, fetch};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::collect::CollectMap;
+use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition};
+use vltava_protocol::wire::messages::fetch::{FetchRequest, FetchResponse, ReplicaState};
+use vltava_tools::help::commands::replicas::REPLICA_VERIFICATION;
+use vltava_tools::options::{Exception, Stop, Usage};
+use vltava_tools::tool::{self, IncludeList};
+use vltava_tools::{say, time};
+
+const USAGE: Usage = Usage::new(&REPLICA_VERIFICATION);
+/// The replica id of a debugging consumer, which may fetch from followers.
+const DEBUGGING_REPLICA: NodeId = -2;
+/// The last version of Fetch that has the replica id as a top-level field.
+const PLAIN_REPLICA_VERSION_MAX: i16 = 14;
+
+/// Runs the tool and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    let outcome = options(args).and_then(|options| Ok(tool::run(verify(&options))?));
+    outcome.unwrap_or_else(|stop| tool::stopped(stop, &USAGE))
+}
+
+struct Options {
+    brokers: String,
+    properties: tool::Properties,
+    topics: IncludeList,
+    fetch_bytes: i32,
+    max_wait_ms: i32,
+    time: Millis,
+    report_interval: Duration,
+    /// Whether the brokers compare the replicas, once.
+    compares: bool,
+}
+
+fn options(args: &[String]) -> Result<Options, Stop> {
+    let given = USAGE.parse_some(args)?;
+    given.require(&["broker-list"])?;
+    let interval: i64 = given.number("report-interval-ms")?.unwrap_or(30_000);
+    Ok(Options {
+        brokers: given.value("broker-list")?.unwrap_or_default().to_owned(),
+        properties: tool::properties_given(&given, &["command-config"], &[])?,
+        topics: IncludeList::new(given.value("topics-include")?.unwrap_or(".*"))?,
+        fetch_bytes: given.number("fetch-size")?.unwrap_or(1_048_576),
+        max_wait_ms: given.number("max-wait-ms")?.unwrap_or(1_000),
+        time: given.number("time")?.unwrap_or(-1),
+        compares: given.has("compare"),
+        report_interval: Duration::from_millis(u64::try_from(interval).unwrap_or(0)),
+    })
+}
+
+/// The current time, with which the tool's lines begin.
+fn now() -> String {
+    time::iso(Clock::System.now()).replace('T', " ")
+}
+
+/// The partitions to verify, by the brokers with their replicas.
+type Replicas = BTreeMap<NodeId, Vec<TopicPartition>>;
+
+/// Verifies until an error occurs, or once with `--compare`. An error that was already printed is returned as a
+/// terse exception.
+async fn verify(options: &Options) -> Result<i32, Exception> {
+    let mut cluster = tool::cluster(&options.brokers, &options.properties, "replica-verification")?;
+    if options.compares {
+        return digests::compare(&mut cluster, &options.topics).await;
+    }
+    let replicas = replicas(&mut cluster, options).await?;
+    let partitions = replicas.values().flatten();
+    let times = partitions.map(|partition| (partition.clone(), options.time)).collect_map();
+    let mut positions = BTreeMap::new();
+    for (partition, offset) in list_offsets(&mut cluster, &times, 0).await? {
+        positions.insert(partition, offset?);
+    }
+    say(&format!("{}: verification process is started\n", now()));
+    let mut reported = Instant::now();
+    loop {
+        let mut copies = fetch(&mut cluster, &replicas, &positions, options).await;
+        let mut worst: (Offset, Option<TopicPartition>, Offset) = (-1, None, -1);
+        for (partition, position) in &mut positions {
+            let copies = copies.remove(partition).unwrap_or_default();
+            *position = exception_of(compare(partition, *position, &copies, |line| {
+                say(&format!("{}: {line}\n", now()));
+            }))?;
+            let latest = copies.values().map(|copy| copy.high_watermark).max().unwrap_or(-1);
+            if latest - *position > worst.0 {
+                worst = (latest - *position, Some(partition.clone()), *position);
+            }
+        }
+        if reported.elapsed() > options.report_interval {
+            let (lag, partition, offset) = worst;
+            let partition = partition.map_or("null".to_owned(), |partition| partition.to_string());
+            say(&format!(
+                "{}: max lag is {lag} for partition {partition} at offset {offset} among {} partitions\n",
+                now(),
+                positions.len()
+            ));
+            reported = Instant::now();
+        }
+    }
+}
+
+fn exception_of(outcome: Result<Offset, CompareError>) -> Result<Offset, Exception> {
+    outcome.map_err(|error| match error {
+        CompareError::Reported => Exception::plain(""),
+        CompareError::Unreadable(why) => Exception::plain(why),
+    })
+}
+
+async fn replicas(cluster: &mut Cluster, options: &Options) -> Result<Replicas, Exception> {
+    let answer = cluster.metadata(None, false).await?;
+    let mut replicas = Replicas::new();
+    for topic in answer.topics {
+        let name = topic.name.unwrap_or_default();
+        if !options.topics.includes(&name)? {
+            continue;
+        }
+        for partition in topic.partitions {
+            for node in partition.replica_nodes {
+                let topic_partition = TopicPartition::new(name.clone(), partition.partition_index);
+                replicas.entry(node).or_default().push(topic_partition);
+            }
+        }
+    }
+    if replicas.is_empty() {
+        let why = "No topic matches --topics-include.";
+        return Err(Exception::plain(why));
+    }
+    Ok(replicas)
+}
+
+type Copies = BTreeMap<TopicPartition, BTreeMap<NodeId, Copy>>;
+
+/// Fetches the next batches from every broker. A broker that does not answer contributes none.
+async fn fetch(
+    cluster: &mut Cluster,
+    replicas: &Replicas,
+    positions: &BTreeMap<TopicPartition, Offset>,
+    options: &Options,
+) -> Copies {
+    let mut answers = Vec::new();
+    let mut silent = false;
+    for (&node, partitions) in replicas {
+        let started = match cluster.node(node).await {
+            Ok(connection) => {
+                connection.version_of::<FetchRequest>().and_then(|version| {
+                    let request = request(cluster, partitions, positions, version, options);
+                    // The connection stays open while its response is awaited.
+                    Ok((connection.start(&request, version)?, connection))
+                })
+            }
+            Err(error) => Err(error),
+        };
+        answers.push((node, partitions, started));
+    }
+    let mut copies = Copies::new();
+    for (node, partitions, started) in answers {
+        let outcome: Result<FetchResponse, ClientError> = match started {
+            Ok((answer, _connection)) => answer.wait().await,
+            Err(error) => Err(error),
+        };
+        let mut found = match outcome {
+            Ok(answer) => {
+                BTreeMap::from_iter(fetch::named_partitions(cluster, partitions.iter(), answer))
+            }
+            Err(error) => {
+                tracing::warn!(node, %error, "a broker did not answer");
+                silent = true;
+                BTreeMap::new()
+            }
+        };
+        for partition in partitions {
+            let copy = found.remove(partition).map_or_else(Copy::default, |data| Copy {
+                high_watermark: data.high_watermark,
+                bytes: data.records.unwrap_or_default(),
+            });
+            copies.entry(partition.clone()).or_default().insert(node, copy);
+        }
+    }
+    if silent {
+        let wait = u64::try_from(options.max_wait_ms).unwrap_or(0);
+        tokio::time::sleep(Duration::from_millis(wait)).await;
+    }
+    copies
+}
+
+fn request(
+    cluster: &Cluster,
+    topic_partitions: &[TopicPartition],
+    positions: &BTreeMap<TopicPartition, Offset>,
+    version: i16,
+    options: &Options,
+) -> FetchRequest {
+    let wanted = topic_partitions.iter().map(|place| {
+        let position = positions.get(place).copied().unwrap_or(0);
+        cluster.target(place).read_from(position, options.fetch_bytes)
+    });
+    let mut request =
+        FetchRequest { max_wait_ms: options.max_wait_ms, min_bytes: 1, ..fetch::request(wanted) };
+    if version <= PLAIN_REPLICA_VERSION_MAX {
+        request.replica_id = DEBUGGING_REPLICA;
+    } else {
+        request.replica_state =
+            ReplicaState { replica_id: DEBUGGING_REPLICA, ..Default::default() };
+    }
+    request
+}

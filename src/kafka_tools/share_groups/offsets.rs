@@ -1,0 +1,154 @@
+//! The offsets at which the partitions of a share group begin: reads, resets and deletes them.
+
+use std::collections::BTreeMap;
+
+use super::describe::describe_group;
+use crate::columns::Table;
+use crate::consumer_groups::reset::{Offsets, exported, in_order, plan, table, within_range};
+use crate::consumer_groups::scope::{check_existing, existing_partitions};
+use crate::consumer_groups::{Failure, plan_file, print_error};
+use vltava_client::admin::groups::{self, ask_group};
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::collect::CollectMap;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Offset, TopicPartition};
+use vltava_protocol::wire::messages::delete_share_group_offsets::{
+    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequestTopic,
+};
+use vltava_tools::options::{Exception, Given};
+use vltava_tools::say;
+
+/// The position of a share group in a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Position {
+    /// The start offset: all records before it are acknowledged or archived.
+    pub(super) start: Offset,
+    pub(super) leader_epoch: Option<i32>,
+    /// The number of records that are to be delivered.
+    pub(super) lag: Option<i64>,
+}
+
+/// The position in each partition of a group; none where nothing was delivered yet.
+pub(super) async fn positions(
+    cluster: &mut Cluster,
+    group: &str,
+) -> Result<BTreeMap<TopicPartition, Option<Position>>, ClientError> {
+    let mut positions = BTreeMap::new();
+    for (place, found) in groups::share_offsets(cluster, group).await? {
+        if found.error_code == 0 {
+            let position = Position {
+                start: found.start_offset,
+                leader_epoch: Some(found.leader_epoch).filter(|epoch| *epoch >= 0),
+                lag: Some(found.lag).filter(|lag| *lag >= 0),
+            };
+            positions.insert(place, Some(position).filter(|position| position.start >= 0));
+        }
+    }
+    Ok(positions)
+}
+
+pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
+    let group = given.value("group")?.unwrap_or_default().to_owned();
+    // An invalid number is reported first, whatever the state of the group.
+    given.number::<Offset>("to-offset")?;
+    match describe_group(cluster, &group).await {
+        Ok((found, _)) if !["Empty", "Dead"].contains(&found.group_state.as_str()) => {
+            return Err(Failure::Fatal(Exception::plain(format!(
+                "Share group '{group}' is not empty."
+            ))));
+        }
+        Err(error) if error.code() != Some(ErrorCode::GroupIdNotFound) => {
+            return Err(Failure::Fatal(Exception::plain(error.to_string())));
+        }
+        _ => {}
+    }
+    let partitions = match given.has("topic") {
+        true => existing_partitions(cluster, &given.values("topic")).await?,
+        false => {
+            let partitions: Vec<_> = positions(cluster, &group).await?.into_keys().collect();
+            check_existing(cluster, &partitions).await?;
+            partitions
+        }
+    };
+    let planned = match given.value("from-file")? {
+        Some(path) => match plan_file::read(path, std::slice::from_ref(&group))?.remove(&group) {
+            Some(wanted) => within_range(cluster, wanted).await?,
+            None => {
+                print_error(&format!("No reset plan for group {group} found."));
+                Offsets::new()
+            }
+        },
+        None => {
+            let current = match given.has("to-current") {
+                true => positions(cluster, &group).await?,
+                false => BTreeMap::new(),
+            };
+            let current =
+                current.into_iter().filter_map(|(place, position)| Some((place, position?.start)));
+            plan(cluster, given, partitions, &current.collect_map()).await?
+        }
+    };
+    if given.has("execute") {
+        alter(cluster, &group, &planned).await?;
+    }
+    let planned = match planned.is_empty() {
+        true => BTreeMap::new(),
+        false => BTreeMap::from([(group, planned)]),
+    };
+    say(&match given.has("export") {
+        true => exported(&planned, false),
+        false if planned.is_empty() => "\n".to_owned(),
+        false => table(&planned),
+    });
+    Ok(())
+}
+
+async fn alter(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Result<(), Exception> {
+    let failed = BTreeMap::from_iter(groups::alter_share_offsets(cluster, group, offsets).await?);
+    let places: Offsets = failed.keys().map(|place| (place.clone(), 0)).collect_map();
+    let Some(error) = failed.into_values().next() else { return Ok(()) };
+    let places: Vec<_> = in_order(&places).map(|(place, _)| place.to_string()).collect();
+    let mut thrown = Exception::from(error);
+    thrown.message =
+        format!("{} These partitions keep their offsets: [{}]", thrown.message, places.join(", "));
+    Err(thrown)
+}
+
+pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
+    let group = given.value("group")?.unwrap_or_default();
+    let mut topics: BTreeMap<&str, Option<ClientError>> =
+        given.values("topic").into_iter().map(|topic| (topic, None)).collect_map();
+    let topic = |topic: &&str| DeleteShareGroupOffsetsRequestTopic {
+        topic_name: (*topic).to_owned(),
+        ..Default::default()
+    };
+    let request = DeleteShareGroupOffsetsRequest {
+        group_id: group.to_owned(),
+        topics: topics.keys().map(topic).collect(),
+        ..Default::default()
+    };
+    match ask_group(cluster, group, &request).await {
+        Ok(answer) => {
+            for result in answer.responses {
+                let done = ClientError::check(result.error_code, result.error_message);
+                if let Some(topic) = topics.get_mut(result.topic_name.as_str()) {
+                    *topic = done.err();
+                }
+            }
+        }
+        Err(error) => {
+            // The whole request was refused: its error is shown for each topic.
+            print_error(&error.to_string());
+            for topic in topics.values_mut() {
+                let code = error.code().unwrap_or(ErrorCode::UnknownServerError);
+                *topic = Some(ClientError::api(code.code(), Some(error.to_string())));
+            }
+        }
+    }
+    let rows = Vec::from_iter(topics);
+    let status =
+        |error: Option<_>| error.map_or("Successful".to_owned(), |it| format!("Error: {it}"));
+    let table = Table::of(&rows).fit("TOPIC", |(topic, _)| topic);
+    say(&format!("\n{}", table.last("STATUS", |(_, error)| status(error.as_ref()))));
+    Ok(())
+}

@@ -1,0 +1,79 @@
+//! Makes sure that no instance of the application runs. It removes members only with `--force`.
+
+use super::Options;
+use crate::streams_groups;
+use vltava_client::admin::groups::{Member, describe_group};
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::wire::messages::leave_group::{LeaveGroupRequest, MemberIdentity};
+use vltava_tools::options::Exception;
+use vltava_tools::{say, tool};
+
+pub(super) async fn ensure_none(
+    cluster: &mut Cluster,
+    options: &Options<'_>,
+) -> Result<(), Exception> {
+    let id = options.id;
+    let members = match describe_group(cluster, id).await {
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
+            return ensure_no_streams_member(cluster, options).await;
+        }
+        found => found?.members,
+    };
+    if members.is_empty() {
+        return Ok(());
+    }
+    if !options.given.has("force") {
+        return Err(Exception::plain(format!(
+            "Consumer group '{id}' is still active, with the members {}. Stop the application first. If it has \
+             stopped, --force removes them.",
+            tool::joined(members.iter().map(|member| &member.id))
+        )));
+    }
+    say(&format!("Force deleting all active members in the group: {id}\n"));
+    if !options.is_dry {
+        cluster.retry(async |cluster| remove(cluster, id, &members).await).await?;
+    }
+    Ok(())
+}
+
+/// A streams group (KIP-1071) is not found as a consumer group, but its members need their topics just as much.
+async fn ensure_no_streams_member(
+    cluster: &mut Cluster,
+    options: &Options<'_>,
+) -> Result<(), Exception> {
+    let id = options.id;
+    let absent = [ErrorCode::GroupIdNotFound, ErrorCode::UnsupportedVersion].map(Some);
+    match streams_groups::describe::describe_group(cluster, id, false).await {
+        Ok((group, _)) if !group.members.is_empty() => {
+            let why = format!(
+                "Streams group '{id}' is still active. Stop the application, and wait until its sessions have ended."
+            );
+            if !options.is_dry {
+                return Err(Exception::plain(why));
+            }
+            // Scripts rely on the exit code of the dry run.
+            vltava_tools::output::warn(&format!("The real run would fail: {why}"));
+            Ok(())
+        }
+        Ok(_) | Err(ClientError::Unsupported(_)) => Ok(()),
+        Err(error) if absent.contains(&error.code()) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+async fn remove(cluster: &mut Cluster, group: &str, members: &[Member]) -> Result<(), ClientError> {
+    let identity = |member: &Member| MemberIdentity {
+        member_id: member.id.clone(),
+        group_instance_id: member.instance_id.clone(),
+        reason: Some("the application is being reset".to_owned()),
+        ..Default::default()
+    };
+    let members = members.iter().map(identity).collect();
+    let request = LeaveGroupRequest { group_id: group.to_owned(), members, ..Default::default() };
+    let answer = cluster.group_coordinator(group).await?.ask(&request).await?;
+    let codes = answer.members.iter().map(|member| member.error_code).chain([answer.error_code]);
+    // A member's session may have ended meanwhile.
+    let mut failures = codes.filter(|code| *code != ErrorCode::UnknownMemberId.code());
+    failures.try_for_each(|code| ClientError::check(code, None))
+}

@@ -1,0 +1,160 @@
+//! `--describe`: prints the offsets and lag, the members or the states of streams groups.
+
+use std::collections::BTreeMap;
+
+use super::offsets::{Lag, lags};
+use super::{STREAMS, topology};
+use crate::columns::{Table, or_dash};
+use crate::consumer_groups::{Failure, print_error};
+use crate::hash_order::sort_as_hash_map;
+use vltava_client::admin::groups::{ask_group, only_group};
+use vltava_client::cluster::{CoordinatorKind, Node};
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::types::TopicPartition;
+use vltava_protocol::wire::messages::streams_group_describe::{
+    Assignment, DescribedGroup, StreamsGroupDescribeRequest, TaskIds,
+};
+use vltava_tools::options::{Exception, Given};
+use vltava_tools::say;
+use vltava_tools::tool::joined;
+
+/// Runs `--describe` and returns the exit code.
+pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<i32, Failure> {
+    let (verbose, with_topology) = (given.has("verbose"), given.has("topology"));
+    let mut code = 0;
+    for name in STREAMS.selected(cluster, given).await? {
+        let found = describe_group(cluster, &name, with_topology).await;
+        let (group, coordinator) = found.map_err(Exception::from)?;
+        if with_topology {
+            if !topology::print(&group) {
+                code = 1;
+            }
+            continue;
+        }
+        if given.has("state") {
+            comment(&group);
+            say(&state(&group, &coordinator, verbose));
+            continue;
+        }
+        if group.members.is_empty() || group.group_state == "Dead" {
+            continue;
+        }
+        if given.has("members") {
+            comment(&group);
+            say(&members(&group, verbose));
+        } else {
+            let lags = lags(cluster, &group).await?;
+            comment(&group);
+            say(&offsets(&group.group_id, &lags, verbose));
+        }
+    }
+    Ok(code)
+}
+
+/// Describes a group, optionally with its topology. The error for a group that does not exist is GROUP_ID_NOT_FOUND.
+pub(crate) async fn describe_group(
+    cluster: &mut Cluster,
+    name: &str,
+    with_topology: bool,
+) -> Result<(DescribedGroup, Node), ClientError> {
+    let request = StreamsGroupDescribeRequest {
+        group_ids: vec![name.to_owned()],
+        include_topology_description: with_topology,
+        ..Default::default()
+    };
+    let found = only_group(ask_group(cluster, name, &request).await?.groups)?;
+    Ok((found, cluster.coordinator(CoordinatorKind::Group, name).await?))
+}
+
+/// Prints a note about a group without members.
+fn comment(group: &DescribedGroup) {
+    let name = &group.group_id;
+    match group.group_state.as_str() {
+        "Dead" => print_error(&format!("Streams group '{name}' does not exist.")),
+        "Empty" => say(&format!("\nError: Streams group '{name}' has no active members.\n")),
+        _ => {}
+    }
+}
+
+fn offsets(group: &str, lags: &BTreeMap<TopicPartition, Lag>, verbose: bool) -> String {
+    let mut places: Vec<_> = lags.keys().cloned().collect();
+    sort_as_hash_map(&mut places);
+    let rows: Vec<_> = places.iter().filter_map(|place| lags.get_key_value(place)).collect();
+    Table::of(&rows)
+        .fit("GROUP", |_| group)
+        .fit("TOPIC", |(place, _)| &place.topic)
+        .fixed("PARTITION", 10, |(place, _)| place.partition)
+        .when(verbose, |table| {
+            table
+                .fixed("CURRENT-OFFSET", 15, |(_, it)| or_dash(it.current))
+                .fixed("LEADER-EPOCH", 15, |(_, it)| or_dash(it.epoch))
+                .fixed("LOG-END-OFFSET", 15, |(_, it)| it.end)
+        })
+        .fixed("OFFSET-LAG", if verbose { 15 } else { 0 }, |(_, it)| it.lag)
+        .tight()
+        .text()
+}
+
+/// Tasks as `ACTIVE: 0:[0,1]; `.
+fn tasks(name: &str, tasks: &[TaskIds]) -> String {
+    if tasks.is_empty() {
+        return String::new();
+    }
+    let one = |task: &TaskIds| format!("{}:[{}]; ", task.subtopology_id, joined(&task.partitions));
+    format!("{name}: {}", tasks.iter().map(one).collect::<String>())
+}
+
+fn assigned(prefix: &str, assignment: &Assignment) -> String {
+    let parts = [
+        ("ACTIVE", &assignment.active_tasks),
+        ("STANDBY", &assignment.standby_tasks),
+        ("WARMUP", &assignment.warmup_tasks),
+    ];
+    parts.into_iter().map(|(name, all)| tasks(&format!("{prefix}{name}"), all)).collect()
+}
+
+fn members(group: &DescribedGroup, verbose: bool) -> String {
+    let topology = group.topology.as_ref().map_or(0, |topology| topology.epoch);
+    Table::of(&group.members)
+        .fit("GROUP", |_| &group.group_id)
+        .when(verbose, |table| {
+            // Kafka prints no space after the second epoch column.
+            table
+                .fixed("TARGET-ASSIGNMENT-EPOCH", 25, |_| group.assignment_epoch)
+                .fixed("TOPOLOGY-EPOCH", 15, |_| topology)
+                .tight()
+        })
+        .fit("MEMBER", |it| &it.member_id)
+        .when(verbose, |table| {
+            table
+                .fixed(
+                    "MEMBER-PROTOCOL",
+                    15,
+                    |it| if it.is_classic { "classic" } else { "streams" },
+                )
+                .fixed("MEMBER-EPOCH", 15, |it| it.member_epoch)
+        })
+        .fit("PROCESS", |it| &it.process_id)
+        .fit("CLIENT-ID", |it| &it.client_id)
+        .last("ASSIGNMENTS", |it| match verbose {
+            true => assigned("", &it.assignment) + &assigned("TARGET-", &it.target_assignment),
+            false => assigned("", &it.assignment),
+        })
+}
+
+fn state(group: &DescribedGroup, coordinator: &Node, verbose: bool) -> String {
+    let Node { id, host, port } = coordinator;
+    Table::of(std::slice::from_ref(group))
+        .fit("GROUP", |it| &it.group_id)
+        .at_least("COORDINATOR (ID)", 25, |_| format!("{host}:{port} ({id})"))
+        .fit("ASSIGNOR", |it| it.assignor_name.as_deref().unwrap_or_default())
+        .fixed("STATE", 25, |it| &it.group_state)
+        .when(verbose, |table| {
+            table.fixed("GROUP-EPOCH", 15, |it| it.group_epoch).fixed(
+                "TARGET-ASSIGNMENT-EPOCH",
+                25,
+                |it| it.assignment_epoch,
+            )
+        })
+        .last("#MEMBERS", |it| it.members.len())
+}

@@ -1,0 +1,240 @@
+//! The offsets of streams groups: lag, resets and deletions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::describe::describe_group;
+use super::{STREAMS, internal_topics};
+use crate::columns::Table;
+use crate::consumer_groups::delete::delete_offsets_of;
+use crate::consumer_groups::options::check_scenario;
+use crate::consumer_groups::reset::{Offsets, exported, in_order, plan, within_range};
+use crate::consumer_groups::scope::{begin_offsets, end_offsets, existing_partitions, partitions};
+use crate::consumer_groups::{Failure, plan_file, print_error};
+use vltava_client::offsets::{Committer, commit, committed};
+use vltava_client::{ClientError, Cluster, admin};
+use vltava_protocol::collect::CollectMap;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
+use vltava_protocol::wire::messages::streams_group_describe::{DescribedGroup, Subtopology};
+use vltava_tools::options::{Exception, Given, Stop};
+use vltava_tools::say;
+
+/// The offsets and the lag of a group in a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Lag {
+    pub(super) current: Option<Offset>,
+    pub(super) epoch: Option<i64>,
+    pub(super) end: Offset,
+    pub(super) lag: i64,
+}
+
+fn subtopologies(group: &DescribedGroup) -> &[Subtopology] {
+    let topology = group.topology.as_ref();
+    topology.and_then(|topology| topology.subtopologies.as_deref()).unwrap_or_default()
+}
+
+/// The lag of a group in the partitions that its members process.
+pub(super) async fn lags(
+    cluster: &mut Cluster,
+    group: &DescribedGroup,
+) -> Result<BTreeMap<TopicPartition, Lag>, Failure> {
+    let mut places = BTreeSet::new();
+    for task in group.members.iter().flat_map(|member| &member.assignment.active_tasks) {
+        let id = &task.subtopology_id;
+        let part = subtopologies(group).iter().find(|part| part.subtopology_id == *id);
+        let Some(part) = part else {
+            let why = format!("Subtopology {id} not found in group description!");
+            return Err(Failure::Usage(why));
+        };
+        let made = part.repartition_source_topics.iter().map(|topic| &topic.name);
+        for topic in part.source_topics.iter().chain(made) {
+            let partitions = task.partitions.iter();
+            places
+                .extend(partitions.map(|partition| TopicPartition::new(topic.clone(), *partition)));
+        }
+    }
+    let places: Vec<_> = places.into_iter().collect();
+    let begins = begin_offsets(cluster, &places).await?;
+    let ends = end_offsets(cluster, &places).await?;
+    let committed = committed(cluster, &group.group_id, Some(&places)).await?;
+    let lag = |place: TopicPartition| {
+        let known = committed.get(&place);
+        let end = ends.get(&place).copied().unwrap_or(0);
+        let current = known.map(|known| known.offset);
+        let begin = current.or_else(|| begins.get(&place).copied()).unwrap_or(0);
+        let epoch = known.map(|known| i64::from(known.leader_epoch)).filter(|epoch| *epoch >= 0);
+        (place, Lag { current, epoch, end, lag: end.saturating_sub(begin) })
+    };
+    Ok(places.into_iter().map(lag).collect_map())
+}
+
+/// The committed offsets of a group in the input topics of its topology.
+async fn inputs(cluster: &mut Cluster, group: &str) -> Result<Offsets, ClientError> {
+    let (found, _) = describe_group(cluster, group, false).await?;
+    let sources: BTreeSet<_> =
+        subtopologies(&found).iter().flat_map(|part| &part.source_topics).collect();
+    let mut offsets = offsets_of(cluster, group).await?;
+    offsets.retain(|place, _| sources.contains(&place.topic));
+    Ok(offsets)
+}
+
+async fn offsets_of(cluster: &mut Cluster, group: &str) -> Result<Offsets, ClientError> {
+    let committed = committed(cluster, group, None).await?;
+    Ok(committed.into_iter().map(|(place, known)| (place, known.offset)).collect_map())
+}
+
+pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
+    // Invalid numbers are reported first, whatever the state of the groups.
+    given.number::<Offset>("to-offset")?;
+    given.number::<i64>("shift-by")?;
+    let groups = STREAMS.selected(cluster, given).await?;
+    let mut planned: BTreeMap<String, Offsets> = BTreeMap::new();
+    for group in &groups {
+        let found = match describe_group(cluster, group, false).await {
+            Ok((found, _)) => Some(found),
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => None,
+            Err(error) => return Err(Exception::from(error).into()),
+        };
+        let state = found.as_ref().map_or("Dead", |found| found.group_state.as_str());
+        if !["Empty", "Dead"].contains(&state) {
+            print_error(&format!(
+                "Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."
+            ));
+            planned.insert(group.clone(), Offsets::new());
+            continue;
+        }
+        let offsets = new_offsets(cluster, given, group, &groups).await?;
+        if given.has("execute") {
+            if !offsets.is_empty() {
+                commit(cluster, group, &Committer::default(), &offsets).await?;
+            }
+            delete_internal_topics(cluster, given, group, found.as_ref()).await;
+        }
+        planned.insert(group.clone(), offsets);
+    }
+    say(&match given.has("export") {
+        true => exported(&planned, given.values("group").len() != 1),
+        false => table(&planned),
+    });
+    Ok(())
+}
+
+/// Plans the new offsets of one group. `groups` are all groups on the command line.
+async fn new_offsets(
+    cluster: &mut Cluster,
+    given: &Given,
+    group: &str,
+    groups: &[String],
+) -> Result<Offsets, Failure> {
+    let partitions = if given.has("all-input-topics") {
+        let inputs = inputs(cluster, group).await;
+        let inputs = inputs.map_err(Exception::from)?;
+        inputs.into_keys().collect()
+    } else if given.has("input-topic") {
+        let partitions = existing_partitions(cluster, &given.values("input-topic")).await?;
+        let known = offsets_of(cluster, group).await?;
+        if partitions.iter().all(|place| known.contains_key(place)) {
+            partitions
+        } else {
+            print_error(&format!("The group '{group}' does not read all of these topics."));
+            Vec::new()
+        }
+    } else if given.has("from-file") {
+        Vec::new()
+    } else {
+        return Err(Failure::Usage(
+            "A reset needs --input-topic or --all-input-topics.".to_owned(),
+        ));
+    };
+    if let Err(Stop::Usage(why)) = check_scenario(given) {
+        return Err(Failure::Usage(why));
+    }
+    if let Some(path) = given.value("from-file")? {
+        let Some(wanted) = plan_file::read(path, groups)?.remove(group) else {
+            print_error(&format!("No reset plan for group {group} found."));
+            return Ok(Offsets::new());
+        };
+        return within_range(cluster, wanted).await;
+    }
+    let current = match given.has("to-current") || given.has("shift-by") {
+        true => offsets_of(cluster, group).await?,
+        false => Offsets::new(),
+    };
+    plan(cluster, given, partitions, &current).await
+}
+
+/// Deletes the internal topics that the options name. An error is printed, and does not end the reset.
+async fn delete_internal_topics(
+    cluster: &mut Cluster,
+    given: &Given,
+    group: &str,
+    found: Option<&DescribedGroup>,
+) {
+    let topics = match found.filter(|_| given.has("delete-all-internal-topics")) {
+        Some(found) => internal_topics::of_group(found),
+        None => given.values("delete-internal-topic").into_iter().map(str::to_owned).collect(),
+    };
+    if topics.is_empty() {
+        return;
+    }
+    if let Err(error) = admin::topics::delete(cluster, topics, admin::TIMEOUT_MS).await {
+        let thrown = Exception::from(error);
+        let is_missing = thrown.class.ends_with(".UnknownTopicOrPartitionException");
+        print_error(&match is_missing {
+            true => format!("Nothing of the group '{group}' was deleted: the topics do not exist."),
+            false => {
+                format!("The internal topics of the group '{group}' were not deleted: {}", thrown)
+            }
+        });
+    }
+}
+
+fn table(planned: &BTreeMap<String, Offsets>) -> String {
+    if planned.is_empty() {
+        return "\n".to_owned();
+    }
+    let rows: Vec<_> = planned
+        .iter()
+        .flat_map(|(group, all)| in_order(all).map(move |one| (group, one)))
+        .collect();
+    let table = Table::of(&rows)
+        .fixed("GROUP", 30, |(group, _)| group)
+        .fixed("TOPIC", 30, |(_, (place, _))| &place.topic)
+        .fixed("PARTITION", 10, |(_, (place, _))| place.partition)
+        .fixed("NEW-OFFSET", 15, |(_, (_, offset))| offset);
+    format!("\n{}", table.tight().text())
+}
+
+pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
+    let group = given.value("group")?.unwrap_or_default().to_owned();
+    let named = if given.has("all-input-topics") {
+        let inputs = inputs(cluster, &group).await;
+        let inputs = inputs.map_err(Exception::from)?;
+        let mut topics: BTreeMap<String, Option<Vec<PartitionId>>> = BTreeMap::new();
+        for place in inputs.into_keys() {
+            let partitions = topics.entry(place.topic).or_default();
+            partitions.get_or_insert_default().push(place.partition);
+        }
+        topics
+    } else {
+        partitions(cluster, &given.values("input-topic")).await?
+    };
+    delete_offsets_of(cluster, group, named).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tables_have_kafkas_widths() {
+        let offsets = Offsets::from([(TopicPartition::new("t", 0), 3)]);
+        let planned = BTreeMap::from([("g".to_owned(), offsets)]);
+        let expected = format!(
+            "\n{:<30} {:<30} {:<10} {:<15}\n{:<30} {:<30} {:<10} {:<15}\n",
+            "GROUP", "TOPIC", "PARTITION", "NEW-OFFSET", "g", "t", 0, 3
+        );
+        assert_eq!(table(&planned), expected);
+        assert_eq!(table(&BTreeMap::new()), "\n");
+    }
+}

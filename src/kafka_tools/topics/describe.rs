@@ -1,0 +1,395 @@
+//! `--describe`: prints a line for each topic and partition, or only for the partitions that a filter option selects.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Map, Value, json};
+
+use super::options::{Options, REPORTS};
+use super::topics;
+use crate::hash_order;
+use vltava_client::admin::settings::{self, Scope, TOPIC};
+use vltava_client::admin::{TIMEOUT_MS, partitions};
+use vltava_client::{ClientError, Cluster};
+use vltava_config::describe::ConfigSource;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, Uuid};
+use vltava_protocol::wire::api_key::ApiKey;
+use vltava_protocol::wire::messages::describe_topic_partitions::{
+    Cursor, DescribeTopicPartitionsRequest, TopicRequest,
+};
+use vltava_protocol::wire::messages::metadata::{
+    MetadataRequest, MetadataRequestTopic, MetadataResponseTopic,
+};
+use vltava_tools::options::Exception;
+use vltava_tools::say;
+use vltava_tools::tool::{joined, say_json};
+
+/// The number of topics in one request.
+const NAMES_MAX: usize = 500;
+/// The default number of partitions in one response.
+const PARTITIONS_MAX: i32 = 2_000;
+
+struct Topic {
+    name: String,
+    id: Uuid,
+    partitions: Vec<Partition>,
+    /// The topic's settings: name, value, and whether it is the default.
+    configs: Vec<(String, String, bool)>,
+}
+
+struct Partition {
+    index: i32,
+    leader: NodeId,
+    replicas: Vec<NodeId>,
+    isr: Vec<NodeId>,
+    /// The eligible leader replicas and the last known ones; none if the broker does not support them.
+    elr: Option<Vec<NodeId>>,
+    last_known_elr: Option<Vec<NodeId>>,
+    /// The replicas that a reassignment is adding and removing.
+    reassignment: Option<(Vec<NodeId>, Vec<NodeId>)>,
+}
+
+pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
+    let given = &options.given;
+    let limit: Option<i32> = given.number("partition-size-limit-per-response")?;
+    let id = given.value("topic-id")?.map(parse_id).transpose()?.filter(|id| !id.is_zero());
+    let required = !given.has("if-exists");
+    let mut found = match id {
+        Some(id) => by_id(cluster, id, required).await?,
+        None => {
+            let names = topics(cluster, options).await?;
+            by_name(cluster, &names, limit.unwrap_or(PARTITIONS_MAX)).await?
+        }
+    };
+    if !found.is_empty() {
+        add_configs(cluster, &mut found).await?;
+        add_reassignments(cluster, &mut found).await;
+    }
+    let alive: BTreeSet<NodeId> = cluster.nodes().map(|node| node.id).collect();
+    if given.has("json") {
+        found.sort_by(|one, other| one.name.cmp(&other.name));
+        say_json(found.iter().filter_map(|topic| topic.json(options, &alive)));
+    } else {
+        say(&text(&found, options, &alive));
+    }
+    Ok(())
+}
+
+fn parse_id(text: &str) -> Result<Uuid, Exception> {
+    if text.len() > 24 {
+        let prefix = text.get(..24).unwrap_or_default();
+        return Err(Exception::plain(format!(
+            "The text that begins with `{prefix}` is too long for a topic id"
+        )));
+    }
+    // The messages of Java's base64 decoder, in the order of its checks.
+    let letters = text.trim_end_matches('=');
+    let is_letter = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
+    if let Some(strange) = letters.chars().find(|letter| !is_letter(*letter)) {
+        let what = format!("Illegal base64 character {:x}", u32::from(strange));
+        return Err(Exception::plain(what));
+    }
+    match (letters.len(), letters.len() % 4) {
+        (1, _) => {
+            let what = "Input byte[] should at least have 2 bytes for base64 bytes";
+            return Err(Exception::plain(what));
+        }
+        (_, 1) => {
+            let what = "Last unit does not have enough valid bits";
+            return Err(Exception::plain(what));
+        }
+        _ => {}
+    }
+    text.parse().map_err(|_| {
+        let bytes = text.trim_end_matches('=').len() * 3 / 4;
+        Exception::plain(format!("A topic id is 16 bytes in base64, and `{text}` has {bytes}"))
+    })
+}
+
+async fn by_id(cluster: &mut Cluster, id: Uuid, required: bool) -> Result<Vec<Topic>, Exception> {
+    let wanted = MetadataRequestTopic { topic_id: id, name: None, ..Default::default() };
+    let request = MetadataRequest {
+        topics: Some(vec![wanted]),
+        allow_auto_topic_creation: false,
+        ..Default::default()
+    };
+    // Refresh the list of live nodes: the requests below bypass the client's metadata.
+    cluster.metadata(Some(&[]), false).await?;
+    let answer = cluster.ask(&request).await?;
+    let topic = answer.topics.into_iter().next().filter(|topic| topic.error_code == 0);
+    match topic {
+        Some(topic) => Ok(vec![from_metadata(topic)]),
+        None if required => {
+            Err(Exception::plain(format!("TopicId '{id}' does not exist as expected")))
+        }
+        None => Ok(Vec::new()),
+    }
+}
+
+fn from_metadata(topic: MetadataResponseTopic) -> Topic {
+    let partitions = topic.partitions.into_iter().map(|partition| Partition {
+        index: partition.partition_index,
+        leader: partition.leader_id,
+        replicas: partition.replica_nodes,
+        isr: partition.isr_nodes,
+        elr: None,
+        last_known_elr: None,
+        reassignment: None,
+    });
+    let mut partitions: Vec<_> = partitions.collect();
+    partitions.sort_by_key(|partition| partition.index);
+    let name = topic.name.unwrap_or_default();
+    Topic { name, id: topic.topic_id, partitions, configs: Vec::new() }
+}
+
+async fn by_name(
+    cluster: &mut Cluster,
+    names: &[String],
+    limit: i32,
+) -> Result<Vec<Topic>, Exception> {
+    if !cluster.any().await?.supports(ApiKey::DescribeTopicPartitions) {
+        let answer = cluster.metadata(Some(names), false).await?;
+        return Ok(answer.topics.into_iter().map(from_metadata).collect());
+    }
+    let mut found: BTreeMap<String, Topic> = BTreeMap::new();
+    for names in names.chunks(NAMES_MAX) {
+        describe_some(cluster, names, limit, &mut found).await?;
+    }
+    let mut found: Vec<_> = found.into_values().collect();
+    hash_order::sort_by_text(&mut found, names.len(), |topic| &topic.name);
+    Ok(found)
+}
+
+async fn describe_some(
+    cluster: &mut Cluster,
+    names: &[String],
+    limit: i32,
+    found: &mut BTreeMap<String, Topic>,
+) -> Result<(), Exception> {
+    let mut cursor: Option<Cursor> = None;
+    loop {
+        let after = cursor.as_ref().map(|cursor| cursor.topic_name.as_str());
+        let left = names.iter().filter(|name| after.is_none_or(|after| name.as_str() >= after));
+        let request = DescribeTopicPartitionsRequest {
+            topics: left
+                .map(|name| TopicRequest { name: name.clone(), ..Default::default() })
+                .collect(),
+            response_partition_limit: limit,
+            cursor: cursor.take(),
+            ..Default::default()
+        };
+        let answer = cluster.ask(&request).await?;
+        for topic in answer.topics {
+            let name = topic.name.unwrap_or_default();
+            if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
+                continue; // The topic was deleted in the meantime.
+            }
+            ClientError::check(topic.error_code, None)?;
+            // The partitions of a large topic may continue in the next response.
+            let known = found.entry(name.clone()).or_insert_with(|| Topic {
+                name,
+                id: topic.topic_id,
+                partitions: Vec::new(),
+                configs: Vec::new(),
+            });
+            known.partitions.extend(topic.partitions.into_iter().map(|partition| Partition {
+                index: partition.partition_index,
+                leader: partition.leader_id,
+                replicas: partition.replica_nodes,
+                isr: partition.isr_nodes,
+                elr: partition.eligible_leader_replicas,
+                last_known_elr: partition.last_known_elr,
+                reassignment: None,
+            }));
+        }
+        match answer.next_cursor {
+            Some(next) => cursor = Some(next),
+            None => return Ok(()),
+        }
+    }
+}
+
+async fn add_configs(cluster: &mut Cluster, topics: &mut [Topic]) -> Result<(), Exception> {
+    let request = settings::describe_request(TOPIC, topics.iter().map(|it| &it.name), Scope::All);
+    let mut topics = BTreeMap::from_iter(topics.iter_mut().map(|it| (it.name.clone(), it)));
+    for result in cluster.call(&request).await?.results {
+        let Some(topic) = topics.get_mut(&result.resource_name) else { continue };
+        let configs = result.configs.into_iter().map(|config| {
+            let is_default = config.config_source == ConfigSource::Default.code();
+            (config.name, config.value.unwrap_or_else(|| "null".to_owned()), is_default)
+        });
+        topic.configs = configs.collect();
+        let expected = topic.configs.len();
+        hash_order::sort_by_text(&mut topic.configs, expected, |(name, _, _)| name);
+    }
+    Ok(())
+}
+
+/// Adds the reassignments in progress. A node that refuses the request is taken to have none.
+async fn add_reassignments(cluster: &mut Cluster, topics: &mut [Topic]) {
+    let mut topics = BTreeMap::from_iter(topics.iter_mut().map(|it| (it.name.clone(), it)));
+    for (place, moving) in partitions::reassignments(cluster, TIMEOUT_MS).await.unwrap_or_default()
+    {
+        let topic = topics.get_mut(&place.topic);
+        let mut all = topic.into_iter().flat_map(|topic| &mut topic.partitions);
+        if let Some(partition) = all.find(|partition| partition.index == place.partition) {
+            partition.reassignment = Some((moving.adding, moving.removing));
+        }
+    }
+}
+
+fn text(topics: &[Topic], options: &Options, alive: &BTreeSet<NodeId>) -> String {
+    let given = &options.given;
+    let reports: Vec<_> = REPORTS.into_iter().filter(|report| given.has(report)).collect();
+    let overridden_only = given.has("topics-with-overrides");
+    let mut text = String::new();
+    for topic in topics {
+        let overrides: Vec<_> = topic
+            .configs
+            .iter()
+            .filter(|(_, _, is_default)| !is_default)
+            .map(|(name, value, _)| format!("{name}={value}"))
+            .collect();
+        if reports.is_empty() && (!overridden_only || !overrides.is_empty()) {
+            let replicas = topic.partitions.first().map_or(0, |first| first.replicas_now());
+            text.push_str(&format!(
+                "Topic: {}\tTopicId: {}\tPartitionCount: {}\tReplicationFactor: {replicas}\tConfigs: {}\n",
+                topic.name,
+                topic.id,
+                topic.partitions.len(),
+                overrides.join(","),
+            ));
+        }
+        if overridden_only {
+            continue;
+        }
+        for partition in &topic.partitions {
+            let reported = |report: &&str| topic.reports(partition, report, alive);
+            if reports.is_empty() || reports.iter().any(reported) {
+                text.push_str(&partition.line(&topic.name));
+            }
+        }
+    }
+    text
+}
+
+impl Topic {
+    /// The topic with the partitions that the filters select; none if they leave nothing.
+    fn json(&self, options: &Options, alive: &BTreeSet<NodeId>) -> Option<Value> {
+        let reports: Vec<_> = REPORTS.into_iter().filter(|one| options.given.has(one)).collect();
+        let is_wanted = |partition: &&Partition| {
+            reports.is_empty() || reports.iter().any(|one| self.reports(partition, one, alive))
+        };
+        let partitions: Vec<_> =
+            self.partitions.iter().filter(is_wanted).map(Partition::json).collect();
+        let overrides = self.configs.iter().filter(|(_, _, is_default)| !is_default);
+        let mut configs: Map<_, _> =
+            overrides.map(|(name, value, _)| (name.clone(), json!(value))).collect();
+        configs.sort_keys();
+        let lacks_overrides = configs.is_empty() && options.given.has("topics-with-overrides");
+        (!partitions.is_empty() && !lacks_overrides).then(|| {
+            json!({
+                "name": self.name,
+                "id": self.id.to_string(),
+                "partition_count": self.partitions.len(),
+                "replication_factor": self.partitions.first().map(Partition::replicas_now),
+                "configs": configs,
+                "partitions": partitions,
+            })
+        })
+    }
+
+    fn reports(&self, partition: &Partition, report: &str, alive: &BTreeSet<NodeId>) -> bool {
+        let min_isr = self
+            .configs
+            .iter()
+            .find(|(name, _, _)| name == "min.insync.replicas")
+            .and_then(|(_, value, _)| value.parse::<usize>().ok())
+            .unwrap_or(1);
+        match report {
+            "under-replicated-partitions" => partition.isr.len() < partition.replicas_now(),
+            "unavailable-partitions" => !alive.contains(&partition.leader),
+            "under-min-isr-partitions" => partition.isr.len() < min_isr,
+            _ => partition.isr.len() == min_isr,
+        }
+    }
+}
+
+impl Partition {
+    fn json(&self) -> Value {
+        let (adding, removing) = self.reassignment.clone().unwrap_or_default();
+        json!({
+            "partition": self.index,
+            "leader": (self.leader >= 0).then_some(self.leader),
+            "replicas": self.replicas,
+            "isr": self.isr,
+            "adding_replicas": adding,
+            "removing_replicas": removing,
+            "elr": self.elr,
+            "last_known_elr": self.last_known_elr,
+        })
+    }
+
+    /// The number of replicas without those that a reassignment is adding.
+    fn replicas_now(&self) -> usize {
+        let adding = self.reassignment.as_ref().map_or(0, |(adding, _)| adding.len());
+        self.replicas.len().saturating_sub(adding)
+    }
+
+    fn line(&self, topic: &str) -> String {
+        let leader = if self.leader >= 0 { self.leader.to_string() } else { "none".to_owned() };
+        let mut line = format!(
+            "\tTopic: {topic}\tPartition: {}\tLeader: {leader}\tReplicas: {}\tIsr: {}",
+            self.index,
+            joined(&self.replicas),
+            joined(&self.isr),
+        );
+        if let Some((adding, removing)) = &self.reassignment {
+            line.push_str(&format!(
+                "\tAdding Replicas: {}\tRemoving Replicas: {}",
+                joined(adding),
+                joined(removing)
+            ));
+        }
+        let elr = |elr: &Option<Vec<NodeId>>| elr.as_ref().map_or("N/A".to_owned(), joined);
+        line.push_str(&format!(
+            "\tElr: {}\tLastKnownElr: {}\n",
+            elr(&self.elr),
+            elr(&self.last_known_elr)
+        ));
+        line
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partition_is_printed_as_one_line() {
+        let mut partition = Partition {
+            index: 0,
+            leader: -1,
+            replicas: vec![1, 2, 3],
+            isr: vec![2],
+            elr: Some(vec![3]),
+            last_known_elr: None,
+            reassignment: None,
+        };
+        assert_eq!(
+            partition.line("t"),
+            "\tTopic: t\tPartition: 0\tLeader: none\tReplicas: 1,2,3\tIsr: 2\tElr: 3\tLastKnownElr: N/A\n"
+        );
+        partition.reassignment = Some((vec![3], vec![1]));
+        assert_eq!(partition.replicas_now(), 2);
+        assert!(partition.line("t").contains("\tAdding Replicas: 3\tRemoving Replicas: 1\t"));
+    }
+
+    #[test]
+    fn invalid_topic_ids_are_refused() {
+        let says = |text| parse_id(text).expect_err("it is none").message;
+        assert_eq!(says("12"), "A topic id is 16 bytes in base64, and `12` has 1");
+        assert!(says("0123456789012345678901234").starts_with("The text that begins with"));
+        assert!(parse_id("AAAAAAAAAAAAAAAAAAAAAQ").is_ok());
+    }
+}

@@ -1,0 +1,163 @@
+//! `find-hanging`: finds open transactions in partitions that no coordinator will end.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Numbers, description, failed, list_transactions, producers};
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::collect::CollectMap;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, TopicPartition};
+use vltava_protocol::wire::messages::describe_producers::ProducerState;
+use vltava_protocol::wire::messages::list_transactions::ListTransactionsRequest;
+use vltava_tools::argparse::Parsed;
+use vltava_tools::options::Exception;
+use vltava_tools::say;
+use vltava_tools::tool::{self};
+
+const MINUTE_MS: i64 = 60_000;
+/// The default age in minutes from which an open transaction is checked.
+const TIMEOUT_MINUTES: i32 = 15;
+
+/// An open transaction in one partition.
+type Open = (TopicPartition, ProducerState);
+
+pub(super) async fn find(
+    cluster: &mut Cluster,
+    parsed: &Parsed,
+    numbers: &Numbers,
+) -> Result<(), Exception> {
+    let topic = parsed.value("topic");
+    if topic.is_none() && numbers.broker_id.is_none() {
+        return Err(Exception::plain(
+            "find-hanging needs a place to search: --topic or --broker-id",
+        ));
+    }
+    if topic.is_none() && numbers.partition.is_some() {
+        return Err(Exception::plain("--partition needs --topic"));
+    }
+    let partitions = match (topic, numbers.partition) {
+        (Some(topic), Some(partition)) => vec![TopicPartition::new(topic, partition)],
+        _ => partitions_of(cluster, topic, numbers.broker_id).await?,
+    };
+    let minutes = numbers.max_transaction_timeout.unwrap_or(TIMEOUT_MINUTES);
+    let old = old_ones(cluster, &partitions, numbers.broker_id, i64::from(minutes) * MINUTE_MS);
+    let open = old.await.map_err(|error| {
+        let on =
+            numbers.broker_id.map_or("Optional.empty".to_owned(), |id| format!("Optional[{id}]"));
+        let count = partitions.len();
+        failed(format!("Broker {on} has not described the producers of {count} partitions"), error)
+    })?;
+    let hanging = if open.is_empty() { open } else { hanging(cluster, open).await? };
+    print(&hanging);
+    Ok(())
+}
+
+/// The partitions with a replica on the broker, of one topic or of all.
+async fn partitions_of(
+    cluster: &mut Cluster,
+    topic: Option<&str>,
+    broker_id: Option<NodeId>,
+) -> Result<Vec<TopicPartition>, Exception> {
+    let named = topic.map(|topic| vec![topic.to_owned()]);
+    let what = match topic {
+        Some(_) => "Failed to describe 1 topics",
+        None => "Failed to list topics",
+    };
+    let answer = cluster.metadata(named.as_deref(), false).await;
+    let answer = answer.map_err(|error| failed(what, error))?;
+    let mut partitions = Vec::new();
+    for topic in answer.topics {
+        let checked = ClientError::check(topic.error_code, None);
+        checked.map_err(|error| failed("Failed to describe 1 topics", error))?;
+        let name = topic.name.unwrap_or_default();
+        let here = topic
+            .partitions
+            .iter()
+            .filter(|partition| broker_id.is_none_or(|id| partition.replica_nodes.contains(&id)));
+        partitions.extend(
+            here.map(|partition| TopicPartition::new(name.clone(), partition.partition_index)),
+        );
+    }
+    Ok(partitions)
+}
+
+async fn old_ones(
+    cluster: &mut Cluster,
+    partitions: &[TopicPartition],
+    broker_id: Option<NodeId>,
+    timeout_ms: i64,
+) -> Result<Vec<Open>, ClientError> {
+    let mut old = Vec::new();
+    for partition in partitions {
+        let now = Clock::System.now();
+        let found = producers(cluster, partition, broker_id).await?;
+        let is_old = |state: &ProducerState| {
+            state.current_txn_start_offset >= 0 && now - state.last_timestamp > timeout_ms
+        };
+        old.extend(found.into_iter().filter(is_old).map(|state| (partition.clone(), state)));
+    }
+    Ok(old)
+}
+
+/// The transactions that are unknown to their coordinator, or whose partition is not part of the known transaction.
+async fn hanging(cluster: &mut Cluster, open: Vec<Open>) -> Result<Vec<Open>, Exception> {
+    let ids: BTreeSet<i64> = open.iter().map(|(_, state)| state.producer_id).collect();
+    let request = ListTransactionsRequest {
+        producer_id_filters: ids.iter().copied().collect(),
+        ..Default::default()
+    };
+    let listed = list_transactions(cluster, &request).await.map_err(|error| {
+        failed(format!("Failed to list transactions for {} producers", ids.len()), error)
+    })?;
+    let names: BTreeMap<i64, String> =
+        listed.into_iter().map(|(_, one)| (one.producer_id, one.transactional_id)).collect_map();
+    let mut expected: BTreeMap<i64, BTreeSet<TopicPartition>> = BTreeMap::new();
+    for (producer_id, name) in &names {
+        match description(cluster, name).await {
+            Ok((_, state)) => {
+                let all = state.topics.iter().flat_map(|topic| {
+                    topic.partitions.iter().map(|at| TopicPartition::new(topic.topic.clone(), *at))
+                });
+                expected.insert(*producer_id, all.collect());
+            }
+            // The transactional id has expired since it was listed, so no coordinator will end its transaction.
+            Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {}
+            Err(error) => {
+                let what = format!("Failed to describe {} transactions", names.len());
+                return Err(failed(what, error));
+            }
+        }
+    }
+    let is_expected = |(partition, state): &Open| {
+        expected.get(&state.producer_id).is_some_and(|all| all.contains(partition))
+    };
+    Ok(open.into_iter().filter(|one| !is_expected(one)).collect())
+}
+
+fn print(hanging: &[Open]) {
+    let now = Clock::System.now();
+    let row = |(partition, state): &Open| {
+        vec![
+            partition.topic.clone(),
+            partition.partition.to_string(),
+            state.producer_id.to_string(),
+            state.producer_epoch.to_string(),
+            state.coordinator_epoch.to_string(),
+            state.current_txn_start_offset.to_string(),
+            state.last_timestamp.to_string(),
+            ((now - state.last_timestamp) / MINUTE_MS).to_string(),
+        ]
+    };
+    let headers = [
+        "Topic",
+        "Partition",
+        "ProducerId",
+        "ProducerEpoch",
+        "CoordinatorEpoch",
+        "StartOffset",
+        "LastTimestamp",
+        "Duration(min)",
+    ];
+    say(&tool::table(&headers, &hanging.iter().map(row).collect::<Vec<_>>()));
+}

@@ -1,0 +1,197 @@
+//! `kafka-verifiable-consumer`: a group member that prints a line of JSON for each event, with Kafka's options,
+//! output and exit codes.
+//!
+//! Caveat: of the assignors for classic groups it supports only range and round robin.
+
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::verifiable_producer::event;
+use super::verifiable_share_consumer::{end, record_data};
+use crate::clients::consumer::Consumer;
+use crate::clients::consumer::settings::Settings;
+use vltava_client::consumer::{Chunk, Event, Subject};
+use vltava_client::offsets::Positions;
+use vltava_protocol::types::Offset;
+use vltava_tools::argparse::{Parsed, Stop};
+use vltava_tools::help::commands::verifying::VERIFIABLE_CONSUMER as TOOL;
+use vltava_tools::options::Exception;
+use vltava_tools::{say, tool};
+
+/// Runs the tool and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    if args.is_empty() {
+        say(&TOOL.help().to_string());
+        return 0;
+    }
+    match TOOL.parse(args).and_then(|parsed| options(&parsed)) {
+        Ok(Ok(options)) => tool::run(consume(options)),
+        Ok(Err(thrown)) => thrown.report(),
+        Err(stop) => stop.report(1),
+    }
+}
+
+struct Options {
+    consumer: Settings,
+    max: u64,
+    verbose: bool,
+    /// The time limit for leaving the group.
+    close: Duration,
+}
+
+/// Reads the options. The outer error is an invalid command line, the inner one an exception that Kafka's tool would
+/// throw.
+fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
+    let max = TOOL.number::<i32>(parsed, "max-messages")?.unwrap_or(-1);
+    let session = TOOL.number::<i32>(parsed, "session-timeout")?;
+    let close = TOOL.number::<i32>(parsed, "close-timeout")?.unwrap_or(30_000);
+    if parsed.has("consumer.config") && parsed.has("command-config") {
+        return Err(TOOL.wrong("--consumer.config and --command-config exclude each other."));
+    }
+    Ok(settings(parsed, session).map(|consumer| Options {
+        consumer,
+        max: u64::try_from(max).unwrap_or(u64::MAX),
+        verbose: parsed.has("verbose"),
+        close: Duration::from_millis(u64::try_from(close).unwrap_or(0)),
+    }))
+}
+
+fn settings(parsed: &Parsed, session: Option<i32>) -> Result<Settings, Exception> {
+    let protocol = parsed.value("group-protocol").unwrap_or("classic").to_ascii_uppercase();
+    if !["CLASSIC", "CONSUMER"].contains(&protocol.as_str()) {
+        return Err(Exception::plain(format!(
+            "No enum constant org.apache.kafka.clients.consumer.GroupProtocol.{protocol}"
+        )));
+    }
+    let mut properties = Vec::new();
+    for file in ["consumer.config", "command-config"] {
+        if let Some(path) = parsed.value(file) {
+            properties.extend(tool::properties_of(path)?);
+        }
+    }
+    if parsed.has("consumer.config") {
+        say("Option --consumer.config is deprecated: its new name is --command-config.\n");
+    }
+    let value = |name: &str| parsed.value(name).map(str::to_owned);
+    let assignor = match protocol.as_str() {
+        "CONSUMER" => ("group.remote.assignor", value("group-remote-assignor")),
+        _ => ("partition.assignment.strategy", value("assignment-strategy")),
+    };
+    let commits = parsed.has("enable-autocommit").to_string();
+    let reset = value("reset-policy").unwrap_or_else(|| "earliest".to_owned());
+    let options = [
+        assignor,
+        ("group.protocol", Some(protocol)),
+        ("session.timeout.ms", session.map(|ms| ms.to_string())),
+        ("bootstrap.servers", value("bootstrap-server")),
+        ("group.id", value("group-id")),
+        ("group.instance.id", value("group-instance-id")),
+        ("auto.offset.reset", Some(reset)),
+        ("enable.auto.commit", Some(commits)),
+    ];
+    let options = options.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    properties.extend(options);
+    Settings::new(Subject::Topic(value("topic").unwrap_or_default()), &properties)
+}
+
+/// Consumes until there are enough records or the tool is interrupted. Returns the exit code.
+async fn consume(options: Options) -> i32 {
+    event("startup_complete", &json!({}));
+    let auto_commit = options.consumer.auto_commit;
+    let mut consumer = Consumer::new(options.consumer);
+    let (mut left, mut code) = (options.max, 0);
+    let mut interrupt = std::pin::pin!(tool::told_to_end());
+    while left > 0 {
+        let polled = tokio::select! {
+            polled = consumer.poll(None) => polled,
+            signal = &mut interrupt => {
+                code = signal;
+                event("shutdown_requested", &json!({}));
+                break;
+            }
+        };
+        tell_events(&mut consumer);
+        let taken = match polled {
+            Ok(Some(chunk)) => take(&mut consumer, &chunk, options.verbose, &mut left),
+            Ok(None) => continue,
+            Err(thrown) => Err(thrown),
+        };
+        if let Err(thrown) = taken {
+            thrown.report_soft();
+            break;
+        }
+        if !auto_commit {
+            commit(&mut consumer).await;
+        }
+    }
+    let closing = async {
+        // Ignore the result: the consumer itself logs a timeout while closing.
+        let _ = tokio::time::timeout(options.close, consumer.close()).await;
+    };
+    tool::unless_interrupted(closing, &mut code).await;
+    tell_events(&mut consumer);
+    end(code)
+}
+
+/// Prints the events for at most `left` records of a chunk.
+fn take(
+    consumer: &mut Consumer,
+    chunk: &Chunk,
+    verbose: bool,
+    left: &mut u64,
+) -> Result<(), Exception> {
+    let (topic, partition) = (chunk.place.topic.as_str(), chunk.place.partition);
+    let (mut count, mut first, mut last) = (0_u64, None::<Offset>, 0);
+    let next = chunk.records(|_, record| {
+        if verbose {
+            say(&record_data(&chunk.place, record));
+        }
+        count += 1;
+        first.get_or_insert(record.offset);
+        last = record.offset;
+        if count < *left { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    consumer.mark_consumed(chunk, next);
+    *left -= count;
+    if let Some(first) = first {
+        let told = json!({
+            "topic": topic,
+            "partition": partition,
+            "count": count,
+            "minOffset": first,
+            "maxOffset": last,
+        });
+        event("records_consumed", &json!({"count": count, "partitions": [told]}));
+    }
+    Ok(())
+}
+
+async fn commit(consumer: &mut Consumer) {
+    let outcome = consumer.commit().await;
+    let offsets = offsets(consumer.consumed());
+    let told = match outcome {
+        Ok(()) => json!({"offsets": offsets, "success": true}),
+        Err(thrown) => json!({"offsets": offsets, "error": thrown.message, "success": false}),
+    };
+    event("offsets_committed", &told);
+}
+
+fn offsets(positions: &Positions) -> Vec<Value> {
+    let told = positions.iter().map(|(place, (offset, _))| {
+        json!({"topic": place.topic, "partition": place.partition, "offset": offset})
+    });
+    told.collect()
+}
+
+fn tell_events(consumer: &mut Consumer) {
+    while let Some(happened) = consumer.event() {
+        let (name, places) = match happened {
+            Event::Assigned(places) => ("partitions_assigned", places),
+            Event::Revoked(places) => ("partitions_revoked", places),
+        };
+        let told = places.iter().map(|p| json!({"topic": p.topic, "partition": p.partition}));
+        event(name, &json!({"partitions": told.collect::<Vec<_>>()}));
+    }
+}

@@ -1,0 +1,213 @@
+//! `kafka-verifiable-producer`: sends increasing numbers and prints a line of JSON for each, with Kafka's options,
+//! output and exit codes.
+
+use std::time::Instant;
+
+use serde_json::{Value, json};
+
+use crate::clients::producer::Settings;
+use crate::pace::Pace;
+use vltava_client::producer::{Done, Producer, Record};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::Millis;
+use vltava_tools::argparse::{Parsed, Stop};
+use vltava_tools::help::commands::verifying::VERIFIABLE_PRODUCER as TOOL;
+use vltava_tools::options::Exception;
+use vltava_tools::say;
+use vltava_tools::tool::{self, Properties};
+
+/// Runs the tool and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    if args.is_empty() {
+        say(&TOOL.help().to_string());
+        return 0;
+    }
+    let options = TOOL.parse(args).and_then(|parsed| options(&parsed));
+    match options {
+        Ok(options) => match options.and_then(|options| tool::run(produce(options))) {
+            Ok(code) => code,
+            Err(thrown) => thrown.report(),
+        },
+        Err(stop) => stop.report(1),
+    }
+}
+
+struct Options {
+    topic: String,
+    max: u64,
+    throughput: i64,
+    create_time: Option<Millis>,
+    prefix: Option<i64>,
+    repeating_keys: Option<i64>,
+    producer: Settings,
+}
+
+/// Reads the options. The outer error is an invalid command line, the inner one an exception that Kafka's tool would
+/// throw.
+fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
+    let int = |name| TOOL.number::<i32>(parsed, name);
+    let long = |name| TOOL.number::<i64>(parsed, name);
+    let acks = int("acks")?.unwrap_or(-1);
+    if ![-1, 0, 1].contains(&acks) {
+        return Err(TOOL
+            .wrong(format!("argument --acks: invalid choice: '{acks}' (choose from {{0,1,-1}})")));
+    }
+    let max = int("max-messages")?.unwrap_or(-1);
+    let create_time = long("message-create-time")?.filter(|time| *time >= 0);
+    let throughput = int("throughput")?.unwrap_or(-1);
+    let (prefix, repeating_keys) = (int("value-prefix")?, int("repeating-keys")?);
+    Ok(properties(parsed, acks).and_then(|properties| {
+        Ok(Options {
+            topic: parsed.value("topic").unwrap_or_default().to_owned(),
+            max: u64::try_from(max).unwrap_or(u64::MAX),
+            throughput: i64::from(throughput),
+            create_time,
+            prefix: prefix.map(i64::from),
+            repeating_keys: repeating_keys.map(i64::from).filter(|keys| *keys > 0),
+            producer: Settings::new(&properties)?,
+        })
+    }))
+}
+
+fn properties(parsed: &Parsed, acks: i32) -> Result<Properties, Exception> {
+    let mut properties = vec![
+        (
+            "bootstrap.servers".to_owned(),
+            parsed.value("bootstrap-server").unwrap_or_default().to_owned(),
+        ),
+        ("acks".to_owned(), acks.to_string()),
+        ("retries".to_owned(), "0".to_owned()),
+    ];
+    for file in ["producer.config", "command-config"] {
+        if let Some(path) = parsed.value(file) {
+            properties.extend(tool::properties_of(path)?);
+        }
+    }
+    // As in Kafka a file's address wins, but that of a profile does not.
+    if parsed.has("profile") {
+        properties.push(properties[0].clone());
+    }
+    Ok(properties)
+}
+
+/// The fields of a record that are printed.
+struct Sent {
+    key: Option<String>,
+    value: String,
+}
+
+/// Produces until enough records are sent or the tool is interrupted. Returns the exit code.
+async fn produce(options: Options) -> Result<i32, Exception> {
+    let start = Instant::now();
+    event("startup_complete", &json!({}));
+    let pace = Pace::new((options.throughput >= 0).then_some(options.throughput as f64));
+    let mut producer: Producer<Sent> = options.producer.producer(&options.topic);
+    let (mut sent, mut acked, mut code) = (0_u64, 0_u64, 0);
+    let mut interrupt = std::pin::pin!(tool::told_to_end());
+    'sending: while sent < options.max {
+        while let Some(due) = pace.next(sent) {
+            tokio::select! {
+                () = producer.poll(Some(due)) => {}
+                signal = &mut interrupt => {
+                    code = signal;
+                    break 'sending;
+                }
+            }
+            acked += report(&mut producer, &options.topic);
+        }
+        let value = match options.prefix {
+            Some(prefix) => format!("{prefix}.{sent}"),
+            None => sent.to_string(),
+        };
+        let number = i64::try_from(sent).unwrap_or(i64::MAX);
+        let key = options.repeating_keys.map(|keys| (number % keys).to_string());
+        let elapsed = i64::try_from(start.elapsed().as_millis()).unwrap_or(0);
+        let timestamp =
+            options.create_time.map_or_else(|| Clock::System.now(), |time| time + elapsed);
+        let record = Record {
+            timestamp,
+            key: key.as_ref().map(|key| key.as_bytes()),
+            value: Some(value.as_bytes()),
+            headers: &[],
+        };
+        let tag = Sent { key: key.clone(), value: value.clone() };
+        let outcome = tokio::select! {
+            outcome = producer.send(record, tag) => outcome,
+            signal = &mut interrupt => {
+                code = signal;
+                break;
+            }
+        };
+        if let Err(error) = outcome {
+            failure(&options.topic, key.as_deref(), &value, &error.into());
+        }
+        sent += 1;
+        acked += report(&mut producer, &options.topic);
+    }
+    producer.flush().await;
+    acked += report(&mut producer, &options.topic);
+    event("shutdown_complete", &json!({}));
+    let seconds = start.elapsed().as_secs_f64();
+    event(
+        "tool_data",
+        &json!({
+            "sent": sent,
+            "acked": acked,
+            "target_throughput": options.throughput,
+            "avg_throughput": acked as f64 / seconds,
+        }),
+    );
+    Ok(code)
+}
+
+/// Prints the outcomes of records. Returns how many were acknowledged.
+fn report(producer: &mut Producer<Sent>, topic: &str) -> u64 {
+    let mut acked = 0;
+    while let Some(Done { tags, partition, outcome, .. }) = producer.done() {
+        let outcome = outcome.map_err(Exception::from);
+        for (tag, place) in tags.into_iter().zip(0..) {
+            match &outcome {
+                Ok(base) => {
+                    acked += 1;
+                    let told = json!({
+                        "key": tag.key,
+                        "value": tag.value,
+                        "offset": if *base < 0 { -1 } else { base + place },
+                        "topic": topic,
+                        "partition": partition,
+                    });
+                    event("producer_send_success", &told);
+                }
+                Err(thrown) => failure(topic, tag.key.as_deref(), &tag.value, thrown),
+            }
+        }
+    }
+    acked
+}
+
+fn failure(topic: &str, key: Option<&str>, value: &str, thrown: &Exception) {
+    event(
+        "producer_send_error",
+        &json!({
+            "topic": topic,
+            "key": key,
+            "value": value,
+            "exception": thrown.class,
+            "message": thrown.message,
+        }),
+    );
+}
+
+/// Prints an event as a line of JSON: its timestamp, its name and the fields of `more`.
+pub(crate) fn event(name: &str, more: &Value) {
+    say(&event_line(name, more));
+}
+
+/// Formats an event as a line of JSON.
+pub(crate) fn event_line(name: &str, more: &Value) -> String {
+    let mut line = json!({"timestamp": Clock::System.now(), "name": name});
+    if let (Some(line), Some(more)) = (line.as_object_mut(), more.as_object()) {
+        line.extend(more.clone());
+    }
+    format!("{line}\n")
+}

@@ -1,0 +1,268 @@
+//! Copies the records of one partition into the files of a backup.
+//!
+//! A backup file's offset range covers only batches that were fetched, so a later backup fetches all other offsets.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use super::encrypted;
+use super::manifest::{File, Partition};
+use super::place::Place;
+use super::progress::Progress;
+use super::reading::{FETCH_BYTES, Reader, fingerprint, is_out_of_range, offset};
+use vltava_client::consumer::Chunk;
+use vltava_client::offsets::{EARLIEST, LATEST};
+use vltava_client::{ClientError, Cluster};
+use vltava_log::encryption::MasterKeys;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::extensions::header;
+use vltava_protocol::types::{LeaderEpoch, Offset, TopicPartition};
+use vltava_protocol::wire::records::{BatchBuilder, checksum};
+use vltava_runtime::faults;
+use vltava_tools::options::Exception;
+
+/// A file is finished when it has this size, in bytes.
+const FILE_BYTES: usize = 16 << 20;
+
+/// Copies one partition into a backup.
+pub(super) struct PartitionBackup<'a> {
+    pub(super) cluster: &'a mut Cluster,
+    pub(super) place: &'a Place,
+    pub(super) at: &'a TopicPartition,
+    /// The folder for the partition's files, and the backup's name.
+    pub(super) folder: &'a str,
+    pub(super) backup: &'a str,
+    /// The progress file; none if no later backup may reuse this partition's files.
+    pub(super) progress: Option<&'a mut Progress>,
+    pub(super) is_compacted: bool,
+    /// Whether a record that says that its fields are masked ends the copy.
+    pub(super) refuses_masked: bool,
+    /// The master keys, and the name of the key for this partition's files.
+    pub(super) master: Option<(&'a MasterKeys, &'a str)>,
+    pub(super) tell: &'a mut dyn FnMut(String),
+}
+
+impl PartitionBackup<'_> {
+    /// Adds the new records to the `files` of earlier backups, which have read up to `saved_end`.
+    pub(super) async fn copy(
+        mut self,
+        mut files: Vec<File>,
+        saved_end: Option<Offset>,
+    ) -> Result<Partition, Exception> {
+        let at = self.at;
+        let start = offset(self.cluster, at, EARLIEST).await?;
+        let mut end = offset(self.cluster, at, LATEST).await?;
+        if let Some(saved_end) = saved_end.max(files.last().map(|last| last.until)) {
+            self.tell_deleted(saved_end, start);
+        }
+        files.retain(|file| file.until > start);
+        let mut reader = Reader::new(at);
+        if !self.can_take_up(&mut reader, &files, start..end).await? {
+            (files, reader) = (Vec::new(), Reader::new(at));
+        }
+        let mut next = files.last().map_or(start, |last| last.until);
+        let mut pending = Pending { from: next, ..Pending::default() };
+        while next < end {
+            match reader.fetch(self.cluster, next, FETCH_BYTES).await {
+                Ok(fetched) => {
+                    // Compaction may have removed a key's value in favour of a newer one beyond `end`, so read further.
+                    if self.is_compacted && fetched.has_holes {
+                        end = end.max(fetched.end);
+                    }
+                    next = pending.take(&fetched.chunk, end)?;
+                    if pending.is_masked && self.refuses_masked {
+                        return Err(masked_refusal(&at.topic).into());
+                    }
+                    if fetched.first.is_some() || faults::is_planted("backup-skips-empty-answer") {
+                        pending.until = next.min(end);
+                    }
+                }
+                Err(error) if is_out_of_range(&error) => {
+                    let first =
+                        next_after_gap(at, next, offset(self.cluster, at, EARLIEST).await?)?;
+                    self.tell_deleted(next, first.min(end));
+                    (next, reader) = (first, Reader::new(at));
+                }
+                Err(error) => return Err(error.into()),
+            }
+            if pending.bytes.len() >= FILE_BYTES || next >= end && !pending.bytes.is_empty() {
+                let following = Pending { from: next, ..Pending::default() };
+                files.push(self.store(std::mem::replace(&mut pending, following)).await?);
+                if let Some(progress) = &mut self.progress {
+                    progress.add(self.place, self.folder, &files).await;
+                }
+            }
+        }
+        Ok(Partition { start, end, files })
+    }
+
+    fn tell_deleted(&mut self, from: Offset, until: Offset) {
+        if from < until {
+            let (at, last) = (self.at, until - 1);
+            (self.tell)(format!(
+                "{at}: offsets {from} to {last} were deleted before they could be backed up"
+            ));
+        }
+    }
+
+    /// Whether the files of earlier backups can be reused: all exist, and their records match the partition's.
+    async fn can_take_up(
+        &mut self,
+        reader: &mut Reader<'_>,
+        files: &[File],
+        log: std::ops::Range<Offset>,
+    ) -> Result<bool, Exception> {
+        let Some(last) = files.last() else { return Ok(true) };
+        if last.last < log.start {
+            return Ok(false);
+        }
+        let problem = if last.until > log.end || !self.has_last_of(reader, last).await? {
+            "it no longer has records that earlier backups have, as after an unclean election"
+        } else if self.place.lacks(files).await? {
+            "files of earlier backups are missing"
+        } else {
+            return Ok(true);
+        };
+        (self.tell)(format!("{} is copied again as a whole: {problem}", self.at));
+        Ok(false)
+    }
+
+    /// Whether the partition still has the last record of `file`. A cluster that has started from old disks uses the
+    /// same leader epochs again, so the content counts too.
+    async fn has_last_of(
+        &mut self,
+        reader: &mut Reader<'_>,
+        file: &File,
+    ) -> Result<bool, ClientError> {
+        let fetched = match reader.fetch(self.cluster, file.last, 1).await {
+            Err(error) if is_out_of_range(&error) => return Ok(false),
+            fetched => fetched?,
+        };
+        let mut is_there = false;
+        fetched.chunk.records(|header, record| {
+            is_there = (record.offset, header.partition_leader_epoch) == (file.last, file.epoch)
+                && file.last_crc.is_none_or(|crc| crc == fingerprint(record));
+            ControlFlow::Break(())
+        })?;
+        Ok(is_there)
+    }
+
+    async fn store(&self, pending: Pending) -> Result<File, Exception> {
+        let Pending { bytes, from, until, last, epoch, is_masked } = pending;
+        let name = format!("records/{}/{from:020}.{}.log", self.folder, self.backup);
+        let (mut bytes, mut last_crc, mut key) = (Bytes::from(bytes), None, None);
+        Chunk::new(self.at.clone(), last, bytes.clone()).records(|_, record| {
+            last_crc = Some(fingerprint(record));
+            ControlFlow::Break(())
+        })?;
+        if let Some(master) = self.master {
+            let (stored, wrapped) = encrypted::encrypt(master, &name, &bytes)?;
+            (bytes, key) = (stored.into(), Some(wrapped));
+        }
+        self.place.put(&name, &bytes).await?;
+        let (bytes, crc) = (bytes.len() as u64, checksum(&bytes));
+        Ok(File { name, until, last, epoch, last_crc, bytes, crc, key, is_masked })
+    }
+}
+
+pub(super) fn masked_refusal(topic: &str) -> ClientError {
+    let why = format!(
+        "the records of {topic} come with masked fields. Give this user Read on /tags/TAG/{topic}, or add \
+         --allow-masked"
+    );
+    ClientError::Api(ApiError::new(ErrorCode::PolicyViolation, why))
+}
+
+/// The offset to go on from if there is no record at `next`, and the partition begins at `first`.
+fn next_after_gap(at: &TopicPartition, next: Offset, first: Offset) -> Result<Offset, Exception> {
+    // Either retention has overtaken the backup, or an unclean election has truncated the log.
+    match first > next {
+        true => Ok(first),
+        false => {
+            Err(Exception::plain(format!("{at} has lost records during the backup: run it again")))
+        }
+    }
+}
+
+/// The batches collected for the next backup file.
+#[derive(Default)]
+struct Pending {
+    bytes: Vec<u8>,
+    /// The start of the offset range that the backup file covers.
+    from: Offset,
+    until: Offset,
+    /// The offset of the last record, and the epoch of its leader.
+    last: Offset,
+    epoch: LeaderEpoch,
+    is_masked: bool,
+}
+
+impl Pending {
+    /// Adds the committed records of `chunk` before `end`, in the same batches but without producer ids and sequences.
+    /// Returns the offset to continue from.
+    fn take(&mut self, chunk: &Chunk, end: Offset) -> Result<Offset, ClientError> {
+        let mut current: Option<(Offset, BatchBuilder)> = None;
+        let next = chunk.records(|header, record| {
+            if record.offset >= end {
+                return ControlFlow::Break(());
+            }
+            if current.as_ref().is_none_or(|(base, _)| *base != header.base_offset) {
+                let codec = header.codec().unwrap_or_default();
+                let builder = BatchBuilder::new().base_offset(record.offset).compression(codec);
+                if let Some((_, finished)) = current.replace((header.base_offset, builder)) {
+                    self.bytes.extend_from_slice(&finished.build());
+                }
+            }
+            if let Some((_, builder)) = &mut current {
+                builder.append_record(record);
+            }
+            self.is_masked |= header::is_masked(record);
+            (self.last, self.epoch) = (record.offset, header.partition_leader_epoch);
+            ControlFlow::Continue(())
+        })?;
+        if let Some((_, last)) = current {
+            self.bytes.extend_from_slice(&last.build());
+        }
+        Ok(next)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_protocol::wire::messages::fetch::AbortedTransaction;
+    use vltava_protocol::wire::records::split;
+
+    #[test]
+    fn missing_records_mean_retention_or_truncation() {
+        let at = TopicPartition::new("t", 0);
+        assert_eq!(next_after_gap(&at, 5, 9), Ok(9));
+        let lost = next_after_gap(&at, 5, 0).expect_err("there was a record at 5");
+        assert!(lost.message.contains("has lost records"), "{lost:?}");
+    }
+
+    #[test]
+    fn records_keep_their_offsets_and_lose_their_producers() {
+        let batch = |offset, producer, values: &[&str]| {
+            let mut builder = BatchBuilder::new().base_offset(offset).producer(producer, 0, 0);
+            builder = builder.transactional(true);
+            for value in values {
+                builder.append(7, None, Some(value.as_bytes()));
+            }
+            builder.build()
+        };
+        let bytes = [batch(0, 1, &["aborted"]), batch(1, 2, &["a", "b"]), batch(3, 2, &["c"])];
+        let aborted = AbortedTransaction { producer_id: 1, first_offset: 0, ..Default::default() };
+        let chunk = Chunk::new(TopicPartition::new("t", 0), 0, bytes.concat().into());
+        let chunk = chunk.without(Some(vec![aborted]));
+        let mut pending = Pending::default();
+        assert_eq!(pending.take(&chunk, 3).ok(), Some(4));
+        let batches: Vec<_> =
+            split(&pending.bytes).map(|batch| *batch.expect("it is valid").header()).collect();
+        assert_eq!(batches.len(), 1, "the last one lies behind the end");
+        assert_eq!((batches[0].base_offset, batches[0].records_count), (1, 2));
+        assert_eq!(pending.last, 2);
+        assert!(!batches[0].has_producer_id() && !batches[0].is_transactional());
+    }
+}

@@ -1,0 +1,395 @@
+//! Restores a backup: creates its topics, writes their records in order, then commits the groups' offsets.
+//!
+//! A record may get another offset than it had: a topic begins at 0 again, and gaps that transactions, compaction or
+//! retention had left are closed. [`Moved`] knows the new offset for each old one, which the groups need.
+
+use std::collections::BTreeMap;
+
+use super::limits::{self, Changes, Limits, is_guard};
+use super::manifest::{self, Manifest, Position, Topic};
+use super::place::Place;
+use super::writing::{Moved, TIMEOUT_MS, Writer};
+use super::{encrypted, masks, schemas};
+use vltava_client::admin::quotas::{self, Quota};
+use vltava_client::admin::{self, acls};
+use vltava_client::offsets::{self, Committer, Positions};
+use vltava_client::{ClientError, Cluster};
+use vltava_log::encryption::MasterKeys;
+use vltava_metadata::tables;
+use vltava_protocol::acl::Acl;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, NONE, TopicPartition};
+use vltava_protocol::wire::messages::create_topics::CreatableTopic;
+use vltava_tools::options::Exception;
+use vltava_tools::tool::IncludeList;
+
+/// The most metadata records, ACLs or quotas that one request creates. Kafka's limit is 10,000.
+const RECORDS_MAX: usize = 5_000;
+const RIGHTS_MAX: usize = 1_000;
+/// Settings that topics of Kafka 3 may have. Kafka 4 does without them, and refuses a topic that names one.
+const REMOVED: [&str; 3] = [
+    "message.downconversion.enable",
+    "message.format.version",
+    "message.timestamp.difference.max.ms",
+];
+/// The quota in place of an infinite one. Without a quota of its own, the client would get the default one.
+const UNLIMITED: f64 = 1e9;
+/// The least `segment.bytes` of Kafka 4. Topics of Kafka 3 may have less.
+const SEGMENT_BYTES_MIN: i64 = 1 << 20;
+
+/// The parts of a backup to restore.
+pub(super) struct Wanted {
+    /// The topics to restore; none for all topics, with ACLs and quotas.
+    pub(super) topics: Option<IncludeList>,
+    /// The replication factor of every topic; none keeps that of the backup.
+    pub(super) replication_factor: Option<i16>,
+    /// Whether retention stays as it was, even if it deletes restored records at once.
+    pub(super) keeps_retention: bool,
+    /// Whether masked topics are restored without a proof that the registry has their schemas.
+    pub(super) trusts_schemas: bool,
+    /// The master keys for encrypted files.
+    pub(super) keys: Option<MasterKeys>,
+    /// The time at which the restore begins.
+    pub(super) now: Millis,
+}
+
+/// Restores the selected topics of `manifest`. `tell` receives an output line for each topic.
+pub(super) async fn restore(
+    cluster: &mut Cluster,
+    place: &Place,
+    manifest: &Manifest,
+    wanted: &Wanted,
+    mut tell: impl FnMut(String),
+) -> Result<(), Exception> {
+    let (topics, is_whole) = (choose(manifest, wanted)?, wanted.topics.is_none());
+    Box::pin(masks::check(cluster, (place, manifest), &topics, wanted)).await?;
+    create_missing(cluster, &topics, wanted.replication_factor).await?;
+    // Create the ACLs before the records that they protect.
+    let protected = if is_whole { create_acls(cluster, manifest).await } else { Ok(()) };
+    let (mut moved, mut unguarded) = (BTreeMap::new(), 0);
+    for topic in topics {
+        let filled = fill(cluster, place, topic, wanted, &mut moved, &mut tell).await;
+        let afterwards = filled.map_err(unfinished)?;
+        if let Err(error) = limits::alter(cluster, &topic.name, &afterwards).await {
+            tell(format!("{}: {} cannot be set: {error}", topic.name, limits::text(&afterwards)));
+            unguarded += 1;
+        }
+    }
+    let mut refused = 0;
+    for (group, positions) in &manifest.groups {
+        match commit(cluster, group, positions, &moved).await {
+            Ok(true) => tell(format!("{group}: committed offsets")),
+            Ok(false) => {}
+            // The group may have members already. Continue with the other groups.
+            Err(error) => {
+                tell(format!("{group}: its offsets cannot be committed: {error}"));
+                refused += 1;
+            }
+        }
+    }
+    protected?;
+    if is_whole {
+        set_quotas(cluster, manifest).await?;
+    }
+    let lacks =
+        [(refused, "groups have no committed offsets"), (unguarded, "topics lack settings")];
+    let lacks = lacks.iter().filter(|(count, _)| *count > 0);
+    let lacks: Vec<_> = lacks.map(|(count, words)| format!("{count} {words}")).collect();
+    match lacks.is_empty() {
+        true => Ok(()),
+        false => {
+            Err(Exception::plain(format!("{}; everything else is restored", lacks.join(", "))))
+        }
+    }
+}
+
+/// The wanted topics. Fails if there are none, or a key to their files is missing.
+fn choose<'a>(manifest: &'a Manifest, wanted: &Wanted) -> Result<Vec<&'a Topic>, Exception> {
+    let mut topics = Vec::new();
+    for topic in &manifest.topics {
+        if wanted.topics.as_ref().map_or(Ok(true), |list| list.includes(&topic.name))? {
+            for file in topic.files() {
+                encrypted::key_of(file, wanted.keys.as_ref())?;
+            }
+            topics.push(topic);
+        }
+    }
+    // The schemas say which fields are masked, so they must be complete before the first record can be read.
+    topics.sort_by_key(|topic| (!schemas::is_theirs(topic), masks::is_masked(topic)));
+    match topics.is_empty() && wanted.topics.is_some() {
+        true => Err(Exception::plain("--topics names no topic of the backup")),
+        false => Ok(topics),
+    }
+}
+
+/// Restores the records of a topic. Returns the setting changes that must be applied afterwards.
+async fn fill(
+    cluster: &mut Cluster,
+    place: &Place,
+    topic: &Topic,
+    wanted: &Wanted,
+    moved: &mut BTreeMap<TopicPartition, Moved>,
+    tell: &mut impl FnMut(String),
+) -> Result<Changes, Exception> {
+    let name = &topic.name;
+    let present = limits::present(cluster, &TopicPartition::new(name, 0), &Changes::new()).await;
+    let present = present.map_err(|error| {
+        Exception::plain(format!("the settings of {name} cannot be read: {error}"))
+    })?;
+    let limits = Limits::new(topic, present, wanted.keeps_retention);
+    let (mut writer, mut records) = (Writer { cluster, place, topic, wanted, limits }, 0);
+    writer.apply_limits().await?;
+    for (partition, saved) in (0..).zip(&topic.partitions) {
+        let at = TopicPartition::new(name, partition);
+        let written = writer.write(&at, saved).await?;
+        records += written.next;
+        // Report offset gaps at the ends of files. They prove no loss: markers and aborted records leave gaps too.
+        let ends = saved.files.iter().zip(saved.files.iter().skip(1).map(Some).chain([None]));
+        for (file, following) in ends.filter(|(file, _)| topic.may_have_holes(file)) {
+            let (first, end) = (file.last + 1, following.map_or(saved.end, |_| file.until));
+            if first + 1 < end {
+                tell(format!(
+                    "{at}: an earlier release has made this backup, and may have left out offsets {first} to {}",
+                    end - 1
+                ));
+            }
+        }
+        moved.insert(at, written);
+    }
+    for partition in (0..).take(topic.partitions.len()) {
+        let at = TopicPartition::new(name, partition);
+        writer.check_offsets(&at, moved.get(&at).map_or(0, |written| written.next)).await?;
+    }
+    tell(format!("{name}: {} partitions, {records} records", topic.partitions.len()));
+    if topic.files().any(|file| file.is_masked) {
+        tell(format!("{name}: records of the backup lack fields that were masked"));
+    }
+    if tables::mode_in(&topic.configs).is_some() {
+        tell(format!("{name}: {} is not restored; set it to begin a new table", tables::MODE));
+    }
+    writer.limits.notes().for_each(tell);
+    Ok(writer.limits.afterwards)
+}
+
+/// Creates the topics as [`create`] does, but reuses the schema registry's topic if it exists and is empty.
+async fn create_missing(
+    cluster: &mut Cluster,
+    topics: &[&Topic],
+    replication_factor: Option<i16>,
+) -> Result<(), Exception> {
+    let mut missing = topics.to_vec();
+    if let Some(at) = topics.iter().position(|topic| schemas::is_theirs(topic))
+        && schemas::is_empty(cluster).await?
+    {
+        // Set the compact policy: with an auto-created topic's defaults, retention would delete the schemas.
+        let policy = [(schemas::POLICY.0.to_owned(), Some(schemas::POLICY.1.to_owned()))];
+        limits::alter(cluster, schemas::TOPIC, &policy.into()).await?;
+        missing.remove(at);
+    }
+    create(cluster, &missing, replication_factor).await
+}
+
+/// Creates all topics without their [guards](is_guard), or none if one of them exists.
+pub(super) async fn create(
+    cluster: &mut Cluster,
+    topics: &[&Topic],
+    replication_factor: Option<i16>,
+) -> Result<(), Exception> {
+    // The first pass only validates the topics, before any is created.
+    for validate_only in [true, false] {
+        for topics in requests(topics) {
+            let topics = topics.into_iter().map(|topic| {
+                let mut made = creatable(topic, replication_factor);
+                made.configs.retain(|config| validate_only || !is_guard(&config.name));
+                made
+            });
+            let mut request = admin::topics::create_request(topics.collect(), TIMEOUT_MS);
+            request.validate_only = validate_only;
+            for topic in cluster.ask(&request).await?.topics {
+                let made = ClientError::check(topic.error_code, topic.error_message);
+                let made = made.map_err(|error| not_created(&topic.name, &error.to_string()));
+                if validate_only { made? } else { made.map_err(unfinished)? }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The error for a topic that the cluster refuses.
+fn not_created(topic: &str, why: &str) -> Exception {
+    // The backup's own ACLs on the cluster cannot come first: they may lock out this user, or the nodes.
+    let next = match why.contains("allow.everyone.if.no.acl.found") {
+        true => {
+            "\nThe backup's ACLs are restored after its topics. Run vltava acls --add --cluster to give All to this \
+             user and then to the nodes, and restore again."
+        }
+        false => "",
+    };
+    Exception::plain(format!("{topic} cannot be created: {why}{next}"))
+}
+
+/// Splits the topics into requests: a controller refuses one that generates too many metadata records.
+fn requests<'a>(topics: &[&'a Topic]) -> Vec<Vec<&'a Topic>> {
+    let mut requests: Vec<Vec<&Topic>> = Vec::new();
+    let mut records = 0;
+    for topic in topics.iter().copied() {
+        let own = 1 + topic.configs.len() + topic.partitions.len();
+        records += own;
+        match requests.last_mut().filter(|_| records <= RECORDS_MAX) {
+            Some(last) => last.push(topic),
+            None => {
+                requests.push(vec![topic]);
+                records = own;
+            }
+        }
+    }
+    requests
+}
+
+fn creatable(topic: &Topic, replication_factor: Option<i16>) -> CreatableTopic {
+    let factor = replication_factor.unwrap_or(topic.replication_factor);
+    let config = |(name, value): (&String, &String)| {
+        let number = value.parse::<i64>().ok();
+        let value = match name.as_str() {
+            // A topic with fewer replicas than this setting could not be written to.
+            "min.insync.replicas" if number > Some(i64::from(factor)) => factor.to_string(),
+            "segment.bytes" if number.is_some_and(|bytes| bytes < SEGMENT_BYTES_MIN) => {
+                SEGMENT_BYTES_MIN.to_string()
+            }
+            _ => value.clone(),
+        };
+        (name.clone(), value)
+    };
+    // A table would copy the records out of the cluster once more, which a trial restore must not do.
+    let left_out = [&REMOVED[..], &[tables::MODE, tables::UNMASKED_TAGS]].concat();
+    let is_there = |(name, _): &(&String, &String)| !left_out.contains(&name.as_str());
+    let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+    admin::topics::new(
+        &topic.name,
+        partitions,
+        factor,
+        topic.configs.iter().filter(is_there).map(config),
+    )
+}
+
+/// The error of a restore that ends before all records are restored.
+fn unfinished(thrown: Exception) -> Exception {
+    let message = format!(
+        "{}\nThe topics of the backup are not complete. Delete those that were created before you restore it again.",
+        thrown.message
+    );
+    Exception { message, ..thrown }
+}
+
+/// Commits the offsets of a group for the restored partitions, and reads them back. Returns false if there are none.
+async fn commit(
+    cluster: &mut Cluster,
+    group: &str,
+    positions: &[Position],
+    moved: &BTreeMap<TopicPartition, Moved>,
+) -> Result<bool, ClientError> {
+    let (mut wanted, mut metadata) = (Positions::new(), BTreeMap::new());
+    for position in positions {
+        let at = TopicPartition::new(position.topic.clone(), position.partition);
+        if let Some(moved) = moved.get(&at) {
+            wanted.insert(at.clone(), (moved.find(position.offset), NONE));
+            metadata.insert(at, position.metadata.clone());
+        }
+    }
+    if wanted.is_empty() {
+        return Ok(false);
+    }
+    offsets::commit_with_metadata(cluster, group, &Committer::default(), &wanted, &metadata)
+        .await?;
+    let partitions: Vec<_> = wanted.keys().cloned().collect();
+    let found = offsets::committed(cluster, group, Some(&partitions)).await?;
+    match wanted
+        .iter()
+        .find(|(at, (offset, _))| found.get(*at).is_none_or(|it| it.offset != *offset))
+    {
+        Some((at, _)) => Err(ClientError::Protocol(format!(
+            "the offset read back for {at} differs from the committed one"
+        ))),
+        None => Ok(true),
+    }
+}
+
+async fn create_acls(cluster: &mut Cluster, manifest: &Manifest) -> Result<(), Exception> {
+    let acl = |saved: &manifest::Acl| {
+        let codes = [saved.resource_type, saved.pattern_type, saved.operation, saved.permission];
+        Acl::new(codes, [&saved.resource_name, &saved.principal, &saved.host].map(String::clone))
+    };
+    for some in manifest.acls.chunks(RIGHTS_MAX) {
+        match cluster.call(&acls::create_request(some.iter().map(acl))).await {
+            Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => {
+                return Err(Exception::plain(
+                    "the backup has ACLs, and the cluster has no authorizer that uses them",
+                ));
+            }
+            created => created?,
+        };
+    }
+    Ok(())
+}
+
+async fn set_quotas(cluster: &mut Cluster, manifest: &Manifest) -> Result<(), Exception> {
+    let quota = |saved: &manifest::Quota| {
+        let values = saved.values.iter().map(|(key, it)| (key.clone(), it.unwrap_or(UNLIMITED)));
+        Quota { entity: saved.entity.clone(), values: values.collect() }
+    };
+    for some in manifest.quotas.chunks(RIGHTS_MAX) {
+        cluster.call(&quotas::alter_request(some.iter().map(quota))).await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::manifest::Partition;
+    use super::*;
+
+    fn topic(partitions: usize) -> Topic {
+        Topic {
+            replication_factor: 3,
+            configs: [("min.insync.replicas".to_owned(), "2".to_owned())].into(),
+            partitions: vec![Partition::default(); partitions],
+            ..Topic::default()
+        }
+    }
+
+    #[test]
+    fn many_topics_take_several_requests() {
+        let all = [topic(2_000), topic(2_000), topic(2_000), topic(9_000), topic(1)];
+        let requests = requests(&all.iter().collect::<Vec<_>>());
+        assert_eq!(requests.iter().map(Vec::len).collect::<Vec<_>>(), [2, 1, 1, 1]);
+        assert!(super::requests(&[]).is_empty());
+    }
+
+    #[test]
+    fn a_topic_with_fewer_replicas_can_be_written_to() {
+        let least = |factor| creatable(&topic(1), factor).configs.remove(0).value;
+        assert_eq!(least(None).as_deref(), Some("2"));
+        assert_eq!(least(Some(2)).as_deref(), Some("2"));
+        assert_eq!(least(Some(1)).as_deref(), Some("1"));
+    }
+
+    #[test]
+    fn refused_masks_come_with_advice() {
+        let advises = |why: &str| not_created("t", why).message.contains("acls --add --cluster");
+        assert!(advises("with allow.everyone.if.no.acl.found and no ACL on the cluster"));
+        assert!(!advises("it exists"));
+    }
+
+    #[test]
+    fn topics_of_kafka_3_can_be_created() {
+        let mut old = topic(1);
+        for (name, value) in [("message.format.version", "2.8-IV0"), ("segment.bytes", "100000")] {
+            old.configs.insert(name.to_owned(), value.to_owned());
+        }
+        let configs = creatable(&old, None).configs;
+        let told = |at: usize| (configs[at].name.as_str(), configs[at].value.as_deref());
+        assert_eq!(configs.len(), 2);
+        assert_eq!(told(0), ("min.insync.replicas", Some("2")));
+        assert_eq!(told(1), ("segment.bytes", Some("1048576")));
+    }
+}

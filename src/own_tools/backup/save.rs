@@ -1,0 +1,482 @@
+//! Makes a backup: reads committed offsets, then committed records up to where they ended at that time, then settings.
+//!
+//! A backup reuses the files of the previous one, and adds the new records. Not so for compacted topics: an old file
+//! may have a value whose tombstone was compacted away in the meantime, and would resurrect it.
+
+use std::collections::BTreeMap;
+
+use super::copying::{PartitionBackup, masked_refusal};
+use super::leaders::is_led;
+use super::limits;
+use super::manifest::{Acl, FORMAT, File, Manifest, Position, Quota, Topic};
+use super::masks;
+use super::place::Place;
+use super::progress::Progress;
+use crate::command::counted;
+use vltava_client::admin::groups::every_group;
+use vltava_client::admin::settings::{self, Scope, TOPIC};
+use vltava_client::offsets::committed;
+use vltava_client::partition::no_leader;
+use vltava_client::{ClientError, Cluster, admin};
+use vltava_config::describe::ConfigSource;
+use vltava_config::master_key;
+use vltava_log::encryption::MasterKeys;
+use vltava_metadata::masks::tags_in;
+use vltava_metadata::own_settings::ENCRYPTION_KEY;
+use vltava_protocol::collect::CollectMap;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{Millis, OFFSETS_TOPIC, TopicPartition, is_internal_topic};
+use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
+use vltava_tools::options::Exception;
+use vltava_tools::time;
+use vltava_tools::tool::{IncludeList, exception_class};
+
+/// A topic that is not backed up: its records refer to topic ids that no other cluster has.
+const REMOTE_LOG_TOPIC: &str = "__remote_log_metadata";
+
+/// The parameters of the backup to make.
+pub(super) struct Order {
+    pub(super) name: String,
+    now: Millis,
+    topics: IncludeList,
+    /// Whether the user has selected the topics.
+    is_chosen: bool,
+    /// The master keys for the files of encrypted topics.
+    keys: Option<MasterKeys>,
+    /// Whether records may be saved without their masked fields.
+    pub(super) allows_masked: bool,
+}
+
+impl Order {
+    pub(super) fn new(
+        topics: Option<&str>,
+        keys: Option<MasterKeys>,
+        now: Millis,
+    ) -> Result<Self, Exception> {
+        let (name, topics) = (time::iso(now).replace([':', ','], "-"), topics.unwrap_or(".*"));
+        Ok(Self {
+            name,
+            now,
+            topics: IncludeList::new(topics)?,
+            is_chosen: topics != ".*",
+            keys,
+            allows_masked: false,
+        })
+    }
+}
+
+/// A backup that was made.
+pub(super) struct Saved {
+    pub(super) manifest: Manifest,
+    /// The number of topics that cannot be read. For these the backup keeps the records of the previous one.
+    unread: usize,
+}
+
+impl Saved {
+    /// Fails if any topic could not be read for the backup.
+    pub(super) fn check(&self) -> Result<(), Exception> {
+        match self.unread {
+            0 => Ok(()),
+            n => Err(Exception::plain(format!(
+                "{} cannot be read; all else is saved",
+                counted(n, "topic")
+            ))),
+        }
+    }
+}
+
+/// Makes a backup. `tell` receives a line for each topic, and one for each unusual event.
+pub(super) async fn save(
+    cluster: &mut Cluster,
+    place: &Place,
+    order: &Order,
+    tell: &mut dyn FnMut(String),
+) -> Result<Saved, Exception> {
+    let mut names = place.backups().await?;
+    if names.contains(&order.name) {
+        return Err(Exception::plain(format!(
+            "there is a backup {} already: is the clock right?",
+            order.name
+        )));
+    }
+    let last = names.pop();
+    let previous = match &last {
+        Some(name) => place.find(name).await?.unwrap_or_default(),
+        None => Manifest::default(),
+    };
+    let progress = Progress::read(place, last).await;
+    let mut saver = Saver { cluster, place, order, previous, progress, tell, unread: 0 };
+    let saved = saver.all().await;
+    if saved.is_err() {
+        saver.progress.keep(place).await;
+    }
+    saved
+}
+
+/// Whether an error concerns only one topic's records, as after a lost disk. That may last for weeks, while the other
+/// topics still need backups.
+fn is_unreadable(thrown: &Exception) -> bool {
+    let codes = [
+        ErrorCode::LeaderNotAvailable,
+        ErrorCode::ReplicaNotAvailable,
+        ErrorCode::KafkaStorageError,
+        ErrorCode::CorruptMessage,
+        // The records come with masked fields.
+        ErrorCode::PolicyViolation,
+    ];
+    codes.into_iter().any(|code| thrown.class == exception_class(code))
+}
+
+/// Whether the cluster confirms that this user has the right to all masked tags of a topic.
+async fn may_see_all(cluster: &mut Cluster, topic: &Topic) -> bool {
+    admin::acls::may_see_tags(cluster, &topic.name, tags_in(&topic.configs)).await.unwrap_or(false)
+}
+
+/// The committed offsets of each group.
+type Groups = BTreeMap<String, Vec<Position>>;
+
+/// Waits until each group has a coordinator: a group without one is not listed.
+async fn await_coordinators(cluster: &mut Cluster) -> Result<(), ClientError> {
+    let led = cluster.retry(async |cluster| match is_led(cluster, OFFSETS_TOPIC).await? {
+        true => Ok(()),
+        false => Err(no_leader()),
+    });
+    led.await
+}
+
+/// Fails if groups of the previous backup may only seem to be gone: a coordinator that cannot read its partition lists
+/// none, though the partition has a leader.
+async fn look_for_unlisted(
+    cluster: &mut Cluster,
+    groups: &Groups,
+    before: &Groups,
+) -> Result<(), ClientError> {
+    for group in before.keys().filter(|group| !groups.contains_key(*group)) {
+        match committed(cluster, group, None).await {
+            Err(error) if error.is_retriable() => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Adds the groups of the previous backup that are not listed now.
+fn keep_unlisted(groups: &mut Groups, before: &Groups) {
+    for (group, positions) in before {
+        groups.entry(group.clone()).or_insert_with(|| positions.clone());
+    }
+}
+
+async fn groups(cluster: &mut Cluster, topics: &IncludeList) -> Result<Groups, Exception> {
+    let mut groups = BTreeMap::new();
+    for group in every_group(cluster).await? {
+        // Skip share groups and streams groups: their state is more than committed offsets.
+        if !["", "classic", "consumer"].contains(&&*group.group_type.to_ascii_lowercase()) {
+            continue;
+        }
+        let mut positions = Vec::new();
+        for (place, committed) in committed(cluster, &group.group_id, None).await? {
+            if topics.includes(&place.topic)? {
+                let (offset, metadata) = (committed.offset, committed.metadata);
+                let TopicPartition { topic, partition } = place;
+                positions.push(Position { topic, partition, offset, metadata });
+            }
+        }
+        if !positions.is_empty() {
+            groups.insert(group.group_id, positions);
+        }
+    }
+    Ok(groups)
+}
+
+struct Saver<'a> {
+    cluster: &'a mut Cluster,
+    place: &'a Place,
+    order: &'a Order,
+    previous: Manifest,
+    progress: Progress,
+    tell: &'a mut dyn FnMut(String),
+    /// The number of topics that cannot be read: see [`Saved`].
+    unread: usize,
+}
+
+impl Saver<'_> {
+    async fn all(&mut self) -> Result<Saved, Exception> {
+        let (order, cluster) = (self.order, &mut *self.cluster);
+        // Read the committed offsets first, so that the backup has all records below them.
+        let mut without = await_coordinators(cluster).await.err();
+        let mut groups = groups(cluster, &order.topics).await?;
+        if without.is_none() {
+            without = look_for_unlisted(cluster, &groups, &self.previous.groups).await.err();
+        }
+        if let Some(error) = without {
+            self.unread += 1;
+            (self.tell)(format!("{OFFSETS_TOPIC} cannot be read: {error}"));
+            keep_unlisted(&mut groups, &self.previous.groups);
+        }
+        let (answer, mut topics) = (admin::topics::whole(cluster).await?, Vec::new());
+        // The schemas come last, so that the backup has those of all its records.
+        let mut listed: Vec<_> = answer.topics.iter().collect();
+        listed.sort_by_key(|topic| topic.name.as_deref() == Some(super::schemas::TOPIC));
+        for topic in listed {
+            let name = topic.name.as_deref().unwrap_or_default();
+            if !is_internal_topic(name)
+                && name != REMOTE_LOG_TOPIC
+                && order.topics.includes(name)?
+            {
+                topics.extend(self.topic_or_previous(name, topic).await?);
+            }
+        }
+        if topics.is_empty() && order.is_chosen && self.unread == 0 {
+            return Err(Exception::plain("--topics names no topic that this user may describe"));
+        }
+        let is_encrypted = topics.iter().flat_map(Topic::files).any(|file| file.key.is_some());
+        // After the records, so that all their schemas are there.
+        let schemas = Box::pin(masks::fingerprints(self.cluster, &topics)).await.unwrap_or_else(|error| {
+            (self.tell)(format!("the schemas of masked topics cannot be read, so a restore needs --trust-schemas: {error}"));
+            None
+        });
+        let manifest = Manifest {
+            format: if is_encrypted { FORMAT } else { 1 },
+            taken_at_ms: order.now,
+            cluster_id: answer.cluster_id,
+            topics,
+            groups,
+            schemas,
+            acls: acls(self.cluster).await?,
+            quotas: quotas(self.cluster).await?,
+        };
+        self.place.add(&order.name, &manifest).await?;
+        Ok(Saved { manifest, unread: self.unread })
+    }
+
+    /// Saves a topic. If it cannot be read, it is kept as in the previous backup.
+    async fn topic_or_previous(
+        &mut self,
+        name: &str,
+        topic: &MetadataResponseTopic,
+    ) -> Result<Option<Topic>, Exception> {
+        if admin::topics::is_hidden(topic) {
+            self.unread += 1;
+            (self.tell)(format!(
+                "{name} cannot be read: this user lacks the permission Describe on it. --topics can leave it out"
+            ));
+            return Ok(self.previous.topics.iter().find(|old| old.name == name).cloned());
+        }
+        // After one unreadable topic, do not wait for leaders: each wait takes a minute, and there may be hundreds.
+        let read = match self.unread > 0 && !is_led(self.cluster, name).await? {
+            true => Err(no_leader().into()),
+            false => self.topic(name, topic).await,
+        };
+        let present = self.cluster.metadata(Some(&[name.to_owned()]), false).await?.topics.pop();
+        let present =
+            present.filter(|it| it.error_code != ErrorCode::UnknownTopicOrPartition.code());
+        let saved = match (read, present) {
+            // The topic was recreated. Requests use its name, so the files may mix records of the old and the new
+            // topic.
+            (_, Some(present)) if present.error_code == 0 && present.topic_id != topic.topic_id => {
+                return Err(Exception::plain(format!(
+                    "{name} was recreated during the backup: run it again"
+                )));
+            }
+            (Ok(saved), _) => saved,
+            (Err(_), None) => {
+                (self.tell)(format!("{name} was deleted during the backup"));
+                return Ok(None);
+            }
+            (Err(thrown), _) if is_unreadable(&thrown) => {
+                self.unread += 1;
+                (self.tell)(format!("{name} cannot be read: {}", thrown.message));
+                let old = self.previous.topic(name, &topic.topic_id.to_string());
+                let Some(old) = old else { return Ok(None) };
+                old.clone()
+            }
+            (Err(thrown), _) => return Err(thrown),
+        };
+        let bytes: u64 = saved.files().map(|file| file.bytes).sum();
+        (self.tell)(format!("{name}: {} partitions, {bytes} bytes", saved.partitions.len()));
+        Ok(Some(saved))
+    }
+
+    async fn topic(
+        &mut self,
+        name: &str,
+        topic: &MetadataResponseTopic,
+    ) -> Result<Topic, Exception> {
+        let mut saved = described(self.cluster, name, topic).await?;
+        let (is_compacted, own_key) = (saved.is_compacted(), saved.master_key().map(str::to_owned));
+        let master = self.order.keys.as_ref().zip(own_key.as_deref());
+        let before = self.previous.topic(name, &saved.id);
+        let was_encrypted = before.is_some_and(|it| it.files().any(|file| file.key.is_some()));
+        if was_encrypted && own_key.is_some() && master.is_none() {
+            return Err(Exception::plain(format!(
+                "the backups of {name} are encrypted: give --encryption-keys"
+            )));
+        }
+        if self.previous.topics.iter().any(|old| old.name == name && old.id != saved.id) {
+            (self.tell)(format!("{name} was recreated: only earlier backups have its old records"));
+        }
+        // In other topics, a producer has passed such records on, and no right would show more.
+        let refuses_masked = !self.order.allows_masked && tags_in(&saved.configs).next().is_some();
+        // With the right, a record that says that it is masked was stored so.
+        let sees_all = refuses_masked && may_see_all(self.cluster, &saved).await;
+        let is_shared = !is_compacted && !topic.topic_id.is_zero();
+        let known = if is_shared { self.previous.partitions(name, &saved.id) } else { &[] };
+        for (partition, index) in (0..).zip(0..topic.partitions.len()) {
+            let folder = format!("{}/{partition}", saved.id);
+            if !is_shared {
+                self.progress.forget(&folder);
+            }
+            let known = known.get(index);
+            let files = self.progress.files(&folder).or_else(|| Some(known?.files.clone()));
+            let is_usable = |file: &File| {
+                let key = file.key.as_ref().map(|key| key.master.as_str());
+                key == master.map(|(_, name)| name)
+                    && !saved.may_have_holes(file)
+                    && !(refuses_masked && file.is_masked)
+            };
+            let files = files.filter(|files| files.iter().all(is_usable)).unwrap_or_default();
+            let backup = PartitionBackup {
+                cluster: self.cluster,
+                place: self.place,
+                at: &TopicPartition::new(name, partition),
+                folder: &folder,
+                backup: &self.order.name,
+                progress: is_shared.then_some(&mut self.progress),
+                is_compacted,
+                refuses_masked: refuses_masked && !sees_all,
+                master,
+                tell: self.tell,
+            };
+            let copied = backup.copy(files, known.map(|known| known.end)).await?;
+            saved.partitions.push(copied);
+        }
+        if sees_all && saved.files().any(|file| file.is_masked) {
+            // The right or the tags may have changed during the copy.
+            let now = described(self.cluster, name, topic).await?;
+            if !may_see_all(self.cluster, &now).await {
+                return Err(masked_refusal(name).into());
+            }
+            (self.tell)(format!("{name}: some records are marked as masked, and are saved so"));
+        }
+        Ok(saved)
+    }
+}
+
+/// Describes a topic for the manifest, with its settings and without partitions.
+async fn described(
+    cluster: &mut Cluster,
+    name: &str,
+    topic: &MetadataResponseTopic,
+) -> Result<Topic, ClientError> {
+    ClientError::check(topic.error_code, None)?;
+    // Take the smallest count: a partition that is being reassigned has extra replicas.
+    let replicas = topic.partitions.iter().map(|partition| partition.replica_nodes.len()).min();
+    let mut saved = Topic {
+        name: name.to_owned(),
+        id: topic.topic_id.to_string(),
+        replication_factor: i16::try_from(replicas.unwrap_or(1)).unwrap_or(i16::MAX),
+        ..Topic::default()
+    };
+    let mut configs = settings::describe(cluster, TOPIC, name, Scope::All).await?;
+    // An encryption key that is not the topic's own setting is returned only if the request names it.
+    configs.extend(settings::describe(cluster, TOPIC, name, Scope::Keys(&[ENCRYPTION_KEY])).await?);
+    for config in configs {
+        let Some(value) = config.value else { continue };
+        // Broker defaults can also make a topic compacted or encrypted.
+        let is_key = config.name == ENCRYPTION_KEY && master_key(&value).is_some();
+        if config.config_source == ConfigSource::DynamicTopic.code()
+            || config.name == "cleanup.policy"
+            || is_key
+        {
+            saved.configs.insert(config.name, value);
+        } else if limits::INHERITED.contains(&config.name.as_str()) {
+            saved.inherited.insert(config.name, value);
+        }
+    }
+    Ok(saved)
+}
+
+async fn acls(cluster: &mut Cluster) -> Result<Vec<Acl>, ClientError> {
+    let acls = admin::acls::all(cluster).await?.into_iter().flatten().map(|acl| Acl {
+        resource_type: acl.resource_type,
+        resource_name: acl.resource_name,
+        pattern_type: acl.pattern_type,
+        principal: acl.principal,
+        host: acl.host,
+        operation: acl.operation,
+        permission: acl.permission_type,
+    });
+    Ok(acls.collect())
+}
+
+async fn quotas(cluster: &mut Cluster) -> Result<Vec<Quota>, ClientError> {
+    let found = admin::quotas::describe(cluster, &Default::default()).await?;
+    let quotas = found.into_iter().map(|quota| Quota {
+        entity: quota.entity,
+        values: quota.values.into_iter().map(|(key, value)| (key, Some(value))).collect_map(),
+    });
+    Ok(quotas.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use vltava_client::{Settings, testing};
+    use vltava_protocol::wire::api_key::ApiKey;
+    use vltava_protocol::wire::messages::find_coordinator::{
+        FindCoordinatorRequest, FindCoordinatorResponse,
+    };
+    use vltava_protocol::wire::messages::metadata::{
+        MetadataRequest, MetadataResponse, MetadataResponsePartition,
+    };
+
+    #[tokio::test]
+    async fn groups_without_a_coordinator_stay_in_the_backup() {
+        let mut leaders = vec![1, -1];
+        let versions = [(ApiKey::Metadata, 9)];
+        let address = testing::serve(&versions, move |asked| {
+            let leader_id = leaders.pop().unwrap_or(1);
+            let partition = MetadataResponsePartition { leader_id, ..Default::default() };
+            let topic = MetadataResponseTopic {
+                name: Some(OFFSETS_TOPIC.to_owned()),
+                partitions: vec![partition],
+                ..Default::default()
+            };
+            let answer = MetadataResponse { topics: vec![topic], ..Default::default() };
+            asked.answer::<MetadataRequest>(&answer)
+        });
+        let mut cluster = Cluster::new(&address.await, Settings::default(), Duration::ZERO);
+        assert!(await_coordinators(&mut cluster).await.is_err());
+        assert!(await_coordinators(&mut cluster).await.is_ok());
+
+        let at = |offset| vec![Position { offset, ..Position::default() }];
+        let mut groups = Groups::from([("a".to_owned(), at(2))]);
+        let before = Groups::from([("a".to_owned(), at(1)), ("b".to_owned(), at(1))]);
+        keep_unlisted(&mut groups, &before);
+        assert_eq!(groups, Groups::from([("a".to_owned(), at(2)), ("b".to_owned(), at(1))]));
+    }
+
+    #[tokio::test]
+    async fn a_group_is_gone_only_if_its_coordinator_says_so() {
+        let address = testing::serve(&[(ApiKey::FindCoordinator, 3)], |asked| {
+            let error_code = ErrorCode::CoordinatorNotAvailable.code();
+            let answer = FindCoordinatorResponse { error_code, ..Default::default() };
+            asked.answer::<FindCoordinatorRequest>(&answer)
+        });
+        let mut cluster = Cluster::new(&address.await, Settings::default(), Duration::ZERO);
+        let before = Groups::from([("a".to_owned(), Vec::new())]);
+        assert!(look_for_unlisted(&mut cluster, &before, &before).await.is_ok());
+        assert!(look_for_unlisted(&mut cluster, &Groups::new(), &before).await.is_err());
+    }
+
+    #[test]
+    fn one_topic_does_not_stop_the_others() {
+        let lost = ClientError::Api(ErrorCode::LeaderNotAvailable.into());
+        assert!(is_unreadable(&lost.into()));
+        assert!(!is_unreadable(&Exception::plain("the disk of the backups is full")));
+        assert!(!is_unreadable(&ClientError::Timeout("no node answers".to_owned()).into()));
+    }
+}

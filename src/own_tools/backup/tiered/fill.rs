@@ -1,0 +1,290 @@
+//! Rebuilds a partition's log from its remote segments, and replaces the partition's empty log with it.
+//!
+//! The batches stay as they are, except for their leader epoch, which becomes 0: the new topic counts its epochs from 0
+//! again, and a client that has seen a higher epoch would treat the cluster's metadata as stale.
+
+use std::io;
+use std::ops::{ControlFlow, Range};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::failed;
+use super::plan::{Part, missing};
+use super::proof::scan;
+use super::survey::{Survey, batches, is_damage, name};
+use crate::command::Failure;
+use vltava_log::encryption::MasterKeys;
+use vltava_log::files::disk::Disk;
+use vltava_log::files::{Durability, Files as _, replace};
+use vltava_log::producers::snapshot;
+use vltava_log::settings::LogSettings;
+use vltava_log::{Log, OpenOptions, Owner, names, partition_metadata};
+use vltava_objects::archive::{Archive, Error, SegmentKey};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::types::{Millis, NONE, Offset, TopicId, TopicPartition};
+use vltava_protocol::wire::records::{BatchBuilder, ControlType, EndTxnMarker, NO_SEQUENCE, split};
+
+/// The byte range of the leader epoch in a batch header. The checksum does not cover it.
+const EPOCH: Range<usize> = 12..16;
+
+type Tell<'a> = &'a dyn Fn(String);
+
+/// An empty partition of a stopped node.
+pub(super) struct Target<'a> {
+    dir: &'a Path,
+    at: &'a TopicPartition,
+    id: TopicId,
+    /// The name of the master key for the restored records, and the set of keys that holds it.
+    pub(super) master: Option<(Arc<str>, MasterKeys)>,
+}
+
+fn about(path: &Path) -> impl Fn(io::Error) -> Failure {
+    move |error| Failure::new(format!("{}: {error}", path.display()))
+}
+
+impl<'a> Target<'a> {
+    /// The partition in `dir`, or the reason why it must not get the records of the topic `source`.
+    pub(super) fn check(
+        dir: &'a Path,
+        at: &'a TopicPartition,
+        source: TopicId,
+    ) -> Result<Result<Self, &'static str>, Failure> {
+        for entry in Disk.list(dir).map_err(about(dir))? {
+            let Some(base) = names::offset(&entry.name, names::LOG) else { continue };
+            if base > 0 || Disk.len(&dir.join(&entry.name)).map_err(about(dir))? > 0 {
+                return Ok(Err("it is not empty"));
+            }
+        }
+        Ok(match partition_metadata::read(&Disk, dir).map_err(failed)? {
+            None => Err("it has no topic id"),
+            // Refuse the original topic: its other replicas may have the same offsets, with the real epochs and
+            // markers.
+            Some(id) if id == source => {
+                Err("it belongs to the topic that uploaded these remote segments")
+            }
+            Some(id) => Ok(Self { dir, at, id, master: None }),
+        })
+    }
+
+    /// Restores the partition from its remote segments. Returns false if offsets are, or may be, missing.
+    pub(super) async fn fill(
+        &self,
+        archive: &Archive,
+        survey: Survey,
+        tell: Tell<'_>,
+    ) -> Result<bool, Failure> {
+        survey.notes.iter().cloned().for_each(tell);
+        let bytes = survey.plan.bytes();
+        if let Some(volume) = Disk.volume(self.dir).filter(|volume| volume.free < bytes) {
+            return Err(Failure::new(format!(
+                "{} needs {bytes} bytes, but its disk has {} free. Use --newest-bytes to restore less",
+                self.at, volume.free
+            )));
+        }
+        // Build the log in a directory named like a deleted partition's, which the node removes after a crash.
+        let aside = self.dir.with_file_name(names::deleted(self.at, self.id));
+        let _ = Disk.remove_dir(&aside);
+        Disk.create_dir(&aside).map_err(about(&aside))?;
+        let outcome = self.fill_aside(&aside, archive, survey, tell).await;
+        let _ = Disk.remove_dir(&aside);
+        outcome
+    }
+
+    /// Makes the new log in `dir`.
+    fn open(&self, dir: &Path, log_start_offset: Offset, now: Millis) -> Result<Log, Failure> {
+        let owner = Owner { topic_id: Some(self.id), ..Owner::default() };
+        let (encryption_key, keys) = self.master.clone().unzip();
+        let master_keys = keys.unwrap_or_default();
+        let options =
+            OpenOptions { log_start_offset, owner, master_keys, now, ..OpenOptions::default() };
+        let settings =
+            LogSettings { segment_ms: Millis::MAX, encryption_key, ..LogSettings::default() };
+        Log::open(Arc::new(Disk), dir, self.at.clone(), Arc::new(settings), &options)
+            .map_err(failed)
+    }
+
+    async fn fill_aside(
+        &self,
+        aside: &Path,
+        archive: &Archive,
+        survey: Survey,
+        tell: Tell<'_>,
+    ) -> Result<bool, Failure> {
+        let user = |path: &Path| std::fs::metadata(path).map(|found| found.uid()).ok();
+        if user(aside) != user(self.dir) {
+            return Err(Failure::new(format!(
+                "{} belongs to another user: run this as the node's user",
+                self.dir.display()
+            )));
+        }
+        let Survey { keys, mut plan, has_damage, .. } = survey;
+        let (new, now) = (aside.join(names::partition(self.at)), Clock::System.now());
+        let log = self.open(&new, plan.start, now)?;
+        let (mut writer, mut is_whole) =
+            (Writer { log, next: plan.start, batches: 0, now }, !has_damage);
+        let end = plan.ends.iter().copied().max().unwrap_or(0);
+        while let Some(part) = plan.part_at(writer.next) {
+            if part.offsets.start > writer.next {
+                tell(missing(&(writer.next..part.offsets.start)));
+                writer.abort_transactions(part.offsets.start, tell)?;
+                is_whole = false;
+            }
+            let key = &keys[part.copy];
+            if let Some(following) = plan.part_at(part.offsets.end) {
+                archive.prefetch(&keys[following.copy]);
+            }
+            if let Err(damage) =
+                writer.copy(archive, key, &part, plan.copies[part.copy].offsets.end).await?
+            {
+                tell(format!(
+                    "the remote segment {} is left out from offset {} on: {damage}",
+                    name(key),
+                    writer.next
+                ));
+                // Stop using this damaged remote segment: another one may have its remaining offsets.
+                plan.ends[part.copy] = 0;
+            }
+        }
+        if writer.next < end {
+            tell(missing(&(writer.next..end)));
+            is_whole = false;
+        }
+        if writer.log.size() == 0 {
+            tell("stays empty: it has no intact remote segment".to_owned());
+            return Ok(is_whole);
+        }
+        let last = writer.log.log_end_offset() - 1;
+        writer.finish(&new, tell)?;
+        let log_dir = aside.parent().unwrap_or(aside);
+        let moved =
+            Disk.rename(self.dir, &aside.join("empty")).and_then(|()| Disk.rename(&new, self.dir));
+        moved.and_then(|()| Disk.fsync_dir(log_dir)).map_err(about(self.dir))?;
+        tell(format!("offsets {} to {last} are restored", plan.start));
+        Ok(is_whole)
+    }
+}
+
+struct Writer {
+    log: Log,
+    /// The next offset to restore.
+    next: Offset,
+    /// The number of batches in the log.
+    batches: u64,
+    now: Millis,
+}
+
+impl Writer {
+    /// Appends an offset range of a remote segment as a new local segment, up to the first damage, which it returns.
+    /// The remote segment ends before `end`.
+    async fn copy(
+        &mut self,
+        archive: &Archive,
+        key: &SegmentKey,
+        part: &Part,
+        end: Offset,
+    ) -> Result<Result<(), Error>, Failure> {
+        self.next = part.offsets.start;
+        let (mut position, mut least, mut is_first) = (0, key.start_offset, true);
+        while self.next < part.offsets.end {
+            let bytes = match batches(archive, key, position, least..end).await {
+                Ok(Some(bytes)) => bytes,
+                // The segment ends early: compaction before the topic was tiered may have removed its last records.
+                Ok(None) => {
+                    self.next = part.offsets.end;
+                    break;
+                }
+                Err(error) if is_damage(&error) => return Ok(Err(error)),
+                Err(error) => return Err(error.into()),
+            };
+            position += bytes.len() as u64;
+            let (mut taken, mut is_in_order) = (Vec::new(), true);
+            for batch in split(&bytes).flatten() {
+                let (first, last) = (batch.header().base_offset, batch.header().last_offset());
+                // Stop at a batch that straddles the next offset: a batch cannot be restored in part.
+                is_in_order = !(first..last).contains(&(self.next - 1));
+                if !is_in_order {
+                    break;
+                }
+                least = last + 1;
+                if first >= self.next && last < part.offsets.end {
+                    let at = taken.len();
+                    taken.extend_from_slice(batch.bytes());
+                    taken[at..][EPOCH].fill(0);
+                    self.batches += 1;
+                }
+                self.next = self.next.max(least.min(part.offsets.end));
+            }
+            if !taken.is_empty() {
+                // Roll a new segment, unless the log is empty: its first segment always begins at the log start.
+                if std::mem::take(&mut is_first) && self.log.size() > 0 {
+                    self.log.roll(Some(part.offsets.start), self.now).map_err(failed)?;
+                }
+                self.log.append_as_follower(&taken.into(), NONE, self.now).map_err(failed)?;
+            }
+            if !is_in_order {
+                return Ok(Err(Error::Damaged(
+                    "the offsets of its batches are out of order".to_owned(),
+                )));
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    /// Aborts the open transactions by markers below `limit`. Their real markers may be among the missing records, and
+    /// without any, read_committed consumers would wait forever or get aborted records.
+    fn abort_transactions(&mut self, limit: Offset, tell: Tell<'_>) -> Result<(), Failure> {
+        let open = self.log.active_producers().filter_map(|(id, entry)| {
+            Some((entry.txn_first_offset?, id, entry.epoch, entry.last_timestamp))
+        });
+        let mut open: Vec<_> = open.collect();
+        open.sort_unstable();
+        for (first, id, epoch, time) in open {
+            let offset = self.log.log_end_offset();
+            if offset >= limit {
+                let why = "the gap of missing offsets has too little room for the abort markers of the open transactions";
+                return Err(Failure::new(format!(
+                    "{why}. Use --newest-bytes to begin after the gap"
+                )));
+            }
+            let builder = BatchBuilder::new().base_offset(offset).partition_leader_epoch(0);
+            let mut builder =
+                builder.producer(id, epoch, NO_SEQUENCE).transactional(true).control(true);
+            let marker = EndTxnMarker { coordinator_epoch: 0 }.encode();
+            builder.append(time, Some(&ControlType::Abort.key()), Some(&marker));
+            self.log.append_as_follower(&builder.build(), NONE, self.now).map_err(failed)?;
+            self.batches += 1;
+            tell(format!(
+                "the transaction from offset {first} on is aborted at {offset}: its outcome is not known"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Syncs the log, reads it back, and clears its producer state: the new cluster assigns those producer ids to
+    /// others.
+    fn finish(mut self, dir: &Path, tell: Tell<'_>) -> Result<(), Failure> {
+        self.abort_transactions(Offset::MAX, tell)?;
+        self.log.roll(None, self.now).and_then(|()| self.log.close(self.now)).map_err(failed)?;
+        let last = dir.join(names::file(self.log.log_end_offset(), names::SNAPSHOT));
+        drop(self.log);
+        let mut found = 0;
+        scan(dir, 0, |_| {
+            found += 1;
+            ControlFlow::Continue(())
+        })?;
+        if found != self.batches {
+            let (dir, written) = (dir.display(), self.batches);
+            return Err(Failure::new(format!(
+                "{dir} has {found} of the {written} batches written"
+            )));
+        }
+        for entry in Disk.list(dir).map_err(about(dir))? {
+            if entry.name.ends_with(names::SNAPSHOT) {
+                Disk.remove(&dir.join(entry.name)).map_err(about(dir))?;
+            }
+        }
+        replace(&Disk, &last, &snapshot::encode(std::iter::empty()), Durability::All)
+            .map_err(about(dir))
+    }
+}

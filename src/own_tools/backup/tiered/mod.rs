@@ -1,0 +1,440 @@
+//! `vltava restore --from-tiered`: restores topics from their remote segments alone.
+//!
+//! No request of Kafka's protocol writes a record at a given offset. So the topics are created in the running cluster,
+//! and their empty partitions are then filled on the disk of a stopped broker.
+//!
+//! `survey` reads the metadata of the remote segments, `plan` chooses among them, `fill` writes a log, and `proof`
+//! checks it.
+//!
+//! Invariants:
+//! * The bucket is never changed, nor is a partition that has ever had a record.
+//! * A partition is filled as a whole, or stays empty.
+//! * Each remote segment that is left out or truncated, and each range of missing offsets, is reported.
+
+mod fill;
+mod plan;
+mod proof;
+mod survey;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::manifest::{Partition, Topic};
+use super::masks;
+use super::restore::create;
+use crate::command::{self, FAILED, Failure, counted};
+use crate::takeover::check::stored_metadata;
+use fill::Target;
+use survey::Survey;
+use vltava_client::Cluster;
+use vltava_client::offsets::{LATEST, list_offset};
+use vltava_config::{Sources, master_key, parse_list};
+use vltava_log::cache::Limits;
+use vltava_log::encryption::MasterKeys;
+use vltava_log::files::disk::Disk;
+use vltava_log::manager::LogManager;
+use vltava_log::names::Directory;
+use vltava_metadata::masks::MASKED_TAGS;
+use vltava_objects::archive::{self, Archive, Dependencies, Settings};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::collect::CollectMap;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{PartitionId, TopicId, TopicPartition};
+use vltava_tools::argparse::Parsed;
+use vltava_tools::help::commands::copies::RESTORE_TIERED as PROGRAM;
+use vltava_tools::tool::{self, IncludeList};
+use vltava_tools::{complain, say, time};
+
+/// The largest partition count that is accepted: a folder name in the bucket could claim any number.
+const PARTITIONS_MAX: PartitionId = 100_000;
+const KEYS_LOCATION: &str = "encryption.keys.location";
+
+/// The partitions that have objects, by the names and ids of their topics.
+type Topics = BTreeMap<String, BTreeMap<TopicId, BTreeSet<PartitionId>>>;
+/// The partitions that have objects, with one topic id chosen for each name.
+type Chosen = BTreeMap<String, (TopicId, BTreeSet<PartitionId>)>;
+
+impl From<archive::Error> for Failure {
+    fn from(error: archive::Error) -> Self {
+        Self::new(error.to_string())
+    }
+}
+
+fn failed(error: Error) -> Failure {
+    Failure::new(error.to_string())
+}
+
+fn tell(line: String) {
+    say(&format!("{line}\n"));
+}
+
+/// Whether a command line of `vltava restore` asks for a restore from tiered storage.
+pub(super) fn is_meant(args: &[String]) -> bool {
+    args.iter().any(|arg| arg == "--from-tiered" || arg.starts_with("--from-tiered="))
+}
+
+pub(super) fn run(args: &[String]) -> i32 {
+    command::execute(&PROGRAM, args, async |parsed| {
+        let newest_bytes = command::number(parsed, "newest-bytes")?.map(i64::unsigned_abs);
+        let settings = settings_in(parsed.value("from-tiered").unwrap_or_default())?;
+        let archive = open(&settings)?;
+        let topics = topics_in(&archive, parsed).await?;
+        if parsed.has("list") {
+            return list(&archive, &topics, newest_bytes).await.map(|()| 0);
+        }
+        let (chosen, mut is_whole) = choose(topics, parsed.values("topic-id"))?;
+        if parsed.has("verify") {
+            is_whole &= verify(parsed, &archive, &chosen, newest_bytes).await?;
+            return Ok(if is_whole { 0 } else { FAILED });
+        }
+        let named = parsed.value("encryption-key");
+        let key = key_for_records(named, &settings, archive.is_encrypted())?;
+        if parsed.has("bootstrap-server") {
+            let mut cluster = tool::cluster_of(parsed, parsed.value("command-config"))?;
+            let tags = masked_tags(&mut cluster, &chosen, parsed.value("masked-tags")).await?;
+            make(&mut cluster, &chosen, named, tags).await?;
+        } else {
+            is_whole &= fill_node(&archive, &chosen, &settings, key, newest_bytes).await?;
+        }
+        Ok(if is_whole { 0 } else { FAILED })
+    })
+}
+
+/// The settings as a node would read them, with its variables and its references to secrets.
+fn settings_in(file: &str) -> Result<BTreeMap<String, String>, Failure> {
+    let variables = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    let sources = Sources {
+        file: Some(Path::new(file)),
+        variables: variables.collect_map(),
+        overrides: Vec::new(),
+    };
+    Ok(sources.settings().map_err(failed)?.0)
+}
+
+/// The master key for the restored records. The bucket does not record which topics had one, so the operator must name
+/// it if the remote segments are encrypted: only then can an encrypted topic have been tiered.
+fn key_for_records<'a>(
+    named: Option<&'a str>,
+    settings: &'a BTreeMap<String, String>,
+    are_copies_encrypted: bool,
+) -> Result<Option<&'a str>, Failure> {
+    let value = |key: &str| settings.get(key).map(|text| text.trim());
+    match named.or(value("log.encryption.key").and_then(master_key)) {
+        Some(name) => Ok(master_key(name)),
+        None if are_copies_encrypted && value(KEYS_LOCATION).is_some_and(|it| !it.is_empty()) => {
+            Err(Failure::misread(
+                "the topics may have been encrypted at rest: name their master key by --encryption-key, or none",
+            ))
+        }
+        None => Ok(None),
+    }
+}
+
+fn master_keys(settings: &BTreeMap<String, String>) -> Result<MasterKeys, Failure> {
+    let lack = || Failure::new(format!("the settings lack {KEYS_LOCATION}"));
+    let path = settings.get(KEYS_LOCATION).ok_or_else(lack)?;
+    let keys = vltava_tools::key_file::open(path.trim(), || Ok(settings.clone()));
+    Ok(MasterKeys::of(keys.map_err(Failure::new)?))
+}
+
+fn open(settings: &BTreeMap<String, String>) -> Result<Archive, Failure> {
+    let class = "remote.log.storage.manager.class.name";
+    let class =
+        settings.get(class).ok_or_else(|| Failure::new(format!("the settings lack {class}")))?;
+    let prefix = settings.get("remote.log.storage.manager.impl.prefix");
+    let prefix = prefix.map_or("rsm.config.", |prefix| prefix.trim());
+    let own = settings
+        .iter()
+        .filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone())));
+    // Without master keys, each remote segment of an encrypted topic reports the key that it needs.
+    let masters = master_keys(settings).unwrap_or_default();
+    let settings = Settings::parse(class, prefix, &own.collect_map()).map_err(Failure::new)?;
+    // Use no cache directory: the configured one may belong to a running node.
+    let dependencies =
+        Dependencies { files: Arc::new(Disk), cache_dir: None, clock: Clock::System, store: None };
+    let archive = Archive::open(&settings, dependencies).map_err(Failure::new)?;
+    archive.set_master_keys(masters);
+    Ok(archive)
+}
+
+async fn topics_in(archive: &Archive, parsed: &Parsed) -> Result<Topics, Failure> {
+    let wanted = IncludeList::new(parsed.value("topics").unwrap_or(".*"))?;
+    let mut topics = Topics::new();
+    for (name, id, partition) in archive.partitions().await? {
+        if wanted.includes(&name)? && partition < PARTITIONS_MAX {
+            topics.entry(name).or_default().entry(id).or_default().insert(partition);
+        }
+    }
+    match topics.is_empty() {
+        true => Err(Failure::new(
+            "the store has no remote segments of such topics under its key.prefix",
+        )),
+        false => Ok(topics),
+    }
+}
+
+/// Chooses one topic id per name. Also returns whether no name was left out for having several ids.
+fn choose(topics: Topics, ids: &[String]) -> Result<(Chosen, bool), Failure> {
+    let is_known = |id: &&String| {
+        topics.values().flat_map(BTreeMap::keys).any(|known| known.to_string() == **id)
+    };
+    if let Some(id) = ids.iter().find(|id| !is_known(id)) {
+        return Err(Failure::new(format!("the store has no such topic with the id {id}")));
+    }
+    let (mut chosen, mut is_whole) = (Chosen::new(), true);
+    for (name, mut candidates) in topics {
+        let all = command::list(candidates.keys());
+        if candidates.len() > 1 {
+            candidates.retain(|id, _| ids.contains(&id.to_string()));
+        }
+        match candidates.pop_first().filter(|_| candidates.is_empty()) {
+            Some(one) => drop(chosen.insert(name, one)),
+            None => {
+                complain(&format!(
+                    "{name} is left out: the store has several topics of this name ({all}). --list shows them, and \
+                     --topic-id chooses one\n"
+                ));
+                is_whole = false;
+            }
+        }
+    }
+    Ok((chosen, is_whole))
+}
+
+async fn list(
+    archive: &Archive,
+    topics: &Topics,
+    newest_bytes: Option<u64>,
+) -> Result<(), Failure> {
+    for (name, candidates) in topics {
+        for (id, partitions) in candidates {
+            tell(format!("{name}, with the id {id}:"));
+            for partition in partitions {
+                let at = TopicPartition::new(name.clone(), *partition);
+                let survey = Survey::read(archive, &at, *id, newest_bytes).await?;
+                let (gaps, Survey { plan, mut notes, modified, .. }) = (survey.gaps(), survey);
+                let parts = plan.parts();
+                if let (Some(first), Some(last)) = (parts.first(), parts.last()) {
+                    let (from, to, bytes) =
+                        (first.offsets.start, last.offsets.end - 1, plan.bytes());
+                    let time = time::iso(modified);
+                    tell(format!(
+                        "  {at}: offsets {from} to {to}, {bytes} bytes, last written {time}"
+                    ));
+                }
+                notes.extend(gaps.iter().map(plan::missing));
+                notes.iter().for_each(|note| tell(format!("  {at}: {note}")));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The masked tags for the restored topics. The bucket does not record them, so the operator must name them if the
+/// topics' schemas have tags.
+async fn masked_tags<'a>(
+    cluster: &mut Cluster,
+    chosen: &Chosen,
+    named: Option<&'a str>,
+) -> Result<Option<&'a str>, Failure> {
+    if named.is_some() {
+        return Ok(named.filter(|tags| *tags != "none"));
+    }
+    let may_count = |subject: &&str| {
+        let topic = subject.rsplit_once('-').map(|(topic, _)| topic);
+        // A subject that is named after its record may be any topic's.
+        topic.is_none_or(|topic| chosen.contains_key(topic))
+    };
+    let why = match masks::registry(cluster).await {
+        Ok(state) => state
+            .tagged_subjects()
+            .into_iter()
+            .find(may_count)
+            .map(|it| format!("the subject '{it}' has tags")),
+        Err(error) => Some(format!("the schemas cannot be read ({error})")),
+    };
+    if let Some(why) = why {
+        return Err(Failure::misread(format!(
+            "the topics may have had masked fields, as {why}: name their tags by --masked-tags, or none"
+        )));
+    }
+    tell("The bucket has no settings. If these topics had masked.tags, set that before the next step.".to_owned());
+    Ok(None)
+}
+
+/// Creates the topics with their master `key` and masked `tags`, and has the brokers create their directories.
+async fn make(
+    cluster: &mut Cluster,
+    chosen: &Chosen,
+    key: Option<&str>,
+    tags: Option<&str>,
+) -> Result<(), Failure> {
+    // Turn retention off: the old settings are not in the bucket, and the defaults might delete the records.
+    let configs = [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
+    let configs = configs.into_iter().chain(key.map(|name| ("encryption.key", name)));
+    let configs = configs.chain(tags.map(|tags| (MASKED_TAGS, tags)));
+    let topic = |(name, (_, partitions)): (&String, &(TopicId, BTreeSet<PartitionId>))| Topic {
+        name: name.clone(),
+        // A second replica would be empty, and if it became leader the filled one would be truncated.
+        replication_factor: 1,
+        configs: configs
+            .clone()
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .collect_map(),
+        partitions: vec![
+            Partition::default();
+            partitions.last().map_or(1, |last| *last as usize + 1)
+        ],
+        ..Topic::default()
+    };
+    let topics: Vec<_> = chosen.iter().map(topic).collect();
+    create(cluster, &topics.iter().collect::<Vec<_>>(), None).await?;
+    let mut brokers = BTreeSet::new();
+    for topic in &topics {
+        for partition in (0..).take(topic.partitions.len()) {
+            let at = TopicPartition::new(topic.name.clone(), partition);
+            let opened = cluster.retry(async |cluster| {
+                let leader = cluster.find_leader(&at).await?;
+                let end = list_offset(cluster, &at, LATEST, 0).await;
+                end.map(|_| leader).inspect_err(|_| cluster.forget_leader(&at))
+            });
+            brokers.insert(opened.await?);
+        }
+        tell(format!(
+            "{}: created with {}",
+            topic.name,
+            counted(topic.partitions.len(), "partition")
+        ));
+    }
+    if !brokers.is_empty() {
+        tell(format!(
+            "Do not write to these topics yet. On each of the brokers {}: stop it, run this command without \
+             --bootstrap-server, and start it again. Finally run it with --bootstrap-server and --verify.",
+            command::list(brokers)
+        ));
+    }
+    Ok(())
+}
+
+/// Fills the empty partitions of a stopped node. Returns false if offsets are missing, or a partition is left out.
+async fn fill_node(
+    archive: &Archive,
+    chosen: &Chosen,
+    settings: &BTreeMap<String, String>,
+    key: Option<&str>,
+    newest_bytes: Option<u64>,
+) -> Result<bool, Failure> {
+    let master = match key {
+        Some(name) => Some((Arc::<str>::from(name), master_keys(settings)?)),
+        None => None,
+    };
+    let dirs = settings.get("log.dirs").or_else(|| settings.get("log.dir"));
+    let dirs = dirs.ok_or_else(|| Failure::new("the settings lack log.dirs"))?;
+    let dirs: Vec<_> = parse_list(dirs).into_iter().map(PathBuf::from).collect();
+    if let Some(missing) = dirs.iter().find(|dir| !dir.is_dir()) {
+        return Err(Failure::new(format!("{} of log.dirs is not a directory", missing.display())));
+    }
+    // The log manager locks the directories, so that no node starts meanwhile.
+    let node = LogManager::open(Arc::new(Disk), &dirs, Limits::default());
+    let node = node.map_err(|error| Failure::new(format!("{error} The node must be stopped.")))?;
+    let (mut is_whole, mut found) = (true, node.discover().map_err(failed)?);
+    found.sort_by(|a, b| a.path.cmp(&b.path));
+    let mut count = 0;
+    for dir in found {
+        let Directory::Partition(at) = dir.kind else { continue };
+        let Some((id, _)) = chosen.get(&at.topic).filter(|(_, all)| all.contains(&at.partition))
+        else {
+            continue;
+        };
+        count += 1;
+        let tell = |line: String| tell(format!("{at}: {line}"));
+        match Target::check(&dir.path, &at, *id)? {
+            Ok(mut target) => {
+                target.master.clone_from(&master);
+                let survey = Survey::read(archive, &at, *id, newest_bytes).await?;
+                is_whole &= target.fill(archive, survey, &tell).await?;
+            }
+            Err(why) => {
+                let survey = Survey::read(archive, &at, *id, newest_bytes).await?;
+                let is_filled = proof::is_filled(archive, &survey, &dir.path).await?;
+                let has = if is_filled { "has" } else { "lacks" };
+                tell(format!("left as it is: {why}. It {has} the records of its remote segments"));
+                if survey.lacks_offsets() {
+                    tell(proof::INCOMPLETE.to_owned());
+                }
+                is_whole &= is_filled && !survey.lacks_offsets();
+            }
+        }
+    }
+    if count == 0 {
+        let dir = settings.get("metadata.log.dir").map(|dir| PathBuf::from(dir.trim()));
+        check_nothing_is_due(
+            dir.or(dirs.into_iter().next()).unwrap_or_default(),
+            chosen,
+            settings,
+        )?;
+    }
+    Ok(is_whole)
+}
+
+/// For a node with no partition to restore: fails unless its metadata in `dir` assigns the topics to other brokers.
+fn check_nothing_is_due(
+    dir: PathBuf,
+    chosen: &Chosen,
+    settings: &BTreeMap<String, String>,
+) -> Result<(), Failure> {
+    let image = stored_metadata(&dir).map_err(failed)?.image;
+    let id = settings.get("node.id").or_else(|| settings.get("broker.id"));
+    let id = id.and_then(|id| id.trim().parse().ok());
+    for name in chosen.keys() {
+        let Some(topic) = image.topics.by_name(name) else {
+            return Err(Failure::new(format!(
+                "this node does not know the topic {name}: create it first, with --bootstrap-server, while the node \
+                 runs"
+            )));
+        };
+        let mut partitions = (0..).map_while(|index| topic.partition(index));
+        if partitions.any(|partition| id.is_some_and(|id| partition.replicas.contains(&id))) {
+            return Err(Failure::new(format!(
+                "this node has a partition of {name}, but not in log.dirs"
+            )));
+        }
+    }
+    tell("nothing to do: the partitions of these topics are on other brokers".to_owned());
+    Ok(())
+}
+
+/// Whether the running cluster serves the records of all remote segments.
+async fn verify(
+    parsed: &Parsed,
+    archive: &Archive,
+    chosen: &Chosen,
+    newest_bytes: Option<u64>,
+) -> Result<bool, Failure> {
+    if !parsed.has("bootstrap-server") {
+        return Err(Failure::misread("--verify needs --bootstrap-server"));
+    }
+    let mut cluster = tool::cluster_of(parsed, parsed.value("command-config"))?;
+    let mut is_whole = true;
+    for (name, (id, partitions)) in chosen {
+        cluster.metadata(Some(std::slice::from_ref(name)), false).await?;
+        for partition in partitions {
+            let at = TopicPartition::new(name.clone(), *partition);
+            let survey = Survey::read(archive, &at, *id, newest_bytes).await?;
+            let problem = match cluster.has(&at) {
+                true => proof::problem_in_cluster(&mut cluster, &at, archive, &survey).await?,
+                false => Some("the cluster has no such partition".to_owned()),
+            };
+            is_whole &= problem.is_none();
+            tell(format!(
+                "{at}: {}",
+                problem.as_deref().unwrap_or("it serves the records of its remote segments")
+            ));
+        }
+    }
+    Ok(is_whole)
+}

@@ -1,0 +1,267 @@
+//! Writes the records of a backup to their new partitions, file by file, and reads each back.
+
+use std::ops::{ControlFlow, RangeInclusive};
+
+use bytes::Bytes;
+
+use super::encrypted;
+use super::leaders::at_leader;
+use super::limits::{self, Limits};
+use super::manifest::{File, Partition, Topic};
+use super::place::Place;
+use super::reading::{FETCH_BYTES, Reader, fingerprint, is_out_of_range, offset};
+use super::restore::Wanted;
+use vltava_client::consumer::Chunk;
+use vltava_client::offsets::{EARLIEST, LATEST};
+use vltava_client::{ClientError, Cluster, produce};
+use vltava_protocol::extensions::header;
+use vltava_protocol::types::{Millis, Offset, TopicPartition};
+use vltava_protocol::wire::records::{BatchBuilder, checksum};
+use vltava_tools::options::Exception;
+
+/// The uncompressed size at which a batch is finished, in bytes.
+const BATCH_BYTES: usize = 512 << 10;
+pub(super) const TIMEOUT_MS: i32 = 30_000;
+
+/// Restores the records of one topic.
+pub(super) struct Writer<'a> {
+    pub(super) cluster: &'a mut Cluster,
+    pub(super) place: &'a Place,
+    pub(super) topic: &'a Topic,
+    pub(super) wanted: &'a Wanted,
+    pub(super) limits: Limits<'a>,
+}
+
+impl Writer<'_> {
+    /// Applies the topic setting changes that are needed before more records can be restored.
+    pub(super) async fn apply_limits(&mut self) -> Result<(), Exception> {
+        let (due, name) = (self.limits.take_due(), &self.topic.name);
+        limits::apply(self.cluster, self.topic, &due).await.map_err(|error| {
+            Exception::plain(format!(
+                "{name} needs {} for its records: {error}",
+                limits::text(&due)
+            ))
+        })
+    }
+
+    pub(super) async fn write(
+        &mut self,
+        at: &TopicPartition,
+        saved: &Partition,
+    ) -> Result<Moved, Exception> {
+        let mut moved = Moved::default();
+        // Produce idempotently, so that a retried batch is written once.
+        let producer = produce::new_producer_id(self.cluster).await?;
+        let batch_bytes = self.limits.message_bytes().map_or(BATCH_BYTES, |limit| limit / 2);
+        for file in &saved.files {
+            let bytes = load(self.place, file, self.wanted).await?;
+            let (chunk, from) = (Chunk::new(at.clone(), saved.start, bytes), moved.next);
+            let prepared = prepare(&chunk, producer, batch_bytes.min(BATCH_BYTES), &mut moved)?;
+            if let Some(times) = &prepared.times {
+                self.limits.admit(times, self.wanted.now);
+                self.apply_limits().await?;
+            }
+            for (first, batch) in &prepared.batches {
+                let writing = at_leader(self.cluster, at, async |_, leader| {
+                    produce::send(leader, at.into(), batch.clone(), TIMEOUT_MS).await
+                });
+                let written = writing.await?;
+                if written != *first {
+                    return Err(Exception::plain(format!(
+                        "{at}: a record was written at {written} instead of {first}; does somebody else write to the topic?"
+                    )));
+                }
+            }
+            self.check_records(at, from, &prepared.fingerprints).await?;
+        }
+        Ok(moved)
+    }
+
+    /// Fails unless a consumer gets the records with these fingerprints from `first` on. The cleaner may have removed
+    /// some already.
+    async fn check_records(
+        &mut self,
+        at: &TopicPartition,
+        first: Offset,
+        fingerprints: &[u32],
+    ) -> Result<(), Exception> {
+        let (mut reader, mut next) = (Reader::new(at), first);
+        let (end, mut equal, mut other) = (first + fingerprints.len() as Offset, 0, 0);
+        let mut is_masked = false;
+        while next < end {
+            let fetched = match reader.fetch(self.cluster, next, FETCH_BYTES).await {
+                Ok(fetched) => fetched,
+                Err(error) if is_out_of_range(&error) => {
+                    let start = offset(self.cluster, at, EARLIEST).await?;
+                    if start <= next || !self.wanted.keeps_retention {
+                        return Err(has_lost(at));
+                    }
+                    equal += usize::try_from(start.min(end) - next).unwrap_or(0);
+                    (next, reader) = (start, Reader::new(at));
+                    continue;
+                }
+                Err(error) => {
+                    return Err(Exception::plain(format!("{at} cannot be read back: {error}")));
+                }
+            };
+            next = fetched.chunk.records(|_, record| {
+                let index = usize::try_from(record.offset - first).ok();
+                match index.and_then(|index| fingerprints.get(index)) {
+                    Some(expected) if *expected == fingerprint(record) => equal += 1,
+                    Some(_) => {
+                        other += 1;
+                        is_masked |= header::is_masked(record);
+                    }
+                    None => return ControlFlow::Break(()),
+                }
+                ControlFlow::Continue(())
+            })?;
+        }
+        match other == 0 && (equal == fingerprints.len() || self.topic.is_compacted()) {
+            true => Ok(()),
+            false if is_masked => Err(Exception::plain(format!(
+                "{at} cannot be checked: its records come back masked. Give this user Read on /tags/TAG/{}",
+                at.topic
+            ))),
+            false => Err(Exception::plain(format!(
+                "{at} does not have the records that were written at the offsets {first} to {}",
+                end - 1
+            ))),
+        }
+    }
+
+    /// Fails unless a partition still has all offsets below `end`.
+    pub(super) async fn check_offsets(
+        &mut self,
+        at: &TopicPartition,
+        end: Offset,
+    ) -> Result<(), Exception> {
+        let may_begin_later = self.wanted.keeps_retention || self.topic.is_compacted();
+        let is_whole = offset(self.cluster, at, LATEST).await? >= end
+            && (may_begin_later || offset(self.cluster, at, EARLIEST).await? == 0);
+        if is_whole { Ok(()) } else { Err(has_lost(at)) }
+    }
+}
+
+/// The batches in a file of the backup.
+pub(super) async fn load(place: &Place, file: &File, wanted: &Wanted) -> Result<Bytes, Exception> {
+    let bytes = place.get(&file.name).await?;
+    let bytes = bytes.ok_or_else(|| Exception::plain(format!("{} is missing", file.name)))?;
+    if bytes.len() as u64 != file.bytes || checksum(&bytes) != file.crc {
+        return Err(Exception::plain(format!("{} is damaged: its checksum is wrong", file.name)));
+    }
+    Ok(encrypted::decrypt(file, bytes, wanted.keys.as_ref())?.into())
+}
+
+fn has_lost(at: &TopicPartition) -> Exception {
+    Exception::plain(format!(
+        "{at} has already lost restored records, by retention or an unclean election"
+    ))
+}
+
+/// The records of a backup file, repacked into new batches for producing.
+#[derive(Default)]
+struct Prepared {
+    /// The batches, each with the base offset that it will get.
+    batches: Vec<(Offset, Bytes)>,
+    fingerprints: Vec<u32>,
+    /// The oldest and the newest timestamp, if any record has one.
+    times: Option<RangeInclusive<Millis>>,
+}
+
+fn prepare(
+    chunk: &Chunk,
+    (producer, epoch): (i64, i16),
+    batch_bytes: usize,
+    moved: &mut Moved,
+) -> Result<Prepared, ClientError> {
+    let mut prepared = Prepared::default();
+    let mut current: Option<(Offset, BatchBuilder)> = None;
+    chunk.records(|header, record| {
+        let is_full = |builder: &BatchBuilder| {
+            builder.uncompressed_size() + record.size_in_bytes > batch_bytes
+        };
+        if current.as_ref().is_none_or(|(_, builder)| is_full(builder)) {
+            // The sequence is the offset, as for a single producer that has written all earlier records.
+            let sequence = i32::try_from(moved.next % (1 << 31)).unwrap_or(0);
+            let builder = BatchBuilder::new()
+                .compression(header.codec().unwrap_or_default())
+                .producer(producer, epoch, sequence);
+            let full = current.replace((moved.next, builder));
+            prepared.batches.extend(full.map(|(first, builder)| (first, builder.build())));
+        }
+        if let Some((_, builder)) = &mut current {
+            builder.append_renumbered(record);
+        }
+        moved.add(record.offset);
+        prepared.fingerprints.push(fingerprint(record));
+        if record.timestamp >= 0 {
+            let time = record.timestamp;
+            let times = prepared.times.take().unwrap_or(time..=time);
+            prepared.times = Some(time.min(*times.start())..=time.max(*times.end()));
+        }
+        ControlFlow::Continue(())
+    })?;
+    prepared.batches.extend(current.map(|(first, builder)| (first, builder.build())));
+    Ok(prepared)
+}
+
+/// Maps old record offsets to new ones, in runs: a run begins where the difference between the two changes.
+#[derive(Debug, Default)]
+pub(super) struct Moved {
+    /// The first old and new offset of each run.
+    runs: Vec<(Offset, Offset)>,
+    /// The new offset that the next restored record gets.
+    pub(super) next: Offset,
+}
+
+impl Moved {
+    /// Maps the record with the offset `old` to the next new offset.
+    fn add(&mut self, old: Offset) {
+        if self.runs.last().is_none_or(|run| old - run.0 != self.next - run.1) {
+            self.runs.push((old, self.next));
+        }
+        self.next += 1;
+    }
+
+    /// The new offset of the first record at or after `old`.
+    pub(super) fn find(&self, old: Offset) -> Offset {
+        let after = self.runs.partition_point(|run| run.0 <= old);
+        let end = self.runs.get(after).map_or(self.next, |run| run.1);
+        match after.checked_sub(1).and_then(|at| self.runs.get(at)) {
+            Some(run) => (run.1 + old - run.0).min(end),
+            None => end,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn offsets_move_with_their_records() {
+        let mut moved = Moved::default();
+        assert_eq!(moved.find(7), 0, "an empty partition");
+        for old in [5, 6, 7, 10, 11, 20] {
+            moved.add(old);
+        }
+        let found: Vec<_> =
+            [0, 5, 7, 8, 9, 10, 11, 12, 20, 21, 99].map(|old| moved.find(old)).into();
+        assert_eq!(found, [0, 0, 2, 3, 3, 3, 4, 5, 5, 6, 6]);
+    }
+
+    #[test]
+    fn batches_are_numbered_from_zero_on() {
+        let mut builder = BatchBuilder::new().base_offset(40);
+        for value in ["a", "b", "c"] {
+            builder.append(1, None, Some(value.as_bytes()));
+        }
+        let chunk = Chunk::new(TopicPartition::new("t", 0), 41, builder.build());
+        let mut moved = Moved::default();
+        let Prepared { batches, .. } =
+            prepare(&chunk, (3, 0), 1, &mut moved).expect("they are records");
+        assert_eq!(batches.iter().map(|(first, _)| *first).collect::<Vec<_>>(), [0, 1]);
+        assert_eq!((moved.next, moved.find(42)), (2, 1));
+    }
+}

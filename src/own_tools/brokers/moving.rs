@@ -1,0 +1,541 @@
+//! Carries plans out: starts reassignments, follows them to their end, has preferred leaders elected, and keeps new
+//! partitions away from brokers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use super::leading::Handover;
+use super::look::{self, ALL_DIRS, CORDON, Sizes};
+use crate::command::{Failure, counted, list};
+use crate::units;
+use vltava_client::Cluster;
+use vltava_client::admin::partitions::{self, Election, Moving};
+use vltava_client::admin::settings::{self, BROKER, alter_request};
+use vltava_client::admin::{self, Checked};
+use vltava_planner::layout::{Assignment, Layout, Partition};
+use vltava_protocol::collect::CollectMap;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::{NodeId, TopicPartition};
+use vltava_tools::complain;
+use vltava_tools::reassignments::{self, throttle};
+use vltava_tools::tool::ELECTION_TIMEOUT_MS;
+
+/// The most partitions that one request reassigns, and the most topics that one asks about.
+const REQUEST_MAX: usize = 1_000;
+/// The most errors that a message lists.
+const ERRORS_MAX: usize = 5;
+/// The interval between two checks of the moves in progress.
+const PAUSE: Duration = Duration::from_secs(1);
+/// The most consecutive checks that may fail. Moves take hours, in which nodes restart and the active controller
+/// changes.
+const FAILURES_MAX: u32 = 10;
+/// The longest wait for the metadata of brokers after a change.
+const METADATA_MAX: Duration = Duration::from_secs(10);
+/// The shortest time between two progress lines.
+const REPORT: Duration = Duration::from_secs(5);
+/// The answer for a topic that was deleted in the meantime.
+const DELETED: ErrorCode = ErrorCode::UnknownTopicOrPartition;
+
+type Ongoing = BTreeMap<TopicPartition, Moving>;
+
+/// Fails if partitions are moving already: two plans at once would both be wrong.
+pub(crate) async fn check_idle(cluster: &mut Cluster) -> Result<(), Failure> {
+    match reassignments::ongoing(cluster).await?.len() {
+        0 => Ok(()),
+        count => Err(Failure::new(format!(
+            "{} moving already: 'vltava rebalance --wait' follows them, '--cancel' cancels them",
+            counted(count, "partition") + if count == 1 { " is" } else { " are" },
+        ))),
+    }
+}
+
+/// Gives partitions other replicas, or another order of them, and waits until they have them. With a rate, brokers send
+/// and receive at most so many bytes a second for this.
+pub(crate) async fn carry_out(
+    cluster: &mut Cluster,
+    layout: &Layout,
+    targets: &Assignment,
+    rate: Option<i64>,
+) -> Result<(), Failure> {
+    let (stages, mut layout) = (vltava_planner::stages(layout, targets), layout.clone());
+    for (number, stage) in (1..).zip(&stages) {
+        if stages.len() > 1 {
+            let count = stages.len();
+            complain(&format!(
+                "stage {number} of {count}: keep this command running, or the next stage will not start\n"
+            ));
+        }
+        carry_out_stage(cluster, &layout, stage, rate).await?;
+        for (place, replicas) in stage {
+            layout.partitions.entry(place.clone()).or_default().replicas.clone_from(replicas);
+        }
+    }
+    Ok(())
+}
+
+async fn carry_out_stage(
+    cluster: &mut Cluster,
+    layout: &Layout,
+    targets: &Assignment,
+    rate: Option<i64>,
+) -> Result<(), Failure> {
+    if let Some(rate) = rate {
+        let now = |place: &TopicPartition| {
+            Some((place.clone(), layout.partitions.get(place)?.replicas.clone()))
+        };
+        let current = targets.keys().filter_map(now).collect_map();
+        let moves = throttle::moves(&Ongoing::new(), &current, targets);
+        throttle::between_brokers(cluster, &moves, rate).await?;
+    }
+    let all: Vec<_> = targets.iter().map(|(place, ids)| (place, Some(ids.clone()))).collect();
+    if let Err(mut failure) = reassign(cluster, all).await {
+        // The brokers learn of moves a moment after the controller.
+        tokio::time::sleep(PAUSE).await;
+        match reassignments::ongoing(cluster).await {
+            Ok(ongoing) if !ongoing.is_empty() => failure.why.push_str(
+                "; other partitions are moving already: 'vltava rebalance --wait' follows them",
+            ),
+            // No reassignment is running, so remove the throttles: they would only slow down lagging replicas.
+            Ok(_) if rate.is_some() => {
+                let places = targets.keys().cloned().collect();
+                if let Err(other) = clear_limits(cluster, &places).await {
+                    failure.why.push_str("; the limits of --throttle stay: ");
+                    failure.why.push_str(&other.why);
+                }
+            }
+            _ => {}
+        }
+        return Err(failure);
+    }
+    // A broker that does not know of the moves yet would say that none are left.
+    await_metadata(cluster, targets, |replicas, ids| replicas.starts_with(ids)).await?;
+    if let Err(mut failure) = follow(cluster).await {
+        failure.why.push_str("; the moves continue: 'vltava rebalance --wait' follows them");
+        return Err(failure);
+    }
+    if rate.is_some() {
+        clear_limits(cluster, &targets.keys().cloned().collect()).await?;
+    }
+    match await_metadata(cluster, targets, |replicas, ids| replicas == ids).await? {
+        0 => Ok(()),
+        count => Err(Failure::new(format!(
+            "{} did not get the wanted replicas: were the moves cancelled? Run this command again",
+            counted(count, "partition")
+        ))),
+    }
+}
+
+/// Waits until a broker's metadata has the new replica lists, which it learns shortly after the controller. Returns the
+/// number of partitions that still lack theirs.
+async fn await_metadata(
+    cluster: &mut Cluster,
+    targets: &Assignment,
+    is_done: fn(&[NodeId], &[NodeId]) -> bool,
+) -> Result<usize, Failure> {
+    let began = Instant::now();
+    loop {
+        let count = lacking(&look::layout(cluster).await?, targets, is_done);
+        if count == 0 || began.elapsed() >= METADATA_MAX {
+            return Ok(count);
+        }
+        tokio::time::sleep(PAUSE / 10).await;
+    }
+}
+
+/// The number of partitions that do not have their new replicas. One that was deleted needs none.
+fn lacking(
+    layout: &Layout,
+    targets: &Assignment,
+    is_done: fn(&[NodeId], &[NodeId]) -> bool,
+) -> usize {
+    let lacks = |(place, ids): &(&TopicPartition, &Vec<NodeId>)| {
+        layout.partitions.get(*place).is_some_and(|partition| !is_done(&partition.replicas, ids))
+    };
+    targets.iter().filter(lacks).count()
+}
+
+async fn reassign(
+    cluster: &mut Cluster,
+    targets: Vec<(&TopicPartition, Option<Vec<NodeId>>)>,
+) -> Result<(), Failure> {
+    let mut refused = Vec::new();
+    // All requests are sent: a partition that is refused does not keep the others from changing.
+    for some in targets.chunks(REQUEST_MAX) {
+        refused.extend(reassignments::reassign(cluster, some.to_vec(), true).await?);
+    }
+    // Ignore two errors: cancelling a move that has just ended, and moving a topic that was deleted.
+    let is_moot = |code| matches!(code, ErrorCode::NoReassignmentInProgress | DELETED);
+    refused.retain(|(_, why)| !why.code().is_some_and(is_moot));
+    if refused.is_empty() {
+        return Ok(());
+    }
+    let errors = refused.iter().take(ERRORS_MAX).map(|(place, why)| format!("{place}: {why}"));
+    let count = counted(refused.len(), "partition");
+    Err(Failure::new(format!("{count} cannot change: {}", list(errors))))
+}
+
+/// Waits until no partition moves, and prints the progress. Then removes the throttles of their brokers and topics, and
+/// elects the preferred leaders.
+pub(crate) async fn follow(cluster: &mut Cluster) -> Result<(), Failure> {
+    let mut moved: BTreeSet<TopicPartition> = BTreeSet::new();
+    let (began, mut reported) = (Instant::now(), None::<Instant>);
+    let (mut first, mut failures) = (None, 0);
+    loop {
+        let ongoing = match reassignments::ongoing(cluster).await {
+            Err(thrown) if failures < FAILURES_MAX => {
+                failures += 1;
+                complain(&format!("{}; trying again\n", Failure::from(thrown).why));
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            }
+            looked => looked?,
+        };
+        failures = 0;
+        if ongoing.is_empty() {
+            break;
+        }
+        moved.extend(ongoing.keys().cloned());
+        if reported.is_none_or(|reported| reported.elapsed() >= REPORT)
+            && let Ok(sizes) = look::sizes(cluster).await
+        {
+            let left = remaining(&ongoing, &sizes);
+            let copied = first.get_or_insert(left).saturating_sub(left);
+            let time = eta_ms(began.elapsed(), copied, left);
+            let time = time.map(|ms| format!(", about {}", units::span(ms))).unwrap_or_default();
+            let count = counted(ongoing.len(), "partition");
+            complain(&format!("{count} to move, {} to copy{time}\n", units::size(left)));
+            reported = Some(Instant::now());
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    if !moved.is_empty() {
+        clear_limits(cluster, &moved).await?;
+        elect(cluster, &moved).await?;
+    }
+    Ok(())
+}
+
+/// Removes the throttles of all brokers and of these partitions.
+async fn clear_limits(
+    cluster: &mut Cluster,
+    moved: &BTreeSet<TopicPartition>,
+) -> Result<(), Failure> {
+    clear(cluster, &moved.iter().map(|place| place.topic.as_str()).collect()).await
+}
+
+/// Removes the throttles of all brokers and topics, whichever moves they were for.
+pub(crate) async fn clear_all_limits(cluster: &mut Cluster) -> Result<(), Failure> {
+    let topics = admin::topics::names(cluster).await?;
+    let mut limited = Vec::new();
+    for some in topics.chunks(REQUEST_MAX) {
+        limited.extend(throttle::with_lists(cluster, some).await?);
+    }
+    clear(cluster, &limited.iter().map(String::as_str).collect()).await
+}
+
+async fn clear(cluster: &mut Cluster, topics: &BTreeSet<&str>) -> Result<(), Failure> {
+    let brokers = cluster.node_ids().await?.into_iter().collect();
+    throttle::clear_brokers(cluster, &brokers).await?;
+    if topics.is_empty() {
+        return Ok(());
+    }
+    let mut answer = cluster.ask(&alter_request(throttle::without_lists(topics))).await?;
+    // Ignore deleted topics: reassignments take hours, and topics may be deleted meanwhile.
+    answer.responses.retain(|one| one.error_code != DELETED.code());
+    Ok(answer.checked().map(drop)?)
+}
+
+/// The bytes that new replicas still lack.
+fn remaining(ongoing: &Ongoing, sizes: &Sizes) -> u64 {
+    let lacks = |(place, moving): (&TopicPartition, &Moving)| {
+        let sizes = sizes.get(place)?;
+        let whole = sizes.values().max()?;
+        let has = |id: &NodeId| sizes.get(id).copied().unwrap_or(0);
+        Some(moving.adding.iter().map(|id| whole - has(id)).sum::<u64>())
+    };
+    ongoing.iter().filter_map(lacks).sum()
+}
+
+/// The estimated time to copy the `left` bytes at the speed so far; none before anything was copied.
+fn eta_ms(elapsed: Duration, copied: u64, left: u64) -> Option<i64> {
+    let ms = (u128::from(left) * elapsed.as_millis()).checked_div(u128::from(copied))?;
+    i64::try_from(ms).ok()
+}
+
+/// Whether too few replicas would be in sync without those that a move has added.
+fn needs_new_replicas(partition: &Partition, adding: &[NodeId]) -> bool {
+    let old = partition.in_sync.iter().filter(|id| !adding.contains(id)).count();
+    old < partition.min_in_sync.max(1).min(partition.in_sync.len())
+}
+
+/// Cancels the moves whose partitions can do without their new replicas. Returns their number, and the others.
+pub(crate) async fn cancel(cluster: &mut Cluster) -> Result<(usize, Vec<TopicPartition>), Failure> {
+    let ongoing = reassignments::ongoing(cluster).await?;
+    if ongoing.is_empty() {
+        return Ok((0, Vec::new()));
+    }
+    let seen = look::whole(cluster).await?;
+    look::refuse(Vec::from_iter(seen.lacks_min_isr(ongoing.keys().map(|it| it.topic.as_str()))))?;
+    let layout = look::layout_of(&seen);
+    let (kept, moving): (Vec<_>, Vec<_>) = ongoing.keys().cloned().partition(|place| {
+        let both = layout.partitions.get(place).zip(ongoing.get(place));
+        both.is_some_and(|(partition, moving)| needs_new_replicas(partition, &moving.adding))
+    });
+    reassign(cluster, moving.iter().map(|place| (place, None)).collect()).await?;
+    if kept.is_empty() {
+        clear_limits(cluster, &moving.iter().cloned().collect()).await?;
+    }
+    Ok((moving.len(), kept))
+}
+
+/// Elects the preferred leaders of partitions. A partition whose preferred leader is not in sync keeps its leader.
+pub(crate) async fn elect(
+    cluster: &mut Cluster,
+    partitions: &BTreeSet<TopicPartition>,
+) -> Result<(), Failure> {
+    if partitions.is_empty() {
+        return Ok(());
+    }
+    let kind = Election::Preferred;
+    for (place, outcome) in
+        partitions::elect(cluster, kind, Some(partitions), ELECTION_TIMEOUT_MS).await?
+    {
+        if let Err(why) = outcome
+            && !matches!(why.code(), Some(ErrorCode::ElectionNotNeeded | DELETED))
+        {
+            complain(&format!("cannot elect the preferred leader of {place}: {why}\n"));
+        }
+    }
+    Ok(())
+}
+
+/// Carries out a handover: reorders the replicas, and elects the preferred leaders.
+pub(crate) async fn hand_over(
+    cluster: &mut Cluster,
+    layout: &Layout,
+    handover: &Handover,
+) -> Result<(), Failure> {
+    if !handover.targets.is_empty() {
+        carry_out(cluster, layout, &handover.targets, None).await?;
+    }
+    elect(cluster, &handover.elections).await
+}
+
+/// Keeps new replicas away from a broker, or lets them come again. Returns false if the broker cannot do that, or its
+/// operator has cordoned some of its directories.
+pub(crate) async fn cordon(cluster: &mut Cluster, id: NodeId, on: bool) -> Result<bool, Failure> {
+    let known =
+        settings::values(cluster, BROKER, &id.to_string(), &[CORDON]).await.unwrap_or_default();
+    let Some(now) = known.get(CORDON).map(|value| value.clone().unwrap_or_default()) else {
+        return Ok(false);
+    };
+    match (on, now.as_str()) {
+        (true, ALL_DIRS) | (false, "") => return Ok(true),
+        (true, "") | (false, ALL_DIRS) => {}
+        _ => return Ok(false),
+    }
+    let request =
+        alter_request(vec![settings::change(BROKER, id, [(CORDON, on.then_some(ALL_DIRS))])]);
+    let changed = cluster.node(id).await?.ask(&request).await?.checked();
+    if let Err(why) = &changed {
+        complain(&format!("cannot change {CORDON} of broker {id}: {why}\n"));
+    }
+    Ok(changed.is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use parking_lot::Mutex;
+
+    use super::*;
+    use vltava_client::{Settings, testing};
+    use vltava_protocol::wire::api_key::ApiKey;
+    use vltava_protocol::wire::messages::alter_partition_reassignments::{
+        AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+        ReassignablePartitionResponse, ReassignableTopicResponse,
+    };
+    use vltava_protocol::wire::messages::describe_configs::{
+        DescribeConfigsRequest, DescribeConfigsResourceResult, DescribeConfigsResponse,
+        DescribeConfigsResult,
+    };
+    use vltava_protocol::wire::messages::incremental_alter_configs::{
+        AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
+        IncrementalAlterConfigsResponse,
+    };
+    use vltava_protocol::wire::messages::list_partition_reassignments::{
+        ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
+    };
+    use vltava_protocol::wire::messages::metadata::{
+        MetadataRequest, MetadataResponse, MetadataResponseTopic,
+    };
+
+    #[tokio::test]
+    async fn a_new_controller_does_not_end_the_wait() {
+        let mut codes = vec![ErrorCode::None, ErrorCode::RequestTimedOut];
+        let versions = [(ApiKey::ListPartitionReassignments, 0)];
+        let address = testing::serve(&versions, move |asked| {
+            let error_code = codes.pop().unwrap_or(ErrorCode::None).code();
+            let answer = ListPartitionReassignmentsResponse { error_code, ..Default::default() };
+            asked.answer::<ListPartitionReassignmentsRequest>(&answer)
+        });
+        let time_limit = Duration::from_secs(20);
+        let mut cluster = Cluster::new(&address.await, Settings::default(), time_limit);
+        let outcome = follow(&mut cluster).await;
+        assert!(outcome.is_ok(), "{outcome:?}");
+    }
+
+    /// A response that refuses the reassignment of a partition.
+    fn refusal(code: ErrorCode) -> AlterPartitionReassignmentsResponse {
+        let partition =
+            ReassignablePartitionResponse { error_code: code.code(), ..Default::default() };
+        let topic = ReassignableTopicResponse {
+            name: "t".to_owned(),
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        AlterPartitionReassignmentsResponse { responses: vec![topic], ..Default::default() }
+    }
+
+    #[tokio::test]
+    async fn a_move_that_has_just_ended_needs_no_cancellation() {
+        let place = TopicPartition::new("t", 0);
+        for (code, is_done) in [
+            (ErrorCode::NoReassignmentInProgress, true),
+            (ErrorCode::UnknownTopicOrPartition, true),
+            (ErrorCode::InvalidReplicaAssignment, false),
+        ] {
+            let versions = [(ApiKey::AlterPartitionReassignments, 1)];
+            let address = testing::serve(&versions, move |asked| {
+                asked.answer::<AlterPartitionReassignmentsRequest>(&refusal(code))
+            });
+            let time_limit = Duration::from_secs(20);
+            let mut cluster = Cluster::new(&address.await, Settings::default(), time_limit);
+            let outcome = reassign(&mut cluster, vec![(&place, None)]).await;
+            assert_eq!(outcome.is_ok(), is_done, "{code:?}: {outcome:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_deleted_topic_needs_no_removal_of_its_throttles() {
+        let versions = [(ApiKey::Metadata, 9), (ApiKey::IncrementalAlterConfigs, 1)];
+        let address = testing::serve(&versions, move |asked| match asked.key {
+            ApiKey::Metadata => asked.answer::<MetadataRequest>(&MetadataResponse::default()),
+            _ => {
+                let error_code = ErrorCode::UnknownTopicOrPartition.code();
+                let gone = AlterConfigsResourceResponse { error_code, ..Default::default() };
+                asked.answer::<IncrementalAlterConfigsRequest>(&IncrementalAlterConfigsResponse {
+                    responses: vec![gone],
+                    ..Default::default()
+                })
+            }
+        });
+        let time_limit = Duration::from_secs(20);
+        let mut cluster = Cluster::new(&address.await, Settings::default(), time_limit);
+        let outcome = clear_limits(&mut cluster, &[TopicPartition::new("t", 0)].into()).await;
+        assert!(outcome.is_ok(), "{outcome:?}");
+    }
+
+    #[tokio::test]
+    async fn throttles_are_removed_though_their_moves_ended_earlier() {
+        let cleared = Arc::new(Mutex::new(Vec::new()));
+        let noted = Arc::clone(&cleared);
+        let versions = [
+            (ApiKey::Metadata, 9),
+            (ApiKey::DescribeConfigs, 4),
+            (ApiKey::IncrementalAlterConfigs, 1),
+        ];
+        let lists = [("moved", "0:1,0:2"), ("free", ""), ("by-hand", "*")];
+        let address = testing::serve(&versions, move |asked| match asked.key {
+            ApiKey::Metadata => {
+                let topic = |(name, _): (&str, &str)| MetadataResponseTopic {
+                    name: Some(name.to_owned()),
+                    ..Default::default()
+                };
+                let topics = Vec::from(lists.map(topic));
+                asked.answer::<MetadataRequest>(&MetadataResponse { topics, ..Default::default() })
+            }
+            ApiKey::DescribeConfigs => {
+                let result = |(name, list): (&str, &str)| DescribeConfigsResult {
+                    resource_name: name.to_owned(),
+                    configs: vec![DescribeConfigsResourceResult {
+                        value: Some(list.to_owned()),
+                        ..Default::default()
+                    }],
+                    ..Default::default()
+                };
+                let results = Vec::from(lists.map(result));
+                asked.answer::<DescribeConfigsRequest>(&DescribeConfigsResponse {
+                    results,
+                    ..Default::default()
+                })
+            }
+            _ => {
+                let request: IncrementalAlterConfigsRequest = asked.read();
+                noted.lock().extend(request.resources.into_iter().map(|one| one.resource_name));
+                asked.answer::<IncrementalAlterConfigsRequest>(&Default::default())
+            }
+        });
+        let time_limit = Duration::from_secs(20);
+        let mut cluster = Cluster::new(&address.await, Settings::default(), time_limit);
+        let outcome = clear_all_limits(&mut cluster).await;
+        assert!(outcome.is_ok(), "{outcome:?}");
+        assert_eq!(*cleared.lock(), ["moved"]);
+    }
+
+    #[tokio::test]
+    async fn a_refusal_keeps_no_other_partition_from_changing() {
+        let asked_for = Arc::new(AtomicUsize::new(0));
+        let versions = [(ApiKey::AlterPartitionReassignments, 1)];
+        let count = Arc::clone(&asked_for);
+        let address = testing::serve(&versions, move |asked| {
+            let request: AlterPartitionReassignmentsRequest = asked.read();
+            let sizes = request.topics.iter().map(|topic| topic.partitions.len());
+            count.fetch_add(sizes.sum(), Ordering::Relaxed);
+            let answer = refusal(ErrorCode::InvalidReplicaAssignment);
+            asked.answer::<AlterPartitionReassignmentsRequest>(&answer)
+        });
+        let time_limit = Duration::from_secs(20);
+        let mut cluster = Cluster::new(&address.await, Settings::default(), time_limit);
+        let places: Vec<_> = (0..1_001).map(|number| TopicPartition::new("t", number)).collect();
+        let all = places.iter().map(|place| (place, None)).collect();
+        assert!(reassign(&mut cluster, all).await.is_err());
+        assert_eq!(asked_for.load(Ordering::Relaxed), places.len());
+    }
+
+    #[test]
+    fn a_move_is_not_cancelled_while_its_new_replicas_are_needed() {
+        let needs = |in_sync: &[NodeId], min_in_sync: usize| {
+            let in_sync = in_sync.to_vec();
+            needs_new_replicas(&Partition { in_sync, min_in_sync, ..Default::default() }, &[3, 4])
+        };
+        assert!(needs(&[3], 1) && needs(&[1, 3], 2));
+        assert!(!needs(&[1, 2, 3], 2) && !needs(&[1], 2));
+    }
+
+    #[test]
+    fn a_cancelled_move_is_no_success() {
+        let layout = Layout::of(&["", "", ""], &[&[1, 2], &[2, 1]]);
+        let target =
+            |number, replicas: &[NodeId]| (TopicPartition::new("t", number), replicas.to_vec());
+        let lacking =
+            |targets: Assignment| lacking(&layout, &targets, |replicas, ids| replicas == ids);
+        assert_eq!(lacking([target(0, &[1, 2]), target(1, &[2, 3])].into()), 1);
+        // Partition 9 was deleted meanwhile.
+        assert_eq!(lacking([target(0, &[1, 2]), target(1, &[2, 1]), target(9, &[3])].into()), 0);
+    }
+
+    #[test]
+    fn progress_counts_the_bytes_that_new_replicas_lack() {
+        let place = TopicPartition::new("t", 0);
+        let moving = Moving { replicas: vec![3, 4, 1], adding: vec![3, 4], removing: vec![1] };
+        let ongoing = Ongoing::from([(place.clone(), moving)]);
+        let sizes = Sizes::from([(place, BTreeMap::from([(1, 100), (3, 40)]))]);
+        assert_eq!(remaining(&ongoing, &sizes), 160);
+        assert_eq!(remaining(&ongoing, &Sizes::new()), 0);
+        assert_eq!(eta_ms(Duration::from_secs(2), 40, 160), Some(8_000));
+        assert_eq!(eta_ms(Duration::from_secs(2), 0, 160), None);
+    }
+}

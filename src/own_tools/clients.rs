@@ -1,0 +1,104 @@
+//! `vltava clients`: who uses the cluster or a topic, and what each client costs.
+
+use std::time::Duration;
+
+use super::command::{self, Failure, UNANSWERED};
+use super::units::{size, span};
+use vltava_client::Cluster;
+use vltava_client::usage::{self, Rates, Usage};
+use vltava_protocol::calendar::iso;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::text::OnOneLine;
+use vltava_protocol::types::Millis;
+use vltava_protocol::usage::Identity;
+use vltava_tools::argparse::Parsed;
+use vltava_tools::help::commands::cluster::CLIENTS as TOOL;
+use vltava_tools::{complain, say, tool};
+
+const SECONDS: i64 = 3;
+const TOP: i64 = 20;
+const WHO: [&str; 5] = ["USER", "CLIENT-ID", "LIBRARY", "ADDRESS", "CONNECTIONS"];
+const COSTS: [&str; 5] = ["REQUESTS/S", "IN/S", "OUT/S", "THREAD", "THROTTLED"];
+const USES: [&str; 2] = ["LAST-WRITE", "LAST-READ"];
+
+/// Runs the command and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    command::run(&TOOL, args, clients)
+}
+
+async fn clients(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
+    let seconds = command::number(parsed, "seconds")?.unwrap_or(SECONDS).unsigned_abs();
+    let top = usize::try_from(command::number(parsed, "top")?.unwrap_or(TOP)).unwrap_or(usize::MAX);
+    let topic = parsed.value("topic");
+    // The table of a topic has no rates.
+    let time =
+        Duration::from_secs(if topic.is_some() && !parsed.has("json") { 0 } else { seconds });
+    let mut usage = usage::watch(cluster, topic.map(str::to_owned), time).await?;
+    say(&match topic {
+        _ if parsed.has("json") => format!("{}\n", usage.json()),
+        Some(topic) => {
+            usage.clients.sort_by_key(|(_, it)| std::cmp::Reverse(it.wrote.max(it.read)));
+            of_topic(&usage, topic, top)
+        }
+        None if usage.clients.iter().any(|(_, it)| it.sent_on.is_some()) => {
+            usage.clients.sort_by_key(|(_, it)| std::cmp::Reverse(it.sent_on));
+            let heads = [&COSTS[..], &["LAST-SENT-ON"]].concat();
+            table(&usage, top, &heads, |it| [costs(it), vec![moment(it.sent_on)]].concat())
+        }
+        None => table(&usage, top, &COSTS, costs),
+    });
+    for (broker, why) in &usage.unknown {
+        complain(&format!("The clients of broker {broker} are missing: {why}\n"));
+    }
+    Ok(if usage.unknown.is_empty() { 0 } else { UNANSWERED })
+}
+
+fn costs(rates: &Rates) -> Vec<String> {
+    vec![
+        format!("{:.0}", rates.requests),
+        size(rates.bytes_in as u64),
+        size(rates.bytes_out as u64),
+        format!("{:.1} %", rates.thread_percent),
+        format!("{:.0} ms/s", rates.throttled_ms),
+    ]
+}
+
+fn moment(at: Option<Millis>) -> String {
+    at.map_or("-".to_owned(), |ms| iso(ms / 1_000))
+}
+
+fn of_topic(usage: &Usage, topic: &str, top: usize) -> String {
+    let since = moment(Some(usage.since));
+    match (usage.clients.is_empty(), usage.unknown.is_empty()) {
+        (true, true) => format!(
+            "No client has written or got records of {topic} since {since}, which is {} ago.\n\
+             Earlier uses are unknown, and a consumer that only waits for records does not count.\n",
+            span(Clock::System.now() - usage.since)
+        ),
+        (true, false) => format!("It is unknown whether a client uses {topic}.\n"),
+        (false, _) => {
+            let rows = table(usage, top, &USES, |it| vec![moment(it.wrote), moment(it.read)]);
+            format!("{rows}Uses before {since} may be missing.\n")
+        }
+    }
+}
+
+fn table(
+    usage: &Usage,
+    top: usize,
+    more: &[&str],
+    cells: impl Fn(&Rates) -> Vec<String>,
+) -> String {
+    let row = |(who, rates): &(Identity, Rates)| {
+        let user = if who.user.is_empty() { "(others)" } else { &who.user };
+        let names = [user, &who.client_id, &who.software, &who.address];
+        let names = names.map(|it| OnOneLine(if it.is_empty() { "-" } else { it }).to_string());
+        [&names[..], &[rates.connections.to_string()], &cells(rates)].concat()
+    };
+    let rows = Vec::from_iter(usage.clients.iter().take(top).map(row));
+    let text = tool::table(&[&WHO, more].concat(), &rows);
+    match usage.clients.len() - rows.len() {
+        0 => text,
+        left => format!("{text}And {left} more: --top and --json show them.\n"),
+    }
+}

@@ -1,0 +1,103 @@
+//! Writes what a cluster has in the form of `format`. Pure.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::model::{DEFAULT, Item, Rule};
+use super::present::Present;
+use crate::command::Failure;
+use crate::mirrors::is_private;
+use vltava_config::topic_rules;
+use vltava_protocol::mirrors::link::is_secret;
+use vltava_protocol::tenants;
+
+pub(super) fn text(present: &Present) -> Result<String, Failure> {
+    let (mut file, mut acls) = (json!({}), BTreeMap::<_, Vec<_>>::new());
+    for (name, topic) in present.topics.iter().filter(|(name, _)| !is_private(name)) {
+        let entry = &mut file["topics"][name];
+        *entry = match present.running(name) {
+            Some(_) => json!({}),
+            None => json!({"partitions": topic.partitions, "replicas": topic.replicas}),
+        };
+        for (key, value) in topic.config.iter().filter(|(key, _)| !present.is_automatic(name, key))
+        {
+            entry["config"][key] = plain(value);
+        }
+    }
+    for (item, value) in &present.items {
+        match item {
+            Item::Limit(key) => match tenants::prefix_in(key) {
+                Some(prefix) => {
+                    let limit = if key.starts_with(tenants::DISK) { "disk" } else { "partitions" };
+                    file["tenants"][prefix][limit] = plain(value);
+                }
+                None => file["rules"][&key[topic_rules::PREFIX.len()..]] = json!(value),
+            },
+            Item::Quota(of, key) => {
+                match of.get("user").filter(|it| of.len() == 1 && *it != DEFAULT) {
+                    Some(user) => file["users"][user]["quotas"][key] = plain(value),
+                    None => {
+                        let mut quota = json!(of);
+                        quota[key] = plain(value);
+                        push(&mut file["quotas"], quota);
+                    }
+                }
+            }
+            Item::Password(user, mechanism) => {
+                push(&mut file["users"][user]["mechanisms"], json!(mechanism))
+            }
+            Item::Acl(acl) => {
+                let mut rule = Rule::of(acl);
+                let operation = std::mem::take(&mut rule.operation);
+                acls.entry((&acl.principal, rule)).or_default().push(operation);
+            }
+            Item::LinkSetting(link, key) if is_secret(key) => {
+                let variable = format!("{link}_{key}").replace(['.', '-'], "_").to_uppercase();
+                file["links"][link]["config"][key] = json!(format!("${{env:{variable}}}"));
+            }
+            Item::LinkSetting(link, key) => file["links"][link]["config"][key] = plain(value),
+            Item::Topic(_) | Item::Link(_) | Item::Mirror(..) => {}
+        }
+    }
+    for ((principal, rule), operations) in acls {
+        let acl = acl_entry(rule, &operations);
+        match principal.strip_prefix("User:").filter(|user| !user.starts_with("User:")) {
+            Some(user) => push(&mut file["users"][user]["acls"], acl),
+            None => push(&mut file["principals"][principal]["acls"], acl),
+        }
+    }
+    for (name, mirror) in
+        present.mirrors.keys().filter_map(|name| Some((name, present.running(name)?)))
+    {
+        push(&mut file["links"][&mirror.link]["topics"], json!(mirror.name_at_source(name)));
+    }
+    serde_saphyr::to_string(&file).map_err(|error| Failure::new(error.to_string()))
+}
+
+fn acl_entry(rule: Rule, operations: &[String]) -> Value {
+    let mut acl = json!({"resource": rule.resource, "name": rule.name, "operations": operations});
+    let others = [
+        ("pattern", rule.pattern, "literal"),
+        ("permission", rule.permission, "allow"),
+        ("host", rule.host, "*"),
+    ];
+    for (key, value, _) in others.into_iter().filter(|(_, value, usual)| value != usual) {
+        acl[key] = json!(value);
+    }
+    acl
+}
+
+/// A value without quotes, if it reads back as the same text.
+fn plain(text: &str) -> Value {
+    let bare =
+        text.parse::<i64>().map(Value::from).ok().or(text.parse::<bool>().map(Value::from).ok());
+    bare.filter(|value| format!("{value}") == text).unwrap_or_else(|| json!(text))
+}
+
+fn push(list: &mut Value, value: Value) {
+    match list {
+        Value::Array(all) => all.push(value),
+        _ => *list = json!([value]),
+    }
+}

@@ -1,0 +1,153 @@
+//! What earlier runs have made, in a compacted topic, which Apache Kafka can keep too.
+//!
+//! Each item of each owner has its own key, so runs at the same time cannot erase each other's notes on other items.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use super::model::Item;
+use super::overrides::Overrides;
+use crate::command::Failure;
+use vltava_client::admin::{TIMEOUT_MS, topics};
+use vltava_client::internal_topic::each_record;
+use vltava_client::offsets::{EARLIEST, LATEST, list_offset};
+use vltava_client::partition::{Target, no_leader};
+use vltava_client::{ClientError, Cluster, fetch, produce};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::json::encode;
+use vltava_protocol::types::TopicPartition;
+use vltava_protocol::wire::records::BatchBuilder;
+
+const BATCH_BYTES: usize = 256 << 10;
+const UNPACKED_MAX: usize = 64 << 20;
+
+/// Items. A topic has the settings that it was given.
+pub(super) type Notes = BTreeMap<Item, Overrides>;
+
+pub(super) struct Record {
+    place: TopicPartition,
+    owner: String,
+    exists: bool,
+    pub(super) own: Notes,
+    /// The items of other owners.
+    pub(super) others: BTreeSet<Item>,
+}
+
+impl Record {
+    pub(super) async fn read(
+        cluster: &mut Cluster,
+        topic: &str,
+        owner: &str,
+    ) -> Result<Self, Failure> {
+        let place = TopicPartition::new(topic, 0);
+        let stored = cluster
+            .retry(async |cluster| stored(cluster, &place).await)
+            .await
+            .map_err(|it| about(topic, it))?;
+        let (own, others, exists) = (Notes::new(), BTreeSet::new(), stored.is_some());
+        let mut record = Self { place, owner: owner.to_owned(), exists, own, others };
+        for (key, value) in stored.into_iter().flatten() {
+            let Some(((its, item), overrides)) = serde_json::from_slice::<(String, Item)>(&key)
+                .ok()
+                .zip(serde_json::from_slice(&value).ok())
+            else {
+                return Err(Failure::new(format!(
+                    "{topic} has records of another program, or of a later release"
+                )));
+            };
+            match its == owner {
+                true => drop(record.own.insert(item, overrides)),
+                false => drop(record.others.insert(item)),
+            }
+        }
+        Ok(record)
+    }
+
+    /// Makes `notes` the owner's whole record.
+    pub(super) async fn write(
+        &mut self,
+        cluster: &mut Cluster,
+        notes: &Notes,
+    ) -> Result<(), Failure> {
+        let changed = notes.keys().filter(|item| self.own.get(item) != notes.get(item));
+        let changed =
+            Vec::from_iter(changed.chain(self.own.keys().filter(|item| !notes.contains_key(item))));
+        let (place, mut left) = (&self.place, changed.into_iter().peekable());
+        if left.peek().is_some() && !std::mem::replace(&mut self.exists, true) {
+            let replicas = cluster.node_ids().await?.len().min(3) as i16;
+            let new =
+                topics::new(&place.topic, 1, replicas, [("cleanup.policy", "compact".to_owned())]);
+            match cluster.call(&topics::create_request(vec![new], TIMEOUT_MS)).await {
+                Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => {
+                    return Err(about(&place.topic, error));
+                }
+                _ => {}
+            }
+        }
+        while left.peek().is_some() {
+            let (mut batch, now) = (BatchBuilder::new(), Clock::System.now());
+            while let Some(item) = left.next_if(|_| batch.size_so_far() < BATCH_BYTES) {
+                let (key, value) = (encode(&(&self.owner, item)), notes.get(item).map(encode));
+                batch.append(now, Some(key.as_bytes()), value.as_deref().map(str::as_bytes));
+            }
+            let batch = batch.build();
+            let sending = cluster.retry(async |cluster| {
+                topics::find(cluster, &place.topic).await.map_err(|_| no_leader())?;
+                let leader = cluster.connect_to_leader(&place.topic, 0).await?;
+                produce::send(&*leader, Target::from(place), batch.clone(), TIMEOUT_MS).await
+            });
+            sending.await.map_err(|error| about(&place.topic, error))?;
+        }
+        self.own.clone_from(notes);
+        Ok(())
+    }
+}
+
+fn about(topic: &str, error: ClientError) -> Failure {
+    let failure = Failure::from(error);
+    Failure {
+        why: format!("the topic {topic}, which notes what is applied: {}", failure.why),
+        ..failure
+    }
+}
+
+/// The last value of each key; none if the topic does not exist.
+async fn stored(
+    cluster: &mut Cluster,
+    place: &TopicPartition,
+) -> Result<Option<BTreeMap<Vec<u8>, Vec<u8>>>, ClientError> {
+    match topics::find(cluster, &place.topic).await {
+        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => return Ok(None),
+        found => found?,
+    };
+    let (mut next, end) = (
+        list_offset(cluster, place, EARLIEST, 0).await?,
+        list_offset(cluster, place, LATEST, 0).await?,
+    );
+    let (leader, mut all) = (cluster.connect_to_leader(&place.topic, 0).await?, BTreeMap::new());
+    while next < end {
+        let request = fetch::request([Target::from(place).read_from(next, 4 << 20)]);
+        let (data, before) =
+            (fetch::send(&*leader, &request).await?.pop().ok_or_else(no_leader)?, next);
+        ClientError::check(data.error_code, None)?;
+        let read = each_record::<()>(
+            &data.records.unwrap_or_default(),
+            &mut next,
+            UNPACKED_MAX,
+            |record| {
+                let key = record.key.unwrap_or_default();
+                match record.value {
+                    Some(value) => all.insert(key.to_vec(), value.to_vec()),
+                    None => all.remove(key),
+                };
+                ControlFlow::Continue(())
+            },
+        );
+        read.map_err(|error| ClientError::Protocol(error.to_string()))?;
+        if next == before {
+            return Err(no_leader());
+        }
+    }
+    Ok(Some(all))
+}

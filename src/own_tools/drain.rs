@@ -1,0 +1,226 @@
+//! `vltava drain`: prepares a broker to be stopped, or gives it back its leaderships and replicas.
+
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+
+use super::brokers::leading::{self, Handover};
+use super::brokers::report::Cost;
+use super::brokers::{look, moving, stopping};
+use super::command::{self, FAILED, Failure, counted};
+use super::rebalance::NO_TAKER;
+use super::units;
+use vltava_client::Cluster;
+use vltava_operations::health::Seen;
+use vltava_planner::layout::Layout;
+use vltava_planner::{Goal, Plan};
+use vltava_protocol::types::NodeId;
+use vltava_tools::argparse::Parsed;
+use vltava_tools::help::commands::replicas::DRAIN as TOOL;
+use vltava_tools::{complain, say};
+
+/// The longest wait until all brokers know the new leaders.
+const SPREAD_MAX: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(200);
+/// The most lines printed about what stopping the broker would break. `--json` has all.
+const LISTED_MAX: usize = 20;
+
+/// Runs the command and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    command::run(&TOOL, args, drain)
+}
+
+async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
+    let [id] = parsed.arguments.as_slice() else {
+        return Err(Failure::misread("name one broker by its id"));
+    };
+    let id = command::id(id)?;
+    let rate = command::number(parsed, "throttle")?;
+    let layout = look::layout_with_sizes(cluster, &[id].into()).await?;
+    if !layout.brokers.contains_key(&id) {
+        return Err(Failure::new(format!("broker {id} is not registered")));
+    }
+    let (undo, with_replicas) = (parsed.has("undo"), parsed.has("replicas"));
+    if undo && !layout.serves(id) {
+        return Err(Failure::new(format!("broker {id} does not serve: start it first")));
+    }
+    moving::check_idle(cluster).await?;
+    // A move may have ended since the layout was first read.
+    let layout = look::layout_with_sizes(cluster, &[id].into()).await?;
+    if parsed.has("dry-run") {
+        let seen = look::before_stop(cluster).await?;
+        let text = preview(&layout, id, parsed);
+        let (after, stuck) = imagine(layout, id, parsed);
+        return Ok(conclude(&seen, after, id, parsed, stuck, Some(text)));
+    }
+    if !moving::cordon(cluster, id, !undo).await? && !undo {
+        complain(&format!(
+            "broker {id} could not be cordoned: new topics may still be placed on it\n"
+        ));
+    }
+    if !undo {
+        moving::hand_over(cluster, &layout, &leading::take_from(&layout, id)).await?;
+    }
+    let mut stuck = 0;
+    if with_replicas {
+        let layout = look::layout_with_sizes(cluster, &[id].into()).await?;
+        let plan = replicas(&layout, id, parsed);
+        stuck = plan.stuck.len();
+        moving::carry_out(cluster, &layout, &plan.targets, rate).await?;
+    }
+    if undo {
+        let layout = look::layout(cluster).await?;
+        moving::hand_over(cluster, &layout, &leading::give_to(&layout, id)).await?;
+    }
+    settle(cluster, id, undo).await?;
+    let seen = look::before_stop(cluster).await?;
+    Ok(conclude(&seen, look::layout_of(&seen), id, parsed, stuck, None))
+}
+
+/// The layout after the steps of a real drain, and the number of replicas that could not leave.
+fn imagine(mut layout: Layout, id: NodeId, parsed: &Parsed) -> (Layout, usize) {
+    let mut stuck = 0;
+    if parsed.has("undo") {
+        layout.cordoned.remove(&id);
+    } else {
+        let handover = leading::take_from(&layout, id);
+        apply(&mut layout, handover);
+    }
+    if parsed.has("replicas") {
+        let plan = replicas(&layout, id, parsed);
+        stuck = plan.stuck.len();
+        apply(&mut layout, Handover { targets: plan.targets, ..Handover::default() });
+    }
+    if parsed.has("undo") {
+        let handover = leading::give_to(&layout, id);
+        apply(&mut layout, handover);
+    }
+    (layout, stuck)
+}
+
+fn apply(layout: &mut Layout, mut handover: Handover) {
+    for (place, partition) in &mut layout.partitions {
+        if let Some(replicas) = handover.targets.remove(place) {
+            let is_in_sync =
+                |id: &NodeId| partition.in_sync.contains(id) || !partition.replicas.contains(id);
+            partition.in_sync = replicas.iter().copied().filter(is_in_sync).collect();
+            partition.replicas = replicas;
+        }
+        let has_left = partition.leader.is_some_and(|id| !partition.replicas.contains(&id));
+        if has_left || handover.elections.contains(place) {
+            partition.leader = partition.replicas.first().copied();
+        }
+    }
+}
+
+/// The plan that moves replicas away from a broker, or back to it.
+fn replicas(layout: &Layout, id: NodeId, parsed: &Parsed) -> Plan {
+    let (only, ignores_racks) = ([id].into(), parsed.has("ignore-racks"));
+    let goal = match parsed.has("undo") {
+        true => Goal { onto: only, ..Goal::default() },
+        false => Goal { off: only, ignores_racks, ..Goal::default() },
+    };
+    vltava_planner::plan(layout, &goal)
+}
+
+fn preview(layout: &Layout, id: NodeId, parsed: &Parsed) -> String {
+    let undo = parsed.has("undo");
+    let handover: Handover = match undo {
+        true => leading::give_to(layout, id),
+        false => leading::take_from(layout, id),
+    };
+    let count = counted(handover.elections.len(), "partition");
+    let leads = if undo { "would be led by" } else { "would get another leader than" };
+    let mut text = format!("{count} {leads} broker {id}");
+    if parsed.has("replicas") {
+        let cost = Cost::of(layout, &replicas(layout, id, parsed).targets);
+        let (count, size) = (counted(cost.replicas, "replica"), units::size(cost.bytes));
+        text.push_str(&format!(", and {count} would move ({size})"));
+    }
+    text
+}
+
+/// Waits until all brokers know the new leaders.
+async fn settle(cluster: &mut Cluster, id: NodeId, undo: bool) -> Result<(), Failure> {
+    let began = Instant::now();
+    loop {
+        let layout = look::layout(cluster).await?;
+        let handover = match undo {
+            true => leading::give_to(&layout, id),
+            false => leading::take_from(&layout, id),
+        };
+        if handover.elections.is_empty() || began.elapsed() >= SPREAD_MAX {
+            return Ok(());
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Prints the result, with the number of replicas that cannot leave. A dry run has a `preview`. Returns the exit code.
+fn conclude(
+    seen: &Seen,
+    mut layout: Layout,
+    id: NodeId,
+    parsed: &Parsed,
+    stuck: usize,
+    preview: Option<String>,
+) -> i32 {
+    let undo = parsed.has("undo");
+    stopping::discount_failing(seen, &mut layout);
+    let (leads, replicas) = (layout.led(id), layout.hosted(id).count());
+    let mut harm = stopping::harm(seen, &layout, id);
+    // A broker that is emptied for good need not return.
+    let is_leaving = parsed.has("replicas") && !layout.voters.contains_key(&id);
+    harm.retain(|one| !(is_leaving && matches!(one, stopping::Harm::NoReturn(..))));
+    let is_safe = harm.is_empty() && leads == 0 && !seen.lacks_controller();
+    // The broker may have got new replicas meanwhile: topics get created, and not every broker can be cordoned.
+    let is_emptied = !parsed.has("replicas") || replicas == 0;
+    let code = if undo || is_safe && is_emptied { 0 } else { FAILED };
+    if parsed.has("json") {
+        let harm: Vec<_> = harm.iter().map(ToString::to_string).collect();
+        let mut result = json!({"broker": id, "leads": leads, "replicas": replicas, "safe": is_safe, "stuck": stuck, "harm": harm});
+        if let Some(text) = preview {
+            result["preview"] = text.into();
+        }
+        say(&format!("{result}\n"));
+        return code;
+    }
+    let (led, held) = (counted(leads, "partition"), counted(replicas, "replica"));
+    say(&match &preview {
+        Some(text) => format!("{text}\nthen it would lead {led} and have {held}\n"),
+        None => format!("broker {id} leads {led} and has {held}\n"),
+    });
+    let (safe, not_safe) = match preview {
+        Some(_) => ("it would be safe to stop it\n", "it would not be safe to stop it:\n"),
+        None => {
+            ("it is safe to stop it; --undo gives its share back\n", "it is not safe to stop it:\n")
+        }
+    };
+    if undo {
+        return code;
+    }
+    if stuck > 0 {
+        let count = counted(stuck, "replica");
+        say(&format!("{count} cannot leave: {NO_TAKER}, or the partition has no leader\n"));
+    }
+    if !is_emptied && stuck == 0 {
+        say("it is not empty yet: run this command again\n");
+    }
+    if is_safe {
+        say(safe);
+        return code;
+    }
+    say(not_safe);
+    for one in harm.iter().take(LISTED_MAX) {
+        say(&format!("  {one}\n"));
+    }
+    if harm.len() > LISTED_MAX {
+        say(&format!("  and {} more: --json has all\n", harm.len() - LISTED_MAX));
+    }
+    if seen.lacks_controller() {
+        say("  no controller is active\n");
+    } else if harm.is_empty() {
+        say("  it still leads partitions: run this command again\n");
+    }
+    FAILED
+}

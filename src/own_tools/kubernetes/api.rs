@@ -1,0 +1,178 @@
+//! Reads and changes the objects of Kubernetes in the pod's own namespace.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::{ensure, until};
+use crate::command::Failure;
+use vltava_network::kubernetes::Api;
+use vltava_protocol::collect::CollectMap;
+
+/// A kind of object: the path of its API group, and its plural name.
+pub(super) type Kind = (&'static str, &'static str);
+
+pub(super) const BUDGETS: Kind = ("/apis/policy/v1", "poddisruptionbudgets");
+pub(super) const CLAIMS: Kind = ("/api/v1", "persistentvolumeclaims");
+pub(super) const CONFIG_MAPS: Kind = ("/api/v1", "configmaps");
+pub(super) const JOBS: Kind = ("/apis/batch/v1", "jobs");
+pub(super) const NODES: Kind = ("/api/v1", "nodes");
+pub(super) const PODS: Kind = ("/api/v1", "pods");
+pub(super) const SECRETS: Kind = ("/api/v1", "secrets");
+pub(super) const SERVICES: Kind = ("/api/v1", "services");
+pub(super) const SETS: Kind = ("/apis/apps/v1", "statefulsets");
+
+const FORBIDDEN: u16 = 403;
+const NOT_FOUND: u16 = 404;
+const CONFLICT: u16 = 409;
+/// How long a request is retried while the API server is away.
+const AWAY_MAX: Duration = Duration::from_secs(120);
+
+pub(super) struct Kubernetes {
+    api: Api,
+    pub(super) namespace: String,
+}
+
+impl Kubernetes {
+    pub(super) fn of_pod() -> Result<Self, Failure> {
+        let variables = std::env::vars_os()
+            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        let api = Api::of_pod(&variables.collect_map()).map_err(Failure::new)?;
+        let unknown = || Failure::new("this command runs in a pod, with a service account");
+        Ok(Self { namespace: api.namespace().ok_or_else(unknown)?.to_owned(), api })
+    }
+
+    /// The object of this name, if it exists.
+    pub(super) async fn get(&self, kind: Kind, name: &str) -> Result<Option<Value>, Failure> {
+        self.call("GET", kind, &format!("/{name}"), None, &[NOT_FOUND]).await
+    }
+
+    /// The object of this name, or null. None if the Job has no right to it, as under an earlier chart.
+    pub(super) async fn get_if_allowed(
+        &self,
+        kind: Kind,
+        name: &str,
+    ) -> Result<Option<Value>, Failure> {
+        Ok(
+            match self.send("GET", kind, &format!("/{name}"), None, &[FORBIDDEN, NOT_FOUND]).await?
+            {
+                (FORBIDDEN, _) => None,
+                (NOT_FOUND, _) => Some(Value::Null),
+                (_, found) => Some(found),
+            },
+        )
+    }
+
+    /// The objects with the labels of `selector`.
+    pub(super) async fn list(&self, kind: Kind, selector: &str) -> Result<Vec<Value>, Failure> {
+        let query = format!("?labelSelector={}", selector.replace('=', "%3D"));
+        let list = self.call("GET", kind, &query, None, &[]).await?.unwrap_or_default();
+        let items = list["items"].as_array().cloned();
+        items.ok_or_else(|| Failure::new(format!("the list of {} has no items", kind.1)))
+    }
+
+    /// Creates an object. One that exists stays as it is.
+    pub(super) async fn create(&self, kind: Kind, object: &Value) -> Result<(), Failure> {
+        self.call("POST", kind, "", Some(object), &[CONFLICT]).await.map(drop)
+    }
+
+    /// Merges `change` into an object.
+    pub(super) async fn patch(
+        &self,
+        kind: Kind,
+        name: &str,
+        change: &Value,
+    ) -> Result<(), Failure> {
+        self.call("PATCH", kind, &format!("/{name}"), Some(change), &[]).await.map(drop)
+    }
+
+    /// Deletes an object, unless it is gone or the preconditions in `options` do not hold any more.
+    pub(super) async fn delete(
+        &self,
+        kind: Kind,
+        name: &str,
+        options: &Value,
+    ) -> Result<(), Failure> {
+        let rest = format!("/{name}");
+        self.call("DELETE", kind, &rest, Some(options), &[NOT_FOUND, CONFLICT]).await.map(drop)
+    }
+
+    /// As `delete`. Returns false if the Job has no right to the object.
+    pub(super) async fn delete_if_allowed(
+        &self,
+        kind: Kind,
+        object: &Value,
+    ) -> Result<bool, Failure> {
+        let (rest, harmless) = (format!("/{}", name(object)), [NOT_FOUND, CONFLICT, FORBIDDEN]);
+        Ok(self.send("DELETE", kind, &rest, Some(&only(object)), &harmless).await?.0 != FORBIDDEN)
+    }
+
+    /// As `delete`, for a pod, but only if its disruption budget allows that.
+    pub(super) async fn evict(&self, pod: &str, options: &Value) -> Result<(), Failure> {
+        let eviction = json!({
+            "apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}, "deleteOptions": options,
+        });
+        let rest = format!("/{pod}/eviction");
+        self.call("POST", PODS, &rest, Some(&eviction), &[NOT_FOUND, CONFLICT]).await.map(drop)
+    }
+
+    /// The answer to a request; none if it has one of the `harmless` statuses.
+    async fn call(
+        &self,
+        method: &'static str,
+        kind: Kind,
+        rest: &str,
+        body: Option<&Value>,
+        harmless: &[u16],
+    ) -> Result<Option<Value>, Failure> {
+        let (status, answer) = self.send(method, kind, rest, body, harmless).await?;
+        Ok(Some(answer).filter(|_| !harmless.contains(&status)))
+    }
+
+    async fn send(
+        &self,
+        method: &'static str,
+        kind: Kind,
+        rest: &str,
+        body: Option<&Value>,
+        harmless: &[u16],
+    ) -> Result<(u16, Value), Failure> {
+        let path = match kind {
+            NODES => format!("{}/{}{rest}", kind.0, kind.1),
+            (group, plural) => format!("{group}/namespaces/{}/{plural}{rest}", self.namespace),
+        };
+        let refusal = |status: u16, answer: &Value| {
+            format!("{method} {path}: {status} {}", text(&answer["message"]))
+        };
+        let (status, answer) = until(AWAY_MAX, async || {
+            let (status, answer) =
+                self.api.send(method, &path, body).await.map_err(Failure::new)?;
+            ensure(status < 500 && status != 429, || refusal(status, &answer))?;
+            Ok((status, answer))
+        })
+        .await?;
+        ensure((200..300).contains(&status) || harmless.contains(&status), || {
+            refusal(status, &answer)
+        })?;
+        Ok((status, answer))
+    }
+}
+
+/// The options that delete this object, and no later one of its name.
+pub(super) fn only(object: &Value) -> Value {
+    json!({"preconditions": {"uid": object["metadata"]["uid"]}})
+}
+
+/// The text of a field; empty if it is missing.
+pub(super) fn text(field: &Value) -> &str {
+    field.as_str().unwrap_or_default()
+}
+
+pub(super) fn name(object: &Value) -> &str {
+    text(&object["metadata"]["name"])
+}
+
+/// The elements of a list; none if it is missing.
+pub(super) fn items(field: &Value) -> impl Iterator<Item = &Value> {
+    field.as_array().into_iter().flatten()
+}

@@ -1,0 +1,139 @@
+//! Enlarges disks, and refuses a plan that does not fit those that exist.
+//!
+//! The claim template of a StatefulSet cannot change, so the claims are patched one by one, and the StatefulSet is
+//! deleted without its pods. The upgrade then creates it again.
+
+use serde_json::{Value, json};
+
+use super::api::{CLAIMS, SETS, name, text};
+use super::plan::{self, Member, Plan};
+use super::record::Record;
+use super::survey::Found;
+use super::{Job, ensure, until};
+use crate::command::{Failure, list};
+use vltava_tools::say;
+
+/// Fails if the plan changes a storage class, gives a volume to another node, or leaves one of a stopped node behind.
+pub(super) fn check(plan: &Plan, found: &Found, record: &Record) -> Result<(), Failure> {
+    for pool in &plan.pools {
+        let Some(set) = found.sets.iter().find(|set| name(set) == pool.name) else { continue };
+        let class = text(&template(set)["spec"]["storageClassName"]);
+        ensure(pool.class.as_ref().is_none_or(|planned| planned == class), || {
+            format!(
+                "the storage.className of {} cannot change: add a new pool, and then set the replicas of the old one \
+                 to 0. {}",
+                pool.name,
+                plan.how_to_begin_again()
+            )
+        })?;
+    }
+    let members = plan.members();
+    let node = |member: &Member| (member.id, member.identity.broker, member.identity.controller);
+    for (pod, new) in
+        members.iter().filter(|(pod, _)| !found.members.contains_key(*pod) && found.has_volume(pod))
+    {
+        let Some(old) = record.volumes.get(pod) else { continue };
+        ensure(
+            node(old) == node(new) || old.id == new.id && record.departed.contains(pod),
+            || {
+                format!(
+                    "the claim data-{pod} belongs to node {}: its pool must keep its roles and its firstId",
+                    old.id
+                )
+            },
+        )?;
+    }
+    let is_left = |claim: &&Value| {
+        let pod = name(claim).strip_prefix("data-").unwrap_or_default();
+        let is_needed = match record.volumes.is_empty() {
+            true => plan.has_labelled(claim) && plan.owns(pod, claim),
+            false => record.volumes.contains_key(pod) && !record.departed.contains(pod),
+        };
+        found.members.is_empty() && is_needed && !members.contains_key(pod) && found.has_volume(pod)
+    };
+    let left: Vec<_> = found.claims.iter().filter(is_left).map(name).collect();
+    ensure(left.is_empty(), || {
+        format!(
+            "no pod would use the claims {}, and nothing can move off stopped nodes: start with the former pools, and \
+             shrink them afterwards. Delete the claims only if their nodes have left the cluster, or it has never run",
+            list(&left)
+        )
+    })
+}
+
+/// Asks for the planned size for each claim that is smaller. No claim gets smaller. In a `trial` Kubernetes only says
+/// whether it would accept that.
+pub(super) async fn enlarge_claims(job: &Job, found: &Found, trial: bool) -> Result<(), Failure> {
+    for pool in &job.plan.pools {
+        let change = json!({"spec": {"resources": {"requests": {"storage": pool.size}}}});
+        for claim in pool.members().filter_map(|(pod, _)| found.claim(&pod)) {
+            if bytes(size(claim))? >= bytes(&pool.size)? {
+                continue;
+            }
+            if trial {
+                job.kubernetes
+                    .patch(CLAIMS, &format!("{}?dryRun=All", name(claim)), &change)
+                    .await?;
+            } else {
+                job.kubernetes.patch(CLAIMS, name(claim), &change).await?;
+                say(&format!(
+                    "claim {} grows from {} to {}\n",
+                    name(claim),
+                    size(claim),
+                    pool.size
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Deletes the StatefulSets whose claim template has another size than planned, or that would make a `stuck` pod again
+/// as it was. Their pods keep running.
+pub(super) async fn release_sets(
+    job: &Job,
+    sets: &[Value],
+    stuck: &[Value],
+) -> Result<(), Failure> {
+    for pool in &job.plan.pools {
+        let Some(set) = sets.iter().find(|set| name(set) == pool.name) else { continue };
+        let has_stuck = stuck.iter().any(|pod| plan::set_of(name(pod)) == pool.name);
+        if !has_stuck && bytes(size(template(set)))? == bytes(&pool.size)? {
+            continue;
+        }
+        job.kubernetes.delete(SETS, &pool.name, &json!({"propagationPolicy": "Orphan"})).await?;
+        until(job.timeout(), async || {
+            let is_gone = job.kubernetes.get(SETS, &pool.name).await?.is_none();
+            ensure(is_gone, || format!("StatefulSet {} still exists", pool.name))
+        })
+        .await?;
+        say(&format!("StatefulSet {} is replaced, and its pods keep running\n", pool.name));
+    }
+    Ok(())
+}
+
+fn template(set: &Value) -> &Value {
+    &set["spec"]["volumeClaimTemplates"][0]
+}
+
+fn size(claim: &Value) -> &str {
+    text(&claim["spec"]["resources"]["requests"]["storage"])
+}
+
+/// The bytes of a quantity such as `10Gi`. Kubernetes rewrites quantities, so their texts cannot be compared.
+pub(crate) fn bytes(quantity: &str) -> Result<u128, Failure> {
+    let digits = quantity.trim_end_matches(char::is_alphabetic);
+    let unit = &quantity[digits.len()..];
+    let factor = |base: u128, units: [&str; 6]| {
+        units.into_iter().zip(0..).find(|(one, _)| *one == unit).map(|(_, power)| base.pow(power))
+    };
+    let binary = factor(1024, ["", "Ki", "Mi", "Gi", "Ti", "Pi"]);
+    let decimal = factor(1000, ["", "k", "M", "G", "T", "P"]);
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let exact = || {
+        let scaled = format!("{whole}{fraction}").parse::<u128>().ok()?;
+        let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+        Some(scaled.checked_mul(binary.or(decimal)?)?.div_ceil(divisor))
+    };
+    exact().ok_or_else(|| Failure::new(format!("'{quantity}' is not a size such as 10Gi")))
+}

@@ -1,0 +1,148 @@
+//! Replaces outdated pods where their StatefulSets do not (`OnDelete`). Unlike a rolling update, it stops a node only
+//! while the whole cluster is healthy, and by an eviction, which keeps to the disruption budgets.
+
+use serde_json::Value;
+
+use super::api::{PODS, SERVICES, name, only, text};
+use super::plan::{Members, set_of};
+use super::{Job, ensure, pods, until};
+use crate::command::{Failure, list};
+use crate::rolling::order::{self, Member};
+use crate::rolling::waiting::Watcher;
+use vltava_client::Cluster;
+use vltava_tools::say;
+
+/// Replaces the outdated pods that do not run. The cluster may need them to become healthy.
+pub(super) async fn replace_stuck(job: &Job) -> Result<(), Failure> {
+    let (members, mut stuck) = (job.plan.members(), outdated(job).await?);
+    stuck.retain(|pod| members.contains_key(name(pod)) && !pods::runs(pod));
+    delete(job, &stuck).await
+}
+
+/// Deletes pods that do not work, and gives them some time to go: Helm's `--wait` gives up if it sees one.
+pub(super) async fn delete(job: &Job, stuck: &[Value]) -> Result<(), Failure> {
+    for pod in stuck {
+        say(&format!("{} does not work, and is replaced\n", name(pod)));
+        job.kubernetes.delete(PODS, name(pod), &only(pod)).await?;
+    }
+    job.hope(async || {
+        job.pods().await?.iter().try_for_each(|pod| {
+            ensure(stuck.iter().all(|old| only(old) != only(pod)), || {
+                format!("{} still exists", name(pod))
+            })
+        })
+    })
+    .await;
+    Ok(())
+}
+
+/// Waits until all pods have the planned settings. Each has the Job's whole time.
+pub(super) async fn await_replaced(job: &Job) -> Result<(), Failure> {
+    let mut left = outdated(job).await?.len();
+    while left > 0 {
+        left = until(job.timeout(), async || {
+            let pods = outdated(job).await?;
+            ensure(pods.len() < left, || {
+                format!("not replaced yet: {}", list(pods.iter().map(name)))
+            })?;
+            Ok(pods.len())
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+/// Gives an earlier upgrade some time to start or restart these nodes. A controller that starts takes its vote again.
+pub(super) async fn await_steady(job: &Job, members: &Members) {
+    job.hope(async || {
+        let (sets, pods) = (job.sets().await?, job.pods().await?);
+        for (member, _) in members.iter().filter(|(_, member)| member.identity.controller) {
+            let set = sets.iter().find(|set| name(set) == set_of(member));
+            let is_steady =
+                pods.iter().find(|pod| name(pod) == member).map_or(set.is_none(), |pod| {
+                    let rolls = set.is_some_and(|set| {
+                        set["spec"]["updateStrategy"]["type"] != "OnDelete" && !is_of(set, pod)
+                    });
+                    let has_crashed =
+                        pod["status"]["containerStatuses"][0]["restartCount"].as_u64() > Some(0);
+                    let starts =
+                        pod["spec"]["nodeName"].is_string() && !pods::is_ready(pod) && !has_crashed;
+                    !rolls && !starts && pod["metadata"]["deletionTimestamp"].is_null()
+                });
+            ensure(is_steady, || format!("{member} is about to start"))?;
+        }
+        Ok(())
+    })
+    .await;
+}
+
+/// Replaces all pods that are due, in the order of `vltava roll`.
+pub(super) async fn replace_all(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
+    let members = job.plan.members();
+    let mut watcher = Watcher { cluster, controllers: None, time_limit: job.timeout() };
+    loop {
+        let mut pods = due(job).await?;
+        pods.retain(|pod| members.contains_key(name(pod)));
+        let nodes = pods.iter().filter_map(|pod| members.get(name(pod))).map(|node| Member {
+            id: node.id,
+            host: String::new(),
+            controller: None,
+            votes: node.identity.controller,
+        });
+        let nodes: Vec<_> = nodes.collect();
+        if nodes.is_empty() {
+            return Ok(());
+        }
+        let active = watcher.await_healthy().await.map_err(Failure::new)?.active();
+        let Some(next) = order::next(&nodes, active) else { return Ok(()) };
+        let pod = &pods[next];
+        say(&format!("{} restarts\n", name(pod)));
+        job.kubernetes.evict(name(pod), &only(pod)).await?;
+        until(job.timeout(), async || {
+            let new = job.kubernetes.get(PODS, name(pod)).await?.unwrap_or_default();
+            let is_new = new["metadata"]["uid"] != pod["metadata"]["uid"];
+            ensure(is_new && pods::is_ready(&new), || format!("{} is not back", name(pod)))
+        })
+        .await?;
+    }
+}
+
+/// The pods that only the Job replaces. Those that are older than their Service advertise the address of a former one.
+async fn due(job: &Job) -> Result<Vec<Value>, Failure> {
+    let outdated = outdated(job).await?;
+    let mut due = if job.plan.evicts { outdated.clone() } else { Vec::new() };
+    if job.plan.reads_services {
+        let made = |object: &Value| text(&object["metadata"]["creationTimestamp"]).to_owned();
+        for pod in job
+            .pods()
+            .await?
+            .into_iter()
+            .filter(|pod| outdated.iter().all(|it| name(it) != name(pod)))
+        {
+            let service = job.kubernetes.get(SERVICES, &format!("{}-external", name(&pod))).await?;
+            due.extend(service.is_some_and(|service| made(&service) > made(&pod)).then_some(pod));
+        }
+    }
+    Ok(due)
+}
+
+/// Whether a pod was made from the present template of a StatefulSet.
+fn is_of(set: &Value, pod: &Value) -> bool {
+    set["status"]["updateRevision"] == pod["metadata"]["labels"]["controller-revision-hash"]
+}
+
+/// The pods that were made from an earlier template than that of their StatefulSet.
+async fn outdated(job: &Job) -> Result<Vec<Value>, Failure> {
+    let sets = until(job.timeout(), async || {
+        let sets = job.sets().await?;
+        for set in &sets {
+            let is_seen = set["status"]["observedGeneration"] == set["metadata"]["generation"];
+            ensure(is_seen, || format!("StatefulSet {} has no current status", name(set)))?;
+        }
+        Ok(sets)
+    })
+    .await?;
+    let mut pods = job.pods().await?;
+    pods.retain(|pod| !sets.iter().any(|set| is_of(set, pod)));
+    Ok(pods)
+}

@@ -1,0 +1,286 @@
+//! `vltava kubernetes`: the work that the templates of the Helm chart in `config/helm` cannot do.
+//!
+//! `node` starts the node of a pod. The Jobs before and after an upgrade read a `plan`, and the `record` of earlier
+//! Jobs. Read `prepare` and `finish` below first: each other file checks one thing, or brings it in line with the plan.
+//!
+//! * A Job may end at any moment, and the next one may have other values. So a change is recorded before it is made.
+//! * The first Job makes all of its checks before its first change. Neither fails for a thing that cannot shrink.
+//! * No step deletes a topic or a volume, or touches another cluster of the same release.
+
+mod api;
+mod configs;
+pub(super) mod disks;
+mod evicting;
+mod factors;
+mod moves;
+mod node;
+mod objects;
+
+mod passwords;
+mod plan;
+mod pods;
+mod record;
+mod scaling;
+mod survey;
+#[cfg(test)]
+mod tests;
+mod topics;
+mod users;
+
+use std::cell::{Cell, RefCell};
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use super::command::{self, Failure};
+use api::Kubernetes;
+use plan::Plan;
+use record::Record;
+use survey::{Found, State};
+use vltava_client::Cluster;
+use vltava_client::admin::quorum;
+use vltava_tools::argparse::Parsed;
+use vltava_tools::help::commands::nodes::KUBERNETES as TOOL;
+use vltava_tools::{complain, tool};
+
+/// The pause between two attempts.
+const PAUSE: Duration = Duration::from_millis(500);
+/// How long a request to the cluster is retried.
+const REQUEST_MAX: Duration = Duration::from_secs(30);
+/// The longest wait for something that may never happen.
+const PATIENCE_MAX: Duration = Duration::from_secs(60);
+
+/// Runs the command and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    command::execute(&TOOL, args, async |parsed| {
+        let step = async {
+            match parsed.arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+                ["node"] => node::start(parsed).await,
+                ["prepare"] => Box::pin(prepare(&Job::new(parsed)?)).await,
+                ["finish"] => Box::pin(finish(&Job::new(parsed)?)).await,
+                _ => Err(Failure::misread("name one step: node, prepare or finish")),
+            }
+        };
+        // The first process of a container ignores the signals that it does not handle.
+        tokio::select! {
+            outcome = Box::pin(step) => outcome.map(|()| 0),
+            code = tool::interrupted() => Ok(code),
+        }
+    })
+}
+
+/// Everything that the steps of a Job work with.
+struct Job {
+    plan: Plan,
+    kubernetes: Kubernetes,
+    command_config: Option<String>,
+    record: RefCell<Record>,
+    /// Whether the Job may store the record.
+    is_recording: Cell<bool>,
+}
+
+impl Job {
+    fn new(parsed: &Parsed) -> Result<Self, Failure> {
+        let path = parsed.value("plan").ok_or_else(|| Failure::misread("--plan is missing"))?;
+        let unread = |why: String| Failure::new(format!("{path}: {why}"));
+        let bytes = std::fs::read(path).map_err(|error| unread(error.to_string()))?;
+        let plan = serde_json::from_slice(&bytes).map_err(|error| unread(error.to_string()))?;
+        let command_config = parsed.value("command-config").map(str::to_owned);
+        let kubernetes = Kubernetes::of_pod()?;
+        let plan = Plan { namespace: kubernetes.namespace.clone(), ..plan };
+        Ok(Self {
+            plan,
+            kubernetes,
+            command_config,
+            record: RefCell::default(),
+            is_recording: Cell::default(),
+        })
+    }
+
+    async fn read_record(&self) -> Result<(), Failure> {
+        let stored = Record::read(&self.kubernetes, &self.plan).await?;
+        ensure(stored.is_some() || !self.plan.is_current(), || {
+            "the Job has lost its rights".to_owned()
+        })?;
+        self.is_recording.set(stored.is_some());
+        self.record.replace(stored.unwrap_or_default());
+        Ok(())
+    }
+
+    fn record(&self) -> Record {
+        self.record.borrow().clone()
+    }
+
+    /// Changes the record, and stores it.
+    async fn note(&self, change: impl FnOnce(&mut Record)) -> Result<(), Failure> {
+        let mut record = self.record();
+        change(&mut record);
+        if self.is_recording.get() && record != self.record() {
+            record.write(&self.kubernetes, &self.plan).await?;
+        }
+        self.record.replace(record);
+        Ok(())
+    }
+
+    /// The StatefulSets of this cluster.
+    async fn sets(&self) -> Result<Vec<Value>, Failure> {
+        let all = self.kubernetes.list(api::SETS, &self.plan.selector).await?.into_iter();
+        Ok(all.filter(|set| self.plan.owns(api::name(set), &set["spec"]["template"])).collect())
+    }
+
+    /// The pods of this cluster's nodes.
+    async fn pods(&self) -> Result<Vec<Value>, Failure> {
+        let all = self.kubernetes.list(api::PODS, &self.plan.selector).await?.into_iter();
+        Ok(all.filter(|pod| self.plan.owns(api::name(pod), pod)).collect())
+    }
+
+    fn properties(&self) -> Result<Vec<(String, String)>, Failure> {
+        Ok(self.command_config.as_deref().map(tool::properties_of).transpose()?.unwrap_or_default())
+    }
+
+    /// A client of the nodes at `servers`. It is made late: before an installation its files do not exist.
+    fn client(&self, servers: &str) -> Result<Cluster, Failure> {
+        Ok(tool::cluster(servers, &self.properties()?, "helm")?.within(REQUEST_MAX))
+    }
+
+    fn controllers(&self) -> Result<Cluster, Failure> {
+        Ok(self.client(&self.plan.controllers)?.of_controllers())
+    }
+
+    /// The longest wait for one thing.
+    fn timeout(&self) -> Duration {
+        Duration::from_secs(self.plan.timeout_seconds.into())
+    }
+
+    fn patience(&self) -> Duration {
+        self.timeout().min(PATIENCE_MAX)
+    }
+
+    /// Waits a while for something that the Job can do without.
+    async fn hope(&self, attempt: impl AsyncFnMut() -> Result<(), Failure>) {
+        drop(until(self.patience(), attempt).await);
+    }
+}
+
+/// The steps before an upgrade. They need the cluster only if nodes leave, so an upgrade can repair a broken one.
+async fn prepare(job: &Job) -> Result<(), Failure> {
+    let plan = &job.plan;
+    configs::check(plan).map_err(Failure::new)?;
+    job.read_record().await?;
+    let found = Found::read(job).await?;
+    let leaving = pods::leaving(plan, &found.members).map_err(Failure::new)?;
+    disks::check(plan, &found, &job.record())?;
+    passwords::check(job, &found.members).await?;
+    objects::check_services(job).await?;
+    let mut state = survey::state(job, &found, &leaving).await?;
+    let mut running =
+        matches!(state, State::Running(_)).then(|| job.client(&plan.brokers)).transpose()?;
+    topics::check(job, running.as_mut()).await?;
+    // Nodes that are in no cluster have nothing to hand over, but the others must be restarted without them.
+    let releases = !leaving.is_empty() && !matches!(state, State::Unformed);
+    ensure(releases || leaving.is_empty() || plan.is_current(), || {
+        format!(
+            "the nodes have not formed a cluster, so none can leave. {}",
+            plan.how_to_begin_again()
+        )
+    })?;
+    if releases {
+        scaling::check_release(job, &mut job.client(&plan.brokers)?, &leaving).await?;
+    }
+    disks::enlarge_claims(job, &found, true).await?;
+
+    objects::end_earlier_job(job).await?;
+    job.read_record().await?;
+    job.note(|record| {
+        let brokers = plan::brokers(&found.members).len();
+        if record.volumes.is_empty() && brokers > 0 {
+            record.min_in_sync.insert(configs::usual_min_in_sync(brokers));
+        } else if running.is_none() {
+            record.min_in_sync.extend(topics::planned_min_in_sync(job));
+        }
+        for (pod, member) in found.members.clone().into_iter().chain(plan.members()) {
+            record.departed.remove(&pod);
+            record.volumes.insert(pod, member);
+        }
+    })
+    .await?;
+    passwords::make(job).await?;
+    disks::enlarge_claims(job, &found, false).await?;
+    if releases {
+        scaling::release(job, &mut job.client(&plan.brokers)?, &leaving).await?;
+        state = survey::state(job, &found, &leaving).await?;
+    }
+    let mut stuck = job.pods().await?;
+    objects::label_pods(job, &stuck).await?;
+    stuck.retain(|pod| pods::is_stuck(plan, &found.members, &state, pod));
+    disks::release_sets(job, &found.sets, &stuck).await?;
+    evicting::delete(job, &stuck).await
+}
+
+/// The steps after an upgrade. A user or a topic that fails holds up nothing else.
+async fn finish(job: &Job) -> Result<(), Failure> {
+    job.read_record().await?;
+    let cluster = &mut job.client(&job.plan.brokers)?;
+    if job.plan.evicts {
+        evicting::replace_stuck(job).await?;
+    }
+    until(job.timeout(), async || Ok(quorum::describe(cluster).await?)).await?;
+    // These come first: a rollback of a retention or of an ACL cannot wait for pods and moves.
+    let mut users = users::apply(job, cluster).await;
+    let mut topics = topics::apply(job, cluster, false).await;
+    let nodes = Box::pin(async {
+        topics::apply_default(job, cluster, false).await?;
+        scaling::await_members(job, cluster).await?;
+        objects::remove_leftovers(job, cluster).await?;
+        scaling::unregister_departed(job, cluster).await?;
+        moves::take_over(job, cluster, &plan::Ids::new()).await?;
+        evicting::replace_all(job, cluster).await?;
+        scaling::note_new_brokers(job, cluster).await?;
+        if users.is_err() {
+            users = users::apply(job, cluster).await;
+        }
+        if topics.is_err() {
+            // A topic may need the new settings of the nodes, and takes its defaults from them.
+            evicting::await_replaced(job).await?;
+            topics = topics::apply(job, cluster, true).await;
+        }
+        all_of([
+            factors::apply(job, cluster).await,
+            scaling::fill_new_brokers(job, cluster).await,
+        ])?;
+        topics::apply_default(job, cluster, true).await
+    });
+    all_of([nodes.await, users, topics])
+}
+
+/// Repeats `attempt` until it succeeds, and prints each new reason why it does not. Returns the last one after `limit`.
+async fn until<T>(
+    limit: Duration,
+    mut attempt: impl AsyncFnMut() -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let (began, mut printed) = (Instant::now(), String::new());
+    loop {
+        match attempt().await {
+            Err(failure) if began.elapsed() < limit => {
+                if failure.why != printed {
+                    complain(&format!("waiting: {}\n", failure.why));
+                    printed = failure.why;
+                }
+                tokio::time::sleep(PAUSE).await;
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Fails with the reasons of all steps that have failed.
+fn all_of(outcomes: impl IntoIterator<Item = Result<(), Failure>>) -> Result<(), Failure> {
+    let reasons: Vec<_> =
+        outcomes.into_iter().filter_map(|outcome| Some(outcome.err()?.why)).collect();
+    ensure(reasons.is_empty(), || reasons.join("\n"))
+}
+
+/// Fails with `why` unless the condition holds.
+fn ensure(condition: bool, why: impl FnOnce() -> String) -> Result<(), Failure> {
+    if condition { Ok(()) } else { Err(Failure::new(why())) }
+}

@@ -1,0 +1,209 @@
+//! Moves replicas for a Job, and takes over the moves of one that was interrupted. Afterwards cordons and throttles are
+//! as they were before. Moves that others have begun are only waited for.
+
+use std::collections::BTreeSet;
+
+use super::plan::{Ids, Settings};
+use super::record::Throttles;
+use super::scaling::unless_unknown;
+use super::{Job, ensure, topics, until};
+use crate::brokers::{look, moving};
+use crate::command::{Failure, counted};
+use vltava_client::Cluster;
+use vltava_client::admin::partitions::Moving;
+use vltava_client::admin::{self, settings};
+use vltava_planner::layout::{Assignment, Layout};
+use vltava_protocol::collect::CollectMap;
+use vltava_protocol::types::NodeId;
+use vltava_tools::reassignments::{self, throttle};
+use vltava_tools::say;
+
+/// The settings of brokers and of topics that moves change.
+const RATES: [&str; 3] = [
+    "leader.replication.throttled.rate",
+    "follower.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
+const LISTS: [&str; 2] =
+    ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
+
+/// The layout, as soon as no partition moves.
+pub(super) async fn idle_layout(job: &Job, cluster: &mut Cluster) -> Result<Layout, Failure> {
+    until(job.timeout(), async || {
+        moving::check_idle(cluster).await?;
+        Ok(look::layout_with_sizes(cluster, &[].into()).await?)
+    })
+    .await
+}
+
+/// The layout that there will be when the present moves have ended.
+pub(super) async fn final_layout(cluster: &mut Cluster) -> Result<Layout, Failure> {
+    let target = |moving: Moving| {
+        moving.replicas.into_iter().filter(|id| !moving.removing.contains(id)).collect()
+    };
+    let targets = reassignments::ongoing(cluster)
+        .await?
+        .into_iter()
+        .map(|(place, moving)| (place, target(moving)));
+    Ok(moved(look::layout_with_sizes(cluster, &[].into()).await?, targets.collect_map()))
+}
+
+/// A layout after some moves.
+pub(super) fn moved(mut layout: Layout, targets: Assignment) -> Layout {
+    for (place, replicas) in targets {
+        if let Some(partition) = layout.partitions.get_mut(&place) {
+            partition.leader = partition.leader.and(replicas.first().copied());
+            (partition.in_sync, partition.replicas) = (replicas.clone(), replicas);
+        }
+    }
+    layout
+}
+
+/// Gives partitions other replicas, however long that takes.
+pub(super) async fn carry_out(
+    job: &Job,
+    cluster: &mut Cluster,
+    layout: &Layout,
+    targets: &Assignment,
+) -> Result<(), Failure> {
+    if targets.is_empty() {
+        return Ok(());
+    }
+    save_throttles(job, cluster).await?;
+    moving::carry_out(cluster, layout, targets, job.plan.throttle).await?;
+    restore_throttles(job, cluster).await
+}
+
+/// Ends the work of an earlier Job. Its moves go on with the present throttle, or are cancelled if they run against the
+/// plan. The brokers that it has cordoned, and that stay after all, take replicas again.
+pub(super) async fn take_over(
+    job: &Job,
+    cluster: &mut Cluster,
+    leaving: &Ids,
+) -> Result<(), Failure> {
+    let (record, staying) = (job.record(), job.plan.broker_ids());
+    let (emptied, spared) = (&record.cordoned | leaving, &record.cordoned & &staying);
+    let among = |ids: &[NodeId], all: &Ids| ids.iter().any(|id| all.contains(id));
+    let mut ongoing =
+        until(job.timeout(), async || Ok(reassignments::ongoing(cluster).await?)).await?;
+    let is_own = ongoing.iter().any(|(place, moving)| {
+        let fills =
+            among(&moving.adding, &record.filling) || record.raised.contains_key(&place.topic);
+        among(&moving.removing, &emptied) || fills && record.throttles.is_some()
+    });
+    if is_own {
+        job.note(|record| {
+            record.throttles = record.throttles.take().or(Some(Throttles::default()))
+        })
+        .await?;
+        if ongoing
+            .values()
+            .all(|moving| among(&moving.removing, &spared) || among(&moving.adding, leaving))
+        {
+            let (count, kept) = moving::cancel(cluster).await?;
+            say(&format!("cancelled the moves of {}\n", counted(count, "partition")));
+            ongoing.retain(|place, _| kept.contains(place));
+        }
+        let moves = throttle::moves(&ongoing, &Assignment::new(), &Assignment::new());
+        throttle::between_brokers(cluster, &moves, job.plan.throttle.unwrap_or(i64::MAX)).await?;
+        moving::follow(cluster).await?;
+    } else if ongoing.is_empty() && job.plan.throttle.is_some() {
+        // A Job of an earlier release has kept no record of its throttle.
+        save_throttles(job, cluster).await?;
+    }
+    uncordon(job, &spared).await?;
+    restore_throttles(job, cluster).await
+}
+
+/// Records the throttles that people have set for good.
+async fn save_throttles(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
+    if job.record().throttles.is_some() {
+        return Ok(());
+    }
+    let saved = until(job.timeout(), async || {
+        let mut saved = Throttles::default();
+        for some in admin::topics::names(cluster).await?.chunks(topics::REQUEST_MAX) {
+            saved.topics.extend(settings::of_topics(cluster, some, &LISTS).await?);
+        }
+        // A list of single replicas is left from a move that has ended.
+        saved.topics.values_mut().for_each(|lists| lists.retain(|_, list| list == "*"));
+        saved.topics.retain(|_, lists| !lists.is_empty());
+        let own =
+            job.plan.throttle.filter(|_| saved.topics.is_empty()).map(|rate| rate.to_string());
+        for id in cluster.node_ids().await? {
+            let mut rates = topics::of_broker(cluster, &id.to_string()).await?;
+            rates.retain(|key, rate| RATES.contains(&key.as_str()) && own.as_ref() != Some(&*rate));
+            saved.brokers.insert(id.to_string(), rates);
+        }
+        Ok(saved)
+    })
+    .await?;
+    job.note(|record| record.throttles = Some(saved)).await
+}
+
+async fn restore_throttles(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
+    let Some(saved) = job.record().throttles else { return Ok(()) };
+    let layout = idle_layout(job, cluster).await?;
+    until(job.timeout(), async || moving::clear_all_limits(cluster).await).await?;
+    for id in layout.brokers.keys() {
+        set_for_broker(job, *id, &RATES, saved.brokers.get(&id.to_string())).await?;
+    }
+    let existing: BTreeSet<_> = layout.partitions.keys().map(|place| &place.topic).collect();
+    for (topic, lists) in saved.topics.into_iter().filter(|(topic, _)| existing.contains(topic)) {
+        topics::alter(cluster, &topic, lists.into_iter().map(|(key, list)| (key, Some(list))))
+            .await?;
+    }
+    // A broker learns of this a moment after the controller, and its old rates must not be saved as a person's.
+    until(job.timeout(), async || {
+        for id in cluster.node_ids().await?.iter().map(ToString::to_string) {
+            let (now, saved) = (topics::of_broker(cluster, &id).await?, saved.brokers.get(&id));
+            let is_back =
+                RATES.iter().all(|key| now.get(*key) == saved.and_then(|rates| rates.get(*key)));
+            ensure(is_back, || format!("broker {id} still has the throttle"))?;
+        }
+        Ok(())
+    })
+    .await?;
+    job.note(|record| record.throttles = None).await
+}
+
+/// Keeps new replicas away from brokers.
+pub(super) async fn cordon(job: &Job, cluster: &mut Cluster, brokers: &Ids) -> Result<(), Failure> {
+    job.note(|record| {
+        record.cordoned.extend(brokers);
+        // If they stay after all, they get their replicas back.
+        record.filling.extend(brokers);
+    })
+    .await?;
+    for id in brokers {
+        let is_cordoned = moving::cordon(cluster, *id, true).await?;
+        ensure(is_cordoned, || format!("broker {id} cannot be kept from getting new topics"))?;
+    }
+    Ok(())
+}
+
+pub(super) async fn uncordon(job: &Job, brokers: &Ids) -> Result<(), Failure> {
+    for id in brokers {
+        set_for_broker(job, *id, &[look::CORDON], None).await?;
+    }
+    job.note(|record| record.cordoned = &record.cordoned - brokers).await
+}
+
+/// Gives these keys their `values`, or deletes them. It asks the controllers, because the broker may be down.
+async fn set_for_broker(
+    job: &Job,
+    id: NodeId,
+    keys: &[&str],
+    values: Option<&Settings>,
+) -> Result<(), Failure> {
+    let controllers = &mut job.controllers()?;
+    let change = settings::change(
+        settings::BROKER,
+        id,
+        keys.iter().map(|key| (*key, values.and_then(|it| it.get(*key)))),
+    );
+    until(job.timeout(), async || {
+        unless_unknown(settings::alter(controllers, change.clone()).await)
+    })
+    .await
+}

@@ -1,0 +1,116 @@
+//! Does to the release's objects in Kubernetes the things that Helm cannot do, or forgets.
+
+use serde_json::{Value, json};
+
+use super::api::{BUDGETS, JOBS, PODS, SERVICES, SETS, items, name, text};
+use super::plan::Members;
+use super::{Job, ensure, pods, scaling, until};
+use crate::command::Failure;
+use vltava_client::Cluster;
+use vltava_tools::say;
+
+/// The label with the chart's `name`, which tells the clusters of one release apart.
+const CLUSTER: &str = "vltava/cluster";
+
+/// Fails if Kubernetes would refuse the change of a Service, when Helm has changed other objects already.
+pub(super) async fn check_services(job: &Job) -> Result<(), Failure> {
+    if job.plan.external.is_empty() {
+        return Ok(());
+    }
+    for service in job.kubernetes.list(SERVICES, "").await? {
+        let (spec, holder) = (&service["spec"], name(&service));
+        for (planned, wanted) in &job.plan.external {
+            let has_port = items(&spec["ports"]).any(|port| port["nodePort"] == wanted.node_port);
+            ensure(planned == holder || !has_port, || {
+                format!(
+                    "{planned} would get the node port {}, which {holder} has: choose free ports",
+                    wanted.node_port
+                )
+            })?;
+            let is_other =
+                !wanted.class.is_empty() && text(&spec["loadBalancerClass"]) != wanted.class;
+            ensure(planned != holder || spec["type"] != "LoadBalancer" || !is_other, || {
+                format!(
+                    "the loadBalancerClass of {holder} cannot change: upgrade without external.enabled first"
+                )
+            })?;
+        }
+    }
+    Ok(())
+}
+
+/// Ends the second Job of an earlier upgrade. It would work towards its own values, and remove the new nodes.
+pub(super) async fn end_earlier_job(job: &Job) -> Result<(), Failure> {
+    let earlier = format!("{}-finish", job.plan.name);
+    until(job.timeout(), async || {
+        if job.kubernetes.get_if_allowed(JOBS, &earlier).await?.unwrap_or_default().is_null() {
+            return Ok(());
+        }
+        job.kubernetes.delete(JOBS, &earlier, &json!({"propagationPolicy": "Foreground"})).await?;
+        Err(Failure::new(format!("the Job {earlier} of an earlier upgrade still exists")))
+    })
+    .await
+}
+
+/// Labels the pods of an earlier chart, so that the new Services and budgets select them.
+pub(super) async fn label_pods(job: &Job, pods: &[Value]) -> Result<(), Failure> {
+    let (members, change) =
+        (job.plan.members(), json!({"metadata": {"labels": {CLUSTER: job.plan.name}}}));
+    for pod in pods.iter().filter(|pod| job.plan.is_current() && members.contains_key(name(pod))) {
+        if pod["metadata"]["labels"][CLUSTER].is_null() {
+            job.kubernetes.patch(PODS, name(pod), &change).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes the objects that only a failed revision had: Helm compares new values with the last that succeeded.
+pub(super) async fn remove_leftovers(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
+    if !job.plan.is_current() {
+        return Ok(());
+    }
+    let members = job.plan.members();
+    let (mut sets, mut pods) = (job.sets().await?, job.pods().await?);
+    sets.retain(|set| job.plan.pools.iter().all(|pool| pool.name != name(set)));
+    // A pod has no owner if the upgrade that was to replace its StatefulSet has failed.
+    pods.retain(|pod| {
+        !members.contains_key(name(pod))
+            && items(&pod["metadata"]["ownerReferences"]).next().is_none()
+    });
+    let leaving: Members = pods::members(&sets, &pods)?;
+    if !leaving.is_empty() {
+        scaling::check_release(job, cluster, &leaving).await?;
+        scaling::release(job, cluster, &leaving).await?;
+    }
+    let labels = job.plan.labels.iter().map(|(key, value)| format!("{key}={value},"));
+    let selector = format!("{}{CLUSTER}={}", labels.collect::<String>(), job.plan.name);
+    let mut all = vec![(SETS, sets), (PODS, pods)];
+    for (kind, wanted) in [(SERVICES, &job.plan.services), (BUDGETS, &job.plan.budgets)] {
+        let mut found = job.kubernetes.list(kind, &selector).await?;
+        found.retain(|object| is_from_template(object) && !wanted.contains(name(object)));
+        all.push((kind, found));
+    }
+    let mut left = Vec::new();
+    for (kind, objects) in all {
+        for object in objects {
+            let named = format!("{}/{}", kind.1, name(&object));
+            match job.kubernetes.delete_if_allowed(kind, &object).await? {
+                true => say(&format!("{named} is left from an earlier revision, and is deleted\n")),
+                false => left.push(named),
+            }
+        }
+    }
+    ensure(left.is_empty(), || {
+        format!(
+            "a failed revision has left objects whose names the Job's Role lacks. Their nodes have handed everything \
+             over. Run this, and upgrade again: {} delete {}",
+            job.plan.kubectl(),
+            left.join(" ")
+        )
+    })
+}
+
+/// Whether a template has made this object. A person's copy of one has its labels too, but another name.
+fn is_from_template(object: &Value) -> bool {
+    object["metadata"]["labels"]["vltava/object"] == name(object)
+}

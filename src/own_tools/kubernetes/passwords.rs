@@ -1,0 +1,91 @@
+//! Makes the Secrets with passwords, and reads them. Never replaces a password that is in use, and never prints one.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+
+use super::api::{SECRETS, text};
+use super::plan::{Members, User};
+use super::{Job, ensure, pods, record};
+use crate::command::Failure;
+use vltava_tools::say;
+
+/// Fails if a Secret is missing that the running nodes, their clients or the upgrade need.
+pub(super) async fn check(job: &Job, existing: &Members) -> Result<(), Failure> {
+    let Some(pod) = existing.keys().next() else { return Ok(()) };
+    let (kubectl, in_use) = (job.plan.kubectl(), job.record().passwords);
+    for name in &job.plan.passwords {
+        if job.kubernetes.get(SECRETS, name).await?.is_some() {
+            continue;
+        }
+        let create = format!("{kubectl} create secret generic {name} --from-literal=password=");
+        ensure(*name != format!("{}-nodes", job.plan.name), || {
+            format!(
+                "the Secret {name} is gone, and the nodes would shut out each pod with another password. Put it back \
+                 with '{create}\"$({kubectl} exec {pod} -- printenv NODE_PASSWORD)\"', or {}",
+                pods::how_to_stop(&job.plan, existing)
+            )
+        })?;
+        ensure(!in_use.contains(name), || {
+            format!(
+                "the Secret {name} is gone, and another password would shut its clients out: {create}PASSWORD"
+            )
+        })?;
+    }
+    // A chart that depends on this one may make the other Secrets in this very upgrade.
+    if !job.plan.chart.is_empty() {
+        return Ok(());
+    }
+    for (name, key) in &job.plan.secrets {
+        let found = job.kubernetes.get(SECRETS, name).await?.unwrap_or_default();
+        ensure(found["data"][key].is_string(), || {
+            format!("there is no Secret {name} with the key {key}")
+        })?;
+    }
+    for user in
+        job.plan.users.iter().flatten().filter(|user| !job.plan.passwords.contains(&user.secret))
+    {
+        if let Some(found) = job.kubernetes.get_if_allowed(SECRETS, &user.secret).await? {
+            password_in(&found, user)?;
+        }
+    }
+    Ok(())
+}
+
+/// Makes each Secret of the plan that does not exist, with a random password.
+pub(super) async fn make(job: &Job) -> Result<(), Failure> {
+    for name in &job.plan.passwords {
+        let metadata = record::lasting(&job.plan, name);
+        if let Some(found) = job.kubernetes.get(SECRETS, name).await? {
+            // Earlier releases have made it without the annotations.
+            let is_bare =
+                job.plan.has_labelled(&found) && found["metadata"]["annotations"].is_null();
+            if is_bare && job.plan.is_current() {
+                job.kubernetes.patch(SECRETS, name, &json!({"metadata": metadata})).await?;
+            }
+            continue;
+        }
+        let mut random = [0_u8; 16];
+        getrandom::fill(&mut random).map_err(|error| Failure::new(error.to_string()))?;
+        let password = format!("{:032x}", u128::from_be_bytes(random));
+        let secret = json!({"metadata": metadata, "stringData": {"password": password}});
+        job.kubernetes.create(SECRETS, &secret).await?;
+        say(&format!("Secret {name} has a new password\n"));
+    }
+    Ok(())
+}
+
+pub(super) async fn of(job: &Job, user: &User) -> Result<String, Failure> {
+    password_in(&job.kubernetes.get(SECRETS, &user.secret).await?.unwrap_or_default(), user)
+}
+
+fn password_in(found: &Value, User { name, secret, key, .. }: &User) -> Result<String, Failure> {
+    let bytes = STANDARD.decode(text(&found["data"][key])).unwrap_or_default();
+    let password = String::from_utf8(bytes).unwrap_or_default();
+    // A Secret that was made from a file often ends with a line end.
+    let password = password.trim_end_matches(['\r', '\n']);
+    ensure(!password.is_empty(), || {
+        format!("user {name}: there is no Secret {secret} with a text in its key {key}")
+    })?;
+    Ok(password.to_owned())
+}

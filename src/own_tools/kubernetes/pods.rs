@@ -1,0 +1,150 @@
+//! Compares the pods that exist with the plan, and refuses changes that would break the cluster. Pure.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::api::{items, name, text};
+use super::ensure;
+use super::plan::{self, Identity, Members, Plan, Pool};
+use super::survey::State;
+use crate::command::Failure;
+
+/// The annotation of a pod that has the [`Identity`] of its pool.
+const IDENTITY: &str = "vltava/identity";
+
+/// The nodes that exist. A StatefulSet may lack a pod for a moment, and pods may outlive their StatefulSet.
+pub(super) fn members(sets: &[Value], pods: &[Value]) -> Result<Members, Failure> {
+    let identity = |object: &Value, pod: &Value| {
+        let annotation = text(&pod["metadata"]["annotations"][IDENTITY]);
+        serde_json::from_str::<Identity>(annotation).map_err(|error| {
+            Failure::new(format!("{}: the annotation {IDENTITY} is wrong: {error}", name(object)))
+        })
+    };
+    let mut members = Members::new();
+    for set in sets {
+        let replicas = set["spec"]["replicas"].as_i64().and_then(|count| count.try_into().ok());
+        let pool = Pool {
+            name: name(set).to_owned(),
+            replicas: replicas.unwrap_or(1),
+            identity: identity(set, &set["spec"]["template"])?,
+            ..Pool::default()
+        };
+        members.extend(pool.members());
+    }
+    for pod in pods {
+        if let Some(index) = plan::index(name(pod)) {
+            members.insert(name(pod).to_owned(), identity(pod, pod)?.member(index));
+        }
+    }
+    Ok(members)
+}
+
+/// The nodes that the plan removes. The error says why the cluster cannot change to the plan.
+pub(super) fn leaving(plan: &Plan, existing: &Members) -> Result<Members, String> {
+    let (wanted, mut leaving) = (plan.members(), Members::new());
+    for (pod, member) in existing {
+        let old = &member.identity.protocol;
+        let mut protocols = plan.pools.iter().map(|pool| &pool.identity.protocol);
+        if let Some(new) = protocols.find(|new| *new != old) {
+            return Err(format!(
+                "tls.enabled or auth.enabled has changed: nodes with {new} could not reach those with {old}. If you \
+                 mean it, {}",
+                how_to_stop(plan, existing)
+            ));
+        }
+        let id = member.id;
+        match (wanted.get(pod), wanted.iter().find(|(_, other)| other.id == id)) {
+            (Some(same), _) if same == member => {}
+            (Some(_), _) => {
+                return Err(format!(
+                    "the roles and the firstId of the pool of {pod} cannot change: add a new pool, and then set the \
+                     replicas of the old one to 0"
+                ));
+            }
+            (None, Some((other, _))) => {
+                return Err(format!(
+                    "{other} would get the id {id}, which {pod} has: give its pool another firstId"
+                ));
+            }
+            (None, None) => drop(leaving.insert(pod.clone(), member.clone())),
+        }
+    }
+    let controllers = |all: &Members| all.values().filter(|one| one.identity.controller).count();
+    if controllers(existing) > 0 && controllers(existing) == controllers(&leaving) {
+        return Err("all controllers would leave, and the metadata with them: add the new ones first, and remove the \
+                    old ones in a second upgrade"
+            .to_owned());
+    }
+    Ok(leaving)
+}
+
+/// The advice for a change that running nodes cannot follow. A selector would reach other clusters of the release.
+pub(super) fn how_to_stop(plan: &Plan, existing: &Members) -> String {
+    let sets: BTreeSet<_> = existing.keys().map(|pod| plan::set_of(pod)).collect();
+    format!(
+        "stop all nodes first, which keeps their data: {} delete statefulset --cascade=foreground {}",
+        plan.kubectl(),
+        Vec::from_iter(sets).join(" ")
+    )
+}
+
+/// Fails if the nodes of this chart have another name than planned. Takes the objects of the whole release.
+pub(super) fn check_name(plan: &Plan, sets: &[Value], pods: &[Value]) -> Result<(), Failure> {
+    let templates = sets.iter().map(|set| (name(set), &set["spec"]["template"]));
+    let (own, others): (Vec<_>, Vec<_>) = templates
+        .chain(pods.iter().map(|pod| (name(pod), pod)))
+        .partition(|(name, pod)| plan.owns(name, pod));
+    others.into_iter().try_for_each(|(other, pod)| {
+        // The pods of an earlier chart do not say which dependency has made them.
+        let chart = pod["metadata"]["annotations"]["vltava/chart"].as_str();
+        ensure(!own.is_empty() || chart.is_some_and(|chart| chart != plan.chart), || {
+            format!(
+                "name cannot change: {other} would be removed, and {} would be an empty cluster",
+                plan.name
+            )
+        })
+    })
+}
+
+pub(super) fn is_ready(pod: &Value) -> bool {
+    items(&pod["status"]["conditions"])
+        .any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
+}
+
+/// Whether the container runs, other than for a moment between two crashes.
+pub(super) fn runs(pod: &Value) -> bool {
+    items(&pod["status"]["containerStatuses"])
+        .filter(|container| container["name"] == "vltava")
+        .any(|container| {
+            container["state"]["running"].is_object()
+                && (container["started"] == true || container["restartCount"] == 0)
+        })
+}
+
+/// Whether a pod is of no use as it is, and the upgrade has something else for it. Nothing else would replace it: both
+/// a rolling update and Helm's `--wait` need the pods to get ready.
+pub(super) fn is_stuck(plan: &Plan, existing: &Members, state: &State, pod: &Value) -> bool {
+    let pool =
+        plan.pools.iter().find(|pool| pool.members().any(|(planned, _)| planned == name(pod)));
+    let Some((template, member)) =
+        pool.and_then(|pool| pool.template.as_ref()).zip(existing.get(name(pod)))
+    else {
+        return false;
+    };
+    let is_outdated = pod["metadata"]["annotations"]["vltava/template"] != *template;
+    let is_useless = match state {
+        // Such a node waits for the controllers that it has read at its start.
+        State::Unformed => {
+            return is_outdated
+                || plan::controllers(existing) != plan::controllers(&plan.members());
+        }
+        State::Running(layout) if member.identity.broker => !layout.serves(member.id),
+        State::Running(layout) => layout.voters.get(&member.id) != Some(&true),
+        State::Unknown => false,
+    };
+    is_outdated
+        && pod["metadata"]["deletionTimestamp"].is_null()
+        && !is_ready(pod)
+        && (is_useless || !runs(pod))
+}

@@ -1,0 +1,337 @@
+//! Adds and removes nodes. A node's pod may go only when it has no replica and no vote; else the Job fails, and the
+//! upgrade with it.
+
+use super::api::name;
+use super::factors::Factors;
+use super::moves::{self, idle_layout};
+use super::plan::{Ids, Members, brokers, controllers};
+use super::{Job, ensure, evicting, topics, until};
+use crate::brokers::{look, moving};
+use crate::command::{Failure, counted, list};
+use vltava_client::admin::{TIMEOUT_MS, quorum};
+use vltava_client::{ClientError, Cluster};
+use vltava_planner::layout::Layout;
+use vltava_planner::{Goal, Plan};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::NodeId;
+use vltava_protocol::wire::messages::add_raft_voter::{AddRaftVoterRequest, Listener};
+use vltava_protocol::wire::messages::remove_raft_voter::RemoveRaftVoterRequest;
+use vltava_protocol::wire::messages::unregister_broker::UnregisterBrokerRequest;
+use vltava_protocol::wire::messages::unregister_controller::UnregisterControllerRequest;
+use vltava_tools::say;
+
+/// The most partitions that a message names.
+const NAMED_MAX: usize = 5;
+/// How often brokers are emptied: a topic may be created while they are being cordoned.
+const ROUNDS_MAX: usize = 3;
+/// The time without a fetch after which an observer is taken to have stopped.
+const SILENT_MS: i64 = 2_000;
+
+/// Fails if it is clear that these nodes cannot leave. Changes nothing.
+pub(super) async fn check_release(
+    job: &Job,
+    cluster: &mut Cluster,
+    leaving: &Members,
+) -> Result<(), Failure> {
+    let (record, staying) = (job.record(), controllers(&job.plan.members()));
+    let factors = Factors::new(&job.plan, &record);
+    let judge = async |cluster: &mut Cluster| {
+        let mut layout = moves::final_layout(cluster).await?;
+        layout.cordoned = &layout.cordoned - &record.cordoned;
+        // An earlier Job may have taken the votes of those that stay.
+        for observer in quorum::describe(cluster)
+            .await?
+            .observers
+            .iter()
+            .filter(|it| staying.contains(&it.replica_id))
+        {
+            layout.voters.entry(observer.replica_id).or_insert(true);
+        }
+        let is_whole =
+            layout.brokers.values().all(|it| it.serves) && layout.voters.values().all(|it| *it);
+        let lowered = factors.lowered(&layout);
+        let layout = moves::moved(layout, lowered);
+        let verdict = moves_off(job, &layout, &brokers(leaving))
+            .and(check_voters(&layout, &controllers(leaving)));
+        Ok::<_, Failure>((verdict, is_whole))
+    };
+    let (verdict, is_whole) = until(job.timeout(), async || {
+        judge(cluster).await.map_err(|Failure { why, .. }| {
+            Failure::new(format!(
+                "nodes can leave only a cluster that works: repair it with the present replicas first. {}. ({why})",
+                job.plan.how_to_begin_again()
+            ))
+        })
+    })
+    .await?;
+    if verdict.is_ok() || is_whole {
+        return verdict;
+    }
+    // The node that is missing may only be restarting.
+    until(job.patience(), async || judge(cluster).await?.0).await
+}
+
+/// Takes replicas and votes away from the nodes that leave.
+pub(super) async fn release(
+    job: &Job,
+    cluster: &mut Cluster,
+    leaving: &Members,
+) -> Result<(), Failure> {
+    let (brokers, voters) = (brokers(leaving), controllers(leaving));
+    moves::take_over(job, cluster, &brokers).await?;
+    evicting::await_steady(job, leaving).await;
+    let layout = idle_layout(job, cluster).await?;
+    let is_open = |id: &NodeId| layout.serves(*id) && !layout.cordoned.contains(id);
+    let open: Ids = brokers.iter().copied().filter(is_open).collect();
+    let outcome = async {
+        moves::cordon(job, cluster, &open).await?;
+        topics::apply_default(job, cluster, false).await?;
+        let mut lowered = Factors::new(&job.plan, &job.record()).lowered(&layout);
+        lowered.retain(|_, _| !brokers.is_empty());
+        moves::carry_out(job, cluster, &layout, &lowered).await?;
+        empty(job, cluster, &brokers).await?;
+        job.hope(async || return_votes(job, cluster).await).await;
+        remove_voters(job, cluster, &voters).await
+    }
+    .await;
+    if outcome.is_err() {
+        // If this fails too, the next Job finds them in the record.
+        drop(moves::uncordon(job, &open).await);
+    }
+    outcome
+}
+
+/// The moves that empty brokers, if all of their replicas can leave.
+fn moves_off(job: &Job, layout: &Layout, brokers: &Ids) -> Result<Plan, Failure> {
+    if brokers.is_empty() {
+        return Ok(Plan::default());
+    }
+    let goal =
+        Goal { off: brokers.clone(), ignores_racks: job.plan.ignore_racks, ..Goal::default() };
+    let moves = vltava_planner::plan(layout, &goal);
+    ensure(moves.stuck.is_empty(), || {
+        format!(
+            "the brokers {} cannot be removed: {} cannot leave them, such as {}. Either it has no leader, or every \
+             other broker has a replica, lacks the space, or would put too many replicas into one rack \
+             (scaling.ignoreRacks)",
+            list(brokers),
+            counted(moves.stuck.len(), "partition"),
+            list(moves.stuck.iter().take(NAMED_MAX))
+        )
+    })?;
+    Ok(moves)
+}
+
+/// Moves all replicas off brokers, and makes sure that they have none.
+async fn empty(job: &Job, cluster: &mut Cluster, brokers: &Ids) -> Result<(), Failure> {
+    for _ in 0..ROUNDS_MAX {
+        let layout = idle_layout(job, cluster).await?;
+        if brokers.iter().all(|id| layout.hosted(*id).next().is_none()) {
+            return Ok(());
+        }
+        let (layout, targets) = match moves_off(job, &layout, brokers) {
+            Ok(moves) => (layout, moves.targets),
+            // A rolling update may just be restarting the only broker that can take a replica.
+            Err(_) => {
+                until(job.patience(), async || {
+                    let layout = idle_layout(job, cluster).await?;
+                    let targets = moves_off(job, &layout, brokers)?.targets;
+                    Ok((layout, targets))
+                })
+                .await?
+            }
+        };
+        say(&format!("moving {} off {}\n", counted(targets.len(), "partition"), list(brokers)));
+        moves::carry_out(job, cluster, &layout, &targets).await?;
+    }
+    Err(Failure::new(format!("the brokers {} keep getting replicas", list(brokers))))
+}
+
+/// Fails unless the voters that stay can carry the quorum alone.
+pub(super) fn check_voters(layout: &Layout, leaving: &Ids) -> Result<(), Failure> {
+    if !layout.voters.is_empty() && leaving.iter().all(|id| !layout.voters.contains_key(id)) {
+        return Ok(());
+    }
+    let staying = || layout.voters.iter().filter(|(id, _)| !leaving.contains(id));
+    ensure(staying().next().is_some(), || "no voter of the quorum would be left".to_owned())?;
+    match staying().find(|(_, follows)| !**follows) {
+        Some((id, _)) => {
+            Err(Failure::new(format!("controller {id} is down, so no other can leave")))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Removes voters one by one: first those that are down, and the active controller last.
+async fn remove_voters(job: &Job, cluster: &mut Cluster, leaving: &Ids) -> Result<(), Failure> {
+    until(job.timeout(), async || {
+        loop {
+            let (layout, quorum) = (look::layout(cluster).await?, quorum::describe(cluster).await?);
+            let voters = quorum.current_voters.iter().filter(|it| leaving.contains(&it.replica_id));
+            let order = |id: NodeId| (layout.voters.get(&id).copied(), id == quorum.leader_id);
+            let Some(voter) = voters.min_by_key(|voter| order(voter.replica_id)) else {
+                return Ok(());
+            };
+            check_voters(&layout, leaving)?;
+            let request = RemoveRaftVoterRequest {
+                cluster_id: None,
+                voter_id: voter.replica_id,
+                voter_directory_id: voter.replica_directory_id,
+                ..Default::default()
+            };
+            cluster.call(&request).await?;
+            say(&format!("controller {} is no voter any more\n", voter.replica_id));
+        }
+    })
+    .await
+}
+
+/// Makes voters of the planned controllers that only observe. One that has lost its vote does not ask for it again.
+async fn return_votes(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
+    let quorum = quorum::describe(cluster).await?;
+    let now_ms =
+        quorum.current_voters.iter().map(|voter| voter.last_fetch_timestamp).max().unwrap_or(0);
+    let voters: Ids = quorum.current_voters.iter().map(|voter| voter.replica_id).collect();
+    let missing = &controllers(&job.plan.members()) - &voters;
+    for observer in quorum.observers.iter().filter(|it| missing.contains(&it.replica_id)) {
+        let nodes = job.controllers()?.describe(true, false).await?.brokers;
+        let node = nodes.into_iter().find(|node| node.broker_id == observer.replica_id);
+        let Some(node) = node.filter(|_| now_ms - observer.last_fetch_timestamp < SILENT_MS) else {
+            continue;
+        };
+        let (name, port) = ("CONTROLLER".to_owned(), node.port.try_into().unwrap_or_default());
+        let request = AddRaftVoterRequest {
+            cluster_id: None,
+            timeout_ms: TIMEOUT_MS,
+            voter_id: observer.replica_id,
+            voter_directory_id: observer.replica_directory_id,
+            listeners: vec![Listener { name, host: node.host, port, ..Default::default() }],
+            ..Default::default()
+        };
+        cluster.call(&request).await?;
+        say(&format!("controller {} is a voter\n", observer.replica_id));
+    }
+    Ok(())
+}
+
+/// Waits until each planned broker is registered, and each planned controller votes. They need not run.
+pub(super) async fn await_members(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
+    let members = job.plan.members();
+    until(job.timeout(), async || {
+        let layout = look::layout(cluster).await?;
+        ensure(!layout.voters.is_empty(), || "no controller is active".to_owned())?;
+        for (pod, member) in &members {
+            let is_missing = member.identity.broker && !layout.brokers.contains_key(&member.id);
+            ensure(!is_missing, || format!("{pod} is not registered as a broker"))?;
+            if member.identity.controller && !layout.voters.contains_key(&member.id) {
+                return_votes(job, cluster).await?;
+                return Err(Failure::new(format!("{pod} is no voter")));
+            }
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Unregisters the nodes that the plan has dropped, once their pods are gone.
+pub(super) async fn unregister_departed(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
+    let members = job.plan.members();
+    let controllers = &mut job.controllers()?;
+    let (brokers, voters) = until(job.timeout(), async || {
+        let pods = job.pods().await?;
+        // A node may have restarted after it was released. The quorum may then need it to give up its vote.
+        let voters = departed(job, controllers, true).await?;
+        remove_voters(job, cluster, &voters).await?;
+        for pod in pods {
+            ensure(members.contains_key(name(&pod)), || format!("{} still exists", name(&pod)))?;
+        }
+        Ok((departed(job, cluster, false).await?, voters))
+    })
+    .await?;
+    // A broker may have been removed without the Job before the upgrade.
+    if !brokers.is_empty() {
+        moves::take_over(job, cluster, &brokers).await?;
+        empty(job, cluster, &brokers).await?;
+    }
+    for broker_id in brokers {
+        // The setting would outlive the registration, and keep replicas away from the next broker with this id.
+        moves::uncordon(job, &[broker_id].into()).await?;
+        let request = UnregisterBrokerRequest { broker_id, ..Default::default() };
+        until(job.timeout(), async || unless_unknown(cluster.call(&request).await.map(drop)))
+            .await?;
+        say(&format!("broker {broker_id} is unregistered\n"));
+    }
+    for controller_id in voters {
+        let request = UnregisterControllerRequest { controller_id, ..Default::default() };
+        until(job.timeout(), async || unless_unknown(cluster.call(&request).await.map(drop)))
+            .await?;
+        say(&format!("controller {controller_id} is unregistered\n"));
+    }
+    job.note(|record| {
+        record.departed =
+            record.volumes.keys().filter(|pod| !members.contains_key(*pod)).cloned().collect()
+    })
+    .await
+}
+
+/// The registered brokers, or controllers, that the plan has dropped.
+async fn departed(job: &Job, cluster: &mut Cluster, controllers: bool) -> Result<Ids, Failure> {
+    let nodes = cluster.describe(controllers, !controllers).await?.brokers.into_iter();
+    let dropped = nodes.filter(|node| job.plan.has_dropped(node.broker_id, &node.host));
+    Ok(dropped.map(|node| node.broker_id).collect())
+}
+
+/// Accepts the answers that an attempt gets after an earlier one has succeeded, and that of an old `metadata.version`.
+pub(super) fn unless_unknown(outcome: Result<(), ClientError>) -> Result<(), Failure> {
+    use ErrorCode::{BrokerIdNotRegistered, ControllerIdNotRegistered, UnsupportedVersion};
+    match outcome.as_ref().err().and_then(ClientError::code) {
+        Some(BrokerIdNotRegistered | ControllerIdNotRegistered | UnsupportedVersion) => Ok(()),
+        _ => Ok(outcome?),
+    }
+}
+
+/// The brokers with less than a quarter of the average number of replicas. A new one gets a few with each new topic.
+pub(super) fn nearly_empty(layout: &Layout, brokers: &Ids) -> Ids {
+    let count = |id: &NodeId| layout.hosted(*id).count();
+    let total: usize = brokers.iter().map(count).sum();
+    brokers.iter().copied().filter(|id| count(id) * 4 * brokers.len() < total).collect()
+}
+
+/// Records the brokers that are nearly empty. A Job that is interrupted may leave them half full.
+pub(super) async fn note_new_brokers(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
+    let layout = until(job.timeout(), async || Ok(look::layout(cluster).await?)).await?;
+    let brokers = if job.plan.fill_new_brokers { job.plan.broker_ids() } else { Ids::new() };
+    job.note(|record| {
+        record.filling = &(&record.filling & &brokers) | &nearly_empty(&layout, &brokers)
+    })
+    .await
+}
+
+/// Gives the recorded brokers their share, unless a person has cordoned them.
+pub(super) async fn fill_new_brokers(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
+    let new = job.record().filling;
+    if new.is_empty() {
+        return Ok(());
+    }
+    let mut plan = async || {
+        let layout = idle_layout(job, cluster).await?;
+        new.iter().try_for_each(|id| {
+            ensure(layout.serves(*id), || format!("broker {id} does not serve"))
+        })?;
+        let goal = Goal { onto: &new - &layout.cordoned, ..Goal::default() };
+        let moves = if goal.onto.is_empty() {
+            Plan::default()
+        } else {
+            vltava_planner::plan(&layout, &goal)
+        };
+        Ok((layout, moves.targets))
+    };
+    if !until(job.timeout(), &mut plan).await?.1.is_empty() {
+        evicting::await_replaced(job).await?;
+        let (layout, targets) = until(job.timeout(), plan).await?;
+        say(&format!("moving {} to {}\n", counted(targets.len(), "partition"), list(&new)));
+        moves::carry_out(job, cluster, &layout, &targets).await?;
+        moving::elect(cluster, &targets.into_keys().collect()).await?;
+    }
+    job.note(|record| record.filling.clear()).await
+}

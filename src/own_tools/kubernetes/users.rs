@@ -1,0 +1,82 @@
+//! Gives the users of the plan their credentials and ACLs.
+//!
+//! A user or an ACL is deleted only if it is in the record and has left the plan, so those that somebody has made by
+//! hand stay.
+
+use std::collections::BTreeSet;
+
+use super::plan::User;
+use super::record::Users;
+use super::{Job, all_of, passwords};
+use crate::command::Failure;
+use crate::declared::ITERATIONS;
+use vltava_client::Cluster;
+use vltava_client::admin::{acls, users};
+use vltava_network::sasl::scram::Mechanism;
+use vltava_protocol::acl::Acl;
+use vltava_protocol::collect::CollectMap;
+use vltava_protocol::error::ErrorCode;
+use vltava_tools::say;
+
+/// Brings credentials and ACLs in line with the plan.
+pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
+    job.note(|record| record.passwords = job.plan.passwords.iter().cloned().collect()).await?;
+    let Some(users) = &job.plan.users else { return Ok(()) };
+    let with_rules = |user: &User| (user.name.clone(), user.acls.iter().cloned().collect());
+    let (wanted, applied): (Users, _) =
+        (users.iter().map(with_rules).collect_map(), job.record().users);
+    // Recorded first, so that the next run knows of all that this one may have made before it failed.
+    let mut both = applied.clone();
+    for (user, rules) in &wanted {
+        both.entry(user.clone()).or_default().extend(rules.iter().cloned());
+    }
+    job.note(|record| record.users = both).await?;
+    let new = acls_of(&wanted)?;
+    if !new.is_empty() {
+        let request = acls::create_request(new.iter().cloned());
+        cluster.retry(async |cluster| cluster.call(&request).await).await?;
+    }
+    for name in applied.keys().filter(|name| !wanted.contains_key(*name)) {
+        let deleted = [Mechanism::Sha512];
+        match cluster.retry(async |cluster| users::alter(cluster, name, &deleted, &[]).await).await
+        {
+            Err(error) if error.code() != Some(ErrorCode::ResourceNotFound) => {
+                return Err(error.into());
+            }
+            _ => say(&format!("user {name} is deleted\n")),
+        }
+    }
+    let old: Vec<_> = (&acls_of(&applied)? - &new).into_iter().map(acls::exactly).collect();
+    if !old.is_empty() {
+        for deleted in
+            cluster.retry(async |cluster| acls::delete(cluster, old.clone()).await).await?
+        {
+            deleted?;
+        }
+    }
+    job.note(|record| record.users = wanted).await?;
+    let mut outcomes = Vec::new();
+    for user in users {
+        outcomes.push(set_password(job, cluster, user).await);
+    }
+    all_of(outcomes)
+}
+
+async fn set_password(job: &Job, cluster: &mut Cluster, user: &User) -> Result<(), Failure> {
+    let password = passwords::of(job, user).await?;
+    let set = [(Mechanism::Sha512, password.as_str(), ITERATIONS)];
+    cluster.retry(async |cluster| users::alter(cluster, &user.name, &[], &set).await).await?;
+    say(&format!("user {} has the password in Secret {}\n", user.name, user.secret));
+    Ok(())
+}
+
+/// The ACLs of all users.
+fn acls_of(record: &Users) -> Result<BTreeSet<Acl>, Failure> {
+    let rules = record.iter().flat_map(|(user, rules)| rules.iter().map(move |rule| (user, rule)));
+    rules
+        .map(|(user, rule)| {
+            rule.acl(format!("User:{user}"))
+                .map_err(|why| Failure::new(format!("user {user}: {why}")))
+        })
+        .collect()
+}

@@ -1,0 +1,54 @@
+//! `cluster-mirrors --recover`: says which records the topics lose, and tries their failed partitions again.
+
+use serde_json::json;
+
+use super::loss::{self, Cut};
+use super::{accepted, change_each, complain, live_topics, print, say};
+use crate::command::{FAILED, Failure};
+use vltava_client::Cluster;
+use vltava_client::mirrors::{self, Action};
+use vltava_protocol::mirrors::state::Described;
+use vltava_tools::argparse::Parsed;
+
+pub(super) async fn recover(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
+    let (may_cut, is_dry) = (parsed.has("truncate"), parsed.has("dry-run"));
+    let topics = live_topics(parsed, cluster).await?;
+    let (cuts, is_whole) = cuts_of(cluster, &topics).await;
+    let is_cut = may_cut && !is_dry;
+    if !parsed.has("json") {
+        say(&loss::of_recovery(&cuts, is_cut));
+    }
+    let action = if may_cut { Action::RecoverAndTruncate } else { Action::Recover };
+    if is_dry {
+        let names = Vec::from_iter(topics.iter().map(|one| one.topic.clone()));
+        let results = mirrors::many::rehearse(cluster, &names, action).await;
+        let is_accepted = accepted(names, &results).len() == topics.len();
+        let json = json!({"retried": [], "truncated": false, "cuts": cuts});
+        print(parsed, &json, "this is a dry run: nothing is retried or truncated\n");
+        return Ok(if is_whole && is_accepted { 0 } else { FAILED });
+    }
+    let retried = change_each(cluster, &topics, action).await;
+    let truncated = is_cut && cuts.iter().any(|cut| retried.contains(&cut.topic));
+    let lines: Vec<_> = retried.iter().map(|topic| format!("retried {topic}\n")).collect();
+    let json = json!({"retried": retried, "truncated": truncated, "cuts": cuts});
+    print(parsed, &json, &lines.concat());
+    Ok(if retried.len() == topics.len() { 0 } else { FAILED })
+}
+
+/// The truncations needed to recover the topics, and whether all are known. A missing leader blocks no other topic.
+async fn cuts_of(cluster: &mut Cluster, topics: &[Described]) -> (Vec<Cut>, bool) {
+    let (mut cuts, mut is_whole) = (Vec::new(), true);
+    for Described { topic, partitions, .. } in topics {
+        if partitions.iter().all(|status| status.stored.keep.or(status.stored.proposed).is_none()) {
+            continue;
+        }
+        match mirrors::preview_recovery(cluster, topic).await {
+            Ok(lost) => cuts.extend(Cut::all(topic, lost)),
+            Err(error) => {
+                complain(&format!("{topic}: the records to truncate cannot be counted: {error}\n"));
+                is_whole = false;
+            }
+        }
+    }
+    (cuts, is_whole)
+}

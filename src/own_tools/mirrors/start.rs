@@ -1,0 +1,175 @@
+//! `cluster-mirrors --start`: finds the topics, looks at what they would lose, and starts them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use serde_json::json;
+
+use super::loss::{self, Cut};
+use super::{Choice, PAUSE, SPREAD_MAX, accepted, is_private, print};
+use crate::command::{self, FAILED, Failure};
+use vltava_client::mirrors::{self, Start, many};
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::mirrors::link::Link;
+use vltava_protocol::mirrors::questions::Question;
+use vltava_protocol::mirrors::state::{Described, Phase};
+use vltava_tools::argparse::Parsed;
+
+pub(super) async fn start(
+    parsed: &Parsed,
+    cluster: &mut Cluster,
+    name: &str,
+) -> Result<i32, Failure> {
+    let factor = command::number(parsed, "replication-factor")?.map(i16::try_from).transpose();
+    let factor = factor.map_err(|_| Failure::misread("--replication-factor is too large"))?;
+    let options = Start { truncate: parsed.has("truncate"), replication_factor: factor };
+    let link = super::link(cluster, name).await?;
+    let wanted = wanted(parsed, cluster, &link).await?;
+    if let Some(topic) = parsed.value("as") {
+        return start_as(parsed, cluster, (&wanted, topic), options).await;
+    }
+    let known = mirrors::stored(cluster, None).await?;
+    let here = BTreeMap::from_iter(
+        running(&known, name).map(|it| (it.mirror.name_at_source(&it.topic), &it.topic)),
+    );
+    let wanted = wanted
+        .iter()
+        .map(|topic| here.get(&**topic).map_or_else(|| link.name_here(topic), |it| (*it).clone()));
+    let known: BTreeSet<_> = running(&known, name).map(|one| &one.topic).collect();
+    let (skipped, topics): (Vec<_>, Vec<_>) = wanted.partition(|topic| known.contains(topic));
+    let listed = cluster.metadata(Some(&topics), false).await?.topics.into_iter();
+    let is_missing = |code: i16| code == ErrorCode::UnknownTopicOrPartition.code();
+    let missing: BTreeSet<_> =
+        listed.filter(|it| is_missing(it.error_code)).filter_map(|it| it.name).collect();
+    let existing: Vec<_> = topics.iter().filter(|it| !missing.contains(*it)).cloned().collect();
+    let mut cuts = Vec::new();
+    for (topic, lost) in
+        once_known(cluster, async |it| many::preview(it, name, &existing).await).await?
+    {
+        let lost = lost.map_err(|error| Failure::new(format!("{topic}: {error}")))?;
+        cuts.extend(Cut::all(&topic, lost));
+    }
+    let (is_allowed, mut started) = (cuts.is_empty() || options.truncate, Vec::new());
+    if is_allowed {
+        let starting = async |it: &mut Cluster| Ok(many::start(it, name, &topics, options).await);
+        started = accepted(topics.clone(), &once_known(cluster, starting).await?);
+        cuts.retain(|cut| started.binary_search(&cut.topic).is_ok());
+        await_leaders(cluster, name, &started).await;
+    }
+    let mut text = loss::cuts(&cuts, is_allowed);
+    text.extend(skipped.iter().map(|topic| format!("{topic} is mirrored already\n")));
+    text.extend(started.iter().map(|topic| format!("started {topic}\n")));
+    let truncated = is_allowed && !cuts.is_empty();
+    let json =
+        json!({"started": started, "skipped": skipped, "truncated": truncated, "cuts": cuts});
+    print(parsed, &json, &text);
+    Ok(if started.len() == topics.len() { 0 } else { FAILED })
+}
+
+/// Starts one topic of the source under a chosen name. It truncates nothing.
+async fn start_as(
+    parsed: &Parsed,
+    cluster: &mut Cluster,
+    (wanted, topic): (&[String], &str),
+    options: Start,
+) -> Result<i32, Failure> {
+    let ([source], false) = (wanted, options.truncate) else {
+        return Err(Failure::misread("--as is for one topic, and without --truncate"));
+    };
+    let link = parsed.value("mirror").unwrap_or_default();
+    let is_repeated = running(&mirrors::stored(cluster, Some(topic)).await?, link).next().is_some();
+    if !is_repeated && vltava_client::admin::topics::find(cluster, topic).await.is_ok() {
+        return Err(Failure::new(format!("the topic {topic} exists: --as needs a new name")));
+    }
+    mirrors::start_as(cluster, link, [source, topic], options).await?;
+    await_leaders(cluster, link, &[topic.to_owned()]).await;
+    print(
+        parsed,
+        &json!({"started": [topic], "skipped": [], "truncated": false, "cuts": []}),
+        &format!("started {topic}\n"),
+    );
+    Ok(0)
+}
+
+/// The topics that `link` mirrors now.
+fn running<'a>(all: &'a [Described], link: &str) -> impl Iterator<Item = &'a Described> {
+    all.iter().filter(move |one| one.mirror.link == link && one.mirror.phase != Phase::Stopped)
+}
+
+/// The topic names in a list, if it has no regular expression. A dot is taken literally.
+pub(super) fn plain_names(list: &str) -> Option<BTreeSet<String>> {
+    let is_plain = |name: &str| {
+        !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it))
+    };
+    list.split(',').map(str::trim).map(|name| is_plain(name).then(|| name.to_owned())).collect()
+}
+
+/// The topics to start, in the order of their names.
+async fn wanted(
+    parsed: &Parsed,
+    cluster: &mut Cluster,
+    link: &Link,
+) -> Result<Vec<String>, Failure> {
+    let (choice, mut wanted) = (Choice::of(parsed)?, Vec::new());
+    let names = match plain_names(&parsed.values("topics").join(",")) {
+        Some(names) => names,
+        // Only the brokers have the link's login, and perhaps only they reach the source.
+        None if link.protocol() != "PLAINTEXT"
+            && !["source-server", "source-config", "source-profile"]
+                .iter()
+                .any(|it| parsed.has(it)) =>
+        {
+            let answer =
+                mirrors::questions::ask(cluster, &Question::Topics(link.name.clone())).await?;
+            answer.topics.into_iter().filter(|name| !is_private(name)).collect()
+        }
+        None => {
+            let listed = super::source(parsed, link)?.metadata(None, false).await;
+            let unlisted = |error: ClientError| {
+                Failure::new(format!("the source's topics cannot be listed from here: {error}"))
+            };
+            let names = listed.map_err(unlisted)?.topics.into_iter().filter_map(|topic| topic.name);
+            names.filter(|name| !is_private(name)).collect()
+        }
+    };
+    for name in names {
+        if choice.has(&name)? {
+            wanted.push(name);
+        }
+    }
+    match wanted.is_empty() {
+        true => Err(Failure::new("the source has no such topic")),
+        false => Ok(wanted),
+    }
+}
+
+/// Repeats a request while its broker may not have heard of a new link yet.
+async fn once_known<T>(
+    cluster: &mut Cluster,
+    ask: impl AsyncFn(&mut Cluster) -> Result<many::Results<T>, ClientError>,
+) -> Result<many::Results<T>, ClientError> {
+    let began = Instant::now();
+    loop {
+        let results = ask(cluster).await?;
+        let mut codes = results.values().filter_map(|result| result.as_ref().err()?.code());
+        if codes.all(|code| code != ErrorCode::ResourceNotFound) || began.elapsed() >= SPREAD_MAX {
+            return Ok(results);
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Waits a moment for the leaders to know of the start, so that the next command finds the topics.
+async fn await_leaders(cluster: &mut Cluster, link: &str, topics: &[String]) {
+    let began = Instant::now();
+    while began.elapsed() < SPREAD_MAX {
+        let all = mirrors::describe(cluster, None).await.unwrap_or_default();
+        let is_led = |one: &&Described| one.partitions.iter().all(|it| it.leader.is_some());
+        let led: BTreeSet<_> = running(&all, link).filter(is_led).map(|one| &one.topic).collect();
+        if topics.iter().all(|topic| led.contains(topic)) {
+            return;
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}

@@ -1,0 +1,305 @@
+//! The plan of a new switch: its steps, and the findings of `link check` with those that only a switch has.
+
+use std::collections::BTreeMap;
+
+use crate::command::{Failure, counted};
+use crate::link;
+use crate::mirrors::{SPREAD_MAX, properties};
+use crate::takeover::check::report::{Findings, Level, Report, some};
+use vltava_client::Cluster;
+use vltava_client::admin::settings::{self, GROUP, Scope};
+use vltava_client::admin::transactions::of_producers;
+use vltava_client::mirrors::questions::{self, ask_all};
+use vltava_config::describe::ConfigSource;
+use vltava_operations::switch::{self, Order, Sides};
+use vltava_protocol::mirrors::link::{BOOTSTRAP, Link, SCHEMAS, SCHEMAS_TOPIC};
+use vltava_protocol::mirrors::questions::Question;
+use vltava_protocol::mirrors::switch::Terms;
+use vltava_protocol::wire::messages::describe_transactions::TransactionState;
+use vltava_runtime::pause::Pause;
+use vltava_tools::argparse::Parsed;
+
+pub(super) struct Plan {
+    pub(super) order: Order,
+    /// The link that the source needs, if it has none to the destination.
+    pub(super) new_link: Option<Link>,
+    pub(super) report: Report,
+}
+
+pub(super) async fn make(
+    parsed: &Parsed,
+    [source, cluster]: [&mut Cluster; 2],
+    (sides, link): (&Sides, &Link),
+    (serial, topics): (i64, Vec<String>),
+) -> Result<Plan, Failure> {
+    // The check must not find what the next round would mend. It reports a round that fails.
+    let _ = switch::sync(cluster, &link.name, false).await;
+    let (mut findings, is_blind) =
+        link::findings(parsed, [source, cluster], link, Some(&topics)).await?;
+    if is_blind && !parsed.has("allow-unchecked") {
+        findings.obstacle(
+            "rights",
+            "the check",
+            "the parts that it could not see may have obstacles",
+            "see --allow-unchecked",
+        );
+    }
+    let moves_clients = sides.left_behind(&topics).is_empty();
+    let terms = Terms {
+        topics: switch::checksum_of(&topics),
+        moves_clients,
+        moves_schemas: moves_clients && link.is_on(SCHEMAS) && link.get(SCHEMAS_TOPIC).is_none(),
+        kept_listeners: parsed
+            .values("keep-listener")
+            .iter()
+            .map(|it| it.to_ascii_uppercase())
+            .collect(),
+    };
+    let peers = peers(source).await?;
+    let (reverse_link, new_link) = match reaching(&peers, sides) {
+        Some(name) => (name, None),
+        None => {
+            let new = new_link(parsed, cluster, link, &peers, &mut findings)?;
+            (new.name.clone(), Some(new))
+        }
+    };
+    let order = Order { serial, link: link.name.clone(), reverse_link, topics, terms };
+    let is_chosen = parsed.has("topics") || parsed.has("exclude");
+    judge_topics(&mut findings, sides, &order, is_chosen);
+    if moves_clients || !is_chosen {
+        judge_clients(&mut findings, [source, cluster], &order.terms).await?;
+        judge_group_settings(&mut findings, [source, cluster]).await?;
+    }
+    let subject =
+        steps([source, cluster].map(|it| it.bootstrap().join(",")), &order, new_link.is_some());
+    Ok(Plan { order, new_link, report: Report { subject, findings, estimate: None } })
+}
+
+type Peers = BTreeMap<String, Result<String, String>>;
+
+async fn peers(source: &mut Cluster) -> Result<Peers, Failure> {
+    Ok(questions::ask(source, &Question::Peers).await.map_err(link::at_source)?.peers)
+}
+
+fn reaching(peers: &Peers, sides: &Sides) -> Option<String> {
+    peers
+        .iter()
+        .find(|(_, id)| id.as_ref() == Ok(&sides.destination.id))
+        .map(|(name, _)| name.clone())
+}
+
+/// The source's link to the destination, which may be a moment old.
+pub(super) async fn await_reverse_link(
+    source: &mut Cluster,
+    sides: &Sides,
+) -> Result<String, Failure> {
+    let mut pause = Pause::until(SPREAD_MAX);
+    loop {
+        let peers = peers(source).await?;
+        if let Some(name) = reaching(&peers, sides) {
+            return Ok(name);
+        }
+        if !pause.again().await {
+            let why = peers
+                .iter()
+                .filter_map(|(name, id)| Some(format!("'{name}': {}", id.as_ref().err()?)));
+            return Err(Failure::new(format!(
+                "nothing is switched: no link of the source reaches this cluster. {}",
+                some(why)
+            )));
+        }
+    }
+}
+
+/// The reversed link has the filters of the present one. The operator's own login is never stored in a cluster.
+fn new_link(
+    parsed: &Parsed,
+    cluster: &Cluster,
+    link: &Link,
+    peers: &Peers,
+    findings: &mut Findings,
+) -> Result<Link, Failure> {
+    let mut new =
+        Link { name: parsed.value("profile").unwrap_or("back").to_owned(), ..link.clone() };
+    new.settings.retain(|key, _| key.starts_with("mirror.") && key != SCHEMAS_TOPIC);
+    new.settings.insert(BOOTSTRAP.to_owned(), cluster.bootstrap().join(","));
+    new.settings.extend(properties(parsed, "mirror-config")?);
+    let place = format!("the source's cluster mirror '{}'", new.name);
+    if let Some(known) = peers.get(&new.name) {
+        let why = known.clone().err().unwrap_or_else(|| "It leads to another one.".to_owned());
+        let next =
+            "change it with --alter at the source; its user needs DescribeConfigs on this cluster";
+        findings.obstacle("link", place, format!("it does not reach this cluster: {why}"), next);
+    } else if link.protocol() != "PLAINTEXT" && !parsed.has("mirror-config") {
+        findings.obstacle(
+            "link",
+            place,
+            "it does not exist, and needs a login here",
+            "give its settings with --mirror-config",
+        );
+    } else if let Err(why) = new.check() {
+        findings.obstacle("link", place, why, "correct the file of --mirror-config");
+    }
+    Ok(new)
+}
+
+fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, is_chosen: bool) {
+    let left = sides.left_behind(&order.topics);
+    if !left.is_empty() {
+        let (level, next) = match is_chosen {
+            true => (
+                Level::Difference,
+                "restart the clients of the moved topics with this cluster's address",
+            ),
+            false => (
+                Level::Obstacle,
+                "mirror or delete them; --topics moves a part, without its clients",
+            ),
+        };
+        findings.add(
+            level,
+            "clients",
+            some(left),
+            "they stay at the source, so it cannot send its clients on",
+            next,
+        );
+    }
+    let takes_writes = |name: &&String| {
+        sides.source.topics.get(*name).is_some_and(|it| !it.is_mirrored && it.fence.is_none())
+    };
+    let others = some(order.topics.iter().filter(|name| !takes_writes(name)));
+    if !others.is_empty() {
+        findings.obstacle(
+            "topics",
+            others,
+            "the source takes no writes of applications there",
+            "leave them out with --exclude",
+        );
+    }
+    if sides
+        .destination
+        .moved_to
+        .as_ref()
+        .is_some_and(|to| *to != order.link || !order.terms.moves_clients)
+    {
+        let cause = "it sends its own clients on, and would go on doing so";
+        findings.obstacle(
+            "clients",
+            "this cluster",
+            cause,
+            "switch all topics back first, or see --unfence",
+        );
+    }
+    let remote = findings
+        .of(Level::Difference)
+        .filter(|it| it.kind == "remote-storage")
+        .map(|it| it.place.clone());
+    for place in Vec::from_iter(remote) {
+        findings.obstacle(
+            "topics",
+            place,
+            "the mirror cannot be reversed",
+            "move them with --stop",
+        );
+    }
+}
+
+async fn judge_clients(
+    findings: &mut Findings,
+    [source, cluster]: [&mut Cluster; 2],
+    terms: &Terms,
+) -> Result<(), Failure> {
+    let (mut theirs, mut errors) = ask_all(source, &Question::Logins).await;
+    theirs.logins.retain(|login| !terms.kept_listeners.contains(&login.listener));
+    let (ours, more) = ask_all(cluster, &Question::Admits(theirs.logins)).await;
+    errors.extend(more);
+    for error in errors {
+        findings.obstacle(
+            "clients",
+            "a broker",
+            format!("it does not tell about its clients: {error}"),
+            "see vltava cluster status",
+        );
+    }
+    for why in ours.remarks {
+        findings.obstacle(
+            "clients",
+            "a connected client",
+            why,
+            "add what is missing, or stop the client: vltava clients shows it",
+        );
+    }
+    let (theirs, ours) =
+        (of_producers(source, Vec::new()).await?, of_producers(cluster, Vec::new()).await?);
+    let is_shared = |(id, (_, own)): &(&i64, &(_, TransactionState))| {
+        theirs.get(id).is_some_and(|it| it.1.transactional_id != own.transactional_id)
+    };
+    let shared = some(ours.iter().filter(is_shared).map(|(_, (_, own))| &own.transactional_id));
+    if !shared.is_empty() {
+        let cause = "these transactional ids are older than the link, and share their producer ids with some of the source";
+        findings.obstacle(
+            "clients",
+            shared,
+            cause,
+            "restart their producers here, or run vltava transactions forceTerminateTransaction",
+        );
+    }
+    if terms.moves_schemas {
+        let cause = "HTTP is not sent on: the source's registry still serves schemas, but registers no new ones";
+        findings.difference(
+            "clients",
+            "clients of the schema registry",
+            cause,
+            "register new schemas at this cluster's address",
+        );
+    }
+    Ok(())
+}
+
+/// No link copies these, and without them a share group could skip records, or get aborted ones.
+async fn judge_group_settings(
+    findings: &mut Findings,
+    [source, cluster]: [&mut Cluster; 2],
+) -> Result<(), Failure> {
+    for group in settings::resources(source, GROUP).await.map_err(link::at_source)? {
+        let theirs =
+            settings::describe(source, GROUP, &group, Scope::All).await.map_err(link::at_source)?;
+        let ours = settings::describe(cluster, GROUP, &group, Scope::All).await?;
+        for one in theirs.into_iter().filter(|it| it.config_source == ConfigSource::Group.code()) {
+            if !ours.iter().any(|it| it.name == one.name && it.value == one.value) {
+                let cause =
+                    format!("only the source has {}={}", one.name, one.value.unwrap_or_default());
+                findings.obstacle(
+                    "groups",
+                    &group,
+                    cause,
+                    "set it here too, with vltava configs --alter --group",
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
+fn steps([from, to]: [String; 2], order: &Order, is_new: bool) -> String {
+    let Order { link, reverse_link, topics, terms, .. } = order;
+    let (count, names) = (counted(topics.len(), "topic"), some(topics));
+    let fence = format!("The source lets open transactions end, and fences {count}: {names}.");
+    let which = if is_new { "the new" } else { "its" };
+    let reverse =
+        format!("The source mirrors this cluster, over {which} cluster mirror '{reverse_link}'.");
+    let mut steps =
+        vec![&*fence, "This cluster gets the last records and offsets, and takes the writes."];
+    if terms.moves_schemas {
+        steps.push("Its schema registry becomes READWRITE, and the source's READONLY.");
+    }
+    if terms.moves_clients {
+        steps.push("The source sends its clients here. Passwords and certificates must hold on both sides.");
+    }
+    steps.push(&reverse);
+    let lines = (1..).zip(steps).map(|(number, step)| format!("\n{number}. {step}"));
+    format!(
+        "a switch of cluster mirror {link}, from {from} to {to}\n{}",
+        Vec::from_iter(lines).concat()
+    )
+}

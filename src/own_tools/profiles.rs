@@ -1,0 +1,214 @@
+//! `vltava profiles`: creates, lists, tests and chooses the files that name a cluster and a login.
+
+use std::fs::OpenOptions;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::time::Duration;
+
+use super::command::{self, Failure, counted};
+use vltava_schemas::catalog::Source;
+use vltava_tools::argparse::Parsed;
+use vltava_tools::clients::registry;
+use vltava_tools::help::commands::cluster::PROFILES as TOOL;
+use vltava_tools::profiles::file::{self, Profile};
+use vltava_tools::profiles::{self, BROKERS};
+use vltava_tools::tool::{self, Properties, property};
+use vltava_tools::{guesses, output, say, user_file};
+
+/// The time in which a cluster must answer a test.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+const MODULES: &str = "org.apache.kafka.common.security";
+
+/// Runs the command and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    command::execute(&TOOL, args, async |parsed| {
+        match (parsed.command, parsed.arguments.as_slice()) {
+            ("create", [name, brokers]) => create(parsed, name, brokers)?,
+            ("create", _) => return Err(Failure::misread("create needs a NAME and HOST:PORT")),
+            ("test", [name]) => test(name).await?,
+            ("test", _) => return Err(Failure::misread("test needs the NAME of one profile")),
+            ("use", [name]) if !parsed.has("none") => choose(Some(name))?,
+            ("use", []) if parsed.has("none") => choose(None)?,
+            ("use", _) => {
+                return Err(Failure::misread("use needs the NAME of one profile, or --none"));
+            }
+            _ => list()?,
+        }
+        Ok(0)
+    })
+}
+
+/// Sets or removes the profile of the commands that name no cluster.
+fn choose(name: Option<&str>) -> Result<(), Failure> {
+    let path = file::choice().map_err(Failure::new)?;
+    let failed = |error| Failure::from(user_file::refusal(&path, &error));
+    if let Some(name) = name {
+        Profile::load(name).map_err(Failure::new)?;
+        std::fs::write(&path, format!("{name}\n")).map_err(failed)?;
+        say(&format!(
+            "Commands that name no cluster now use the profile {name}, in all your terminals.\n"
+        ));
+    } else {
+        if path.exists() {
+            std::fs::remove_file(&path).map_err(failed)?;
+        }
+        say("No profile is in use.\n");
+    }
+    for variable in [profiles::PROFILE_VARIABLE, profiles::BROKERS_VARIABLE] {
+        if profiles::variable(variable).is_some() {
+            output::warn(&format!("{variable} is set in this terminal, and wins."));
+        }
+    }
+    Ok(())
+}
+
+fn list() -> Result<(), Failure> {
+    let row = |name: String| {
+        let about = Profile::load(&name).map(|profile| {
+            let value = |key| property(&profile.properties, key);
+            let protocol = value("security.protocol").unwrap_or("PLAINTEXT");
+            [value(BROKERS).unwrap_or("-").to_owned(), protocol.to_owned()]
+        });
+        let is_chosen = profiles::variable(profiles::PROFILE_VARIABLE).as_ref() == Some(&name);
+        let name = match file::in_use() {
+            _ if is_chosen => format!("{name} (VLTAVA_PROFILE)"),
+            Some(used) if used == name => format!("{name} (in use)"),
+            _ => name,
+        };
+        [name].into_iter().chain(about.unwrap_or_else(|why| ["-".to_owned(), why])).collect()
+    };
+    let rows = Vec::from_iter(file::names().into_iter().map(row));
+    say(&match rows.is_empty() {
+        true => "There is no profile yet: 'vltava profiles create NAME HOST:PORT' makes one.\n"
+            .to_owned(),
+        false => tool::table(&["Profile", "Brokers", "Security"], &rows),
+    });
+    Ok(())
+}
+
+fn create(parsed: &Parsed, name: &str, brokers: &str) -> Result<(), Failure> {
+    if name.is_empty() || !name.chars().all(|it| it.is_alphanumeric() || "._-".contains(it)) {
+        return Err(Failure::misread("a profile's name has letters, digits, '.', '_' and '-'"));
+    }
+    let folder = file::folder().map_err(Failure::new)?;
+    let path = folder.join(format!("{name}{}", file::ENDING));
+    let profile = Profile { path: path.display().to_string(), properties: given(parsed, brokers)? };
+    profile.check(true).map_err(|(_, why)| Failure::new(why))?;
+    let line = |(key, value): &(String, String)| {
+        format!("{key}={}\n", value.replace('\\', "\\\\").replace('\n', "\\n").replace('\r', "\\r"))
+    };
+    // Kafka's own tools read the file as Latin-1.
+    let in_ascii = |unit: u16| match u8::try_from(unit) {
+        Ok(letter @ ..128) => char::from(letter).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    };
+    let text = String::from_iter(profile.properties.iter().map(line));
+    let written = std::fs::create_dir_all(&folder).and_then(|()| {
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
+        file.write_all(String::from_iter(text.encode_utf16().map(in_ascii)).as_bytes())
+    });
+    written.map_err(|error| match error.kind() {
+        std::io::ErrorKind::AlreadyExists => {
+            Failure::new(format!("{} exists: edit it, or remove it first", profile.path))
+        }
+        _ => Failure::new(format!("{}: {error}", profile.path)),
+    })?;
+    say(&format!(
+        "Created the profile {name}. Use it with --profile {name}, or export VLTAVA_PROFILE={name}.\n"
+    ));
+    Ok(())
+}
+
+/// The client properties that the options stand for.
+fn given(parsed: &Parsed, brokers: &str) -> Result<Properties, Failure> {
+    let mut all = Properties::new();
+    let mut set = |key: &str, value: &str| all.push((key.to_owned(), value.to_owned()));
+    set(BROKERS, &guesses::with_ports(brokers));
+    let has_tls = parsed.has("tls") || parsed.has("ca");
+    let login = if parsed.has("user") { "SASL_" } else { "" };
+    set("security.protocol", &format!("{login}{}", if has_tls { "SSL" } else { "PLAINTEXT" }));
+    if let Some(file) = parsed.value("ca").map(Path::new) {
+        let whole = file.canonicalize().map_err(|error| user_file::refusal(file, &error))?;
+        set("ssl.truststore.type", "PEM");
+        set("ssl.truststore.location", &whole.to_string_lossy());
+    }
+    if let Some(url) = parsed.value("registry") {
+        set(registry::URL, url);
+    }
+    if let Some(user) = parsed.value("user") {
+        let missing = || Failure::misread("--user needs --password-file; - is standard input");
+        let file = parsed.value("password-file").ok_or_else(missing)?;
+        let password = user_file::read_text(if file == "-" { "/dev/stdin" } else { file });
+        // `--password` is short for this option, so the name of the file may be the password.
+        let password = password.map_err(|_| {
+            Failure::new(
+                "--password-file needs a text file that you can read, or - for standard input",
+            )
+        })?;
+        let password = password.trim_end_matches(['\r', '\n']);
+        let mechanism = parsed.value("mechanism").unwrap_or("SCRAM-SHA-512").to_uppercase();
+        let module = if mechanism == "PLAIN" { "plain.Plain" } else { "scram.Scram" };
+        let quoted =
+            |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
+        let login = format!("username={} password={}", quoted(user), quoted(password));
+        set("sasl.mechanism", &mechanism);
+        set("sasl.jaas.config", &format!("{MODULES}.{module}LoginModule required {login};"));
+        if parsed.has("registry") {
+            set("basic.auth.credentials.source", "USER_INFO");
+            set("basic.auth.user.info", &format!("{user}:{password}"));
+        }
+    }
+    let more =
+        tool::properties_in(&Vec::from_iter(parsed.values("set").iter().map(String::as_str)));
+    all.retain(|(key, _)| property(&more, key).is_none());
+    all.extend(more);
+    for (_, file) in
+        all.iter_mut().filter(|(key, file)| key.ends_with(".location") && Path::new(file).exists())
+    {
+        // A profile is used from any folder.
+        *file = std::path::absolute(&file).map_or(file.clone(), |it| it.display().to_string());
+    }
+    all.extend(stores_for_registry(&all));
+    Ok(all)
+}
+
+/// The brokers' trust store and key store as settings of an HTTPS registry, each unless that has one of its own.
+fn stores_for_registry(all: &Properties) -> Properties {
+    let has_tls =
+        property(all, registry::URL).is_some_and(|it| it.to_lowercase().contains("https:"));
+    let renamed = |key: &str| format!("schema.registry.{key}");
+    let is_missing =
+        |store: &&str| has_tls && !all.iter().any(|(key, _)| key.starts_with(&renamed(store)));
+    let stores = ["ssl.truststore.", "ssl.key"].into_iter().filter(is_missing);
+    let settings =
+        stores.flat_map(|store| all.iter().filter(move |(key, _)| key.starts_with(store)));
+    settings.map(|(key, value)| (renamed(key), value.clone())).collect()
+}
+
+async fn test(name: &str) -> Result<(), Failure> {
+    let profile = Profile::load(name).map_err(Failure::new)?;
+    if let Some(brokers) = property(&profile.properties, BROKERS) {
+        let mut cluster =
+            tool::cluster(brokers, &profile.properties, "profiles")?.within(ANSWER_MAX);
+        let found = cluster.metadata(None, false).await?;
+        // The first address only leads to those that the brokers advertise.
+        for broker in &found.brokers {
+            cluster.node(broker.node_id).await.map_err(|error| {
+                let why = format!("broker {} cannot be reached: {error}", broker.node_id);
+                Failure::new(format!("{why}. Check its advertised.listeners"))
+            })?;
+        }
+        let brokers = counted(found.brokers.len(), "broker");
+        let topics = counted(found.topics.len(), "topic");
+        let id = found.cluster_id.unwrap_or_default();
+        say(&format!("The cluster {id} answers. It has {brokers}, and you may see {topics}.\n"));
+    }
+    if registry::is_named(&profile.properties) {
+        let catalog = registry::catalog(&profile.of_registry())?;
+        let asked = catalog.source.call("GET", "/subjects", None).await;
+        asked.map_err(|why| Failure::new(format!("the schema registry: {why}")))?;
+        say("The schema registry answers.\n");
+    }
+    Ok(())
+}

@@ -1,0 +1,108 @@
+//! `vltava roll`: restarts the nodes of a cluster one after the other, and stops at the first problem.
+
+use std::time::Instant;
+
+use serde_json::json;
+
+use super::brokers::look::{self, layout_of};
+use super::command::{self, FAILED, Failure};
+use super::rolling::order::{self, Member};
+use super::rolling::report::{self, Harm, Outcome};
+use super::rolling::waiting::Watcher;
+use super::rolling::{self, shell};
+use vltava_client::Cluster;
+use vltava_operations::health::{Level, Seen};
+use vltava_protocol::types::NodeId;
+use vltava_tools::argparse::Parsed;
+use vltava_tools::help::commands::nodes::ROLL as TOOL;
+use vltava_tools::{complain, say};
+
+/// Runs the command and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    command::run(&TOOL, args, roll)
+}
+
+async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
+    let time_limit = rolling::time_limit(parsed)?;
+    command::ids(parsed, "nodes")?;
+    let template = parsed.value("restart").unwrap_or_default();
+    if template.is_empty() && !parsed.has("dry-run") {
+        return Err(Failure::misread(
+            "--restart is missing: it names the command that restarts a node",
+        ));
+    }
+    let seen = look::before_stop(cluster).await?;
+    if seen.active().is_none() {
+        // Refuse to roll: only the active controller can list the other controllers, so they would be skipped.
+        return Err(Failure::new("no controller is active, and nothing was restarted"));
+    }
+    let layout = layout_of(&seen);
+    let mut left = rolling::members(parsed, cluster, &layout).await?;
+    // Every command is checked before the first restart.
+    for member in &left {
+        order::command(template, member).map_err(Failure::misread)?;
+    }
+    let harm = Harm::of(&seen, &layout, &left);
+    if parsed.has("dry-run") {
+        return Ok(rehearse(parsed, &seen, left, &harm));
+    }
+    let accepts_harm = parsed.has("accept-harm");
+    harm.refuse_unless(accepts_harm)?;
+    let (mut watcher, mut done) = (Watcher { cluster, controllers: None, time_limit }, Vec::new());
+    let surprise =
+        restart_all(&mut watcher, template, accepts_harm, &mut left, &mut done).await.err();
+    Ok(Outcome { verb: "restarted", done: &done, left: &left, surprise }.print(parsed.has("json")))
+}
+
+/// Prints the order, and the verdict of a real roll. Returns the exit code.
+fn rehearse(parsed: &Parsed, seen: &Seen, left: Vec<Member>, harm: &Harm) -> i32 {
+    let refusal = |accepts_harm| {
+        let unhealthy = || format!("the cluster is not healthy:\n{}", seen.text().trim_end());
+        let refused = harm.refuse_unless(accepts_harm).err().map(|failure| failure.why);
+        refused.or_else(|| (seen.level() != Level::Healthy).then(unhealthy))
+    };
+    let verdict = refusal(parsed.has("accept-harm"));
+    let (mut text, nodes) = report::plan(left, seen.active(), harm);
+    text.extend(verdict.iter().map(|why| format!("a roll would not begin now: {why}\n")));
+    let json = json!({"nodes": nodes, "refusal": verdict});
+    say(&if parsed.has("json") { format!("{json}\n") } else { text });
+    // Without a command, scripts ask for the list of outages, to decide on --accept-harm.
+    let only_lists = !parsed.has("restart") && harm.unknown().is_none() && refusal(true).is_none();
+    if verdict.is_none() || only_lists { 0 } else { FAILED }
+}
+
+/// Restarts the nodes that are `left`. The error is the problem at which it stops.
+async fn restart_all(
+    watcher: &mut Watcher<'_>,
+    template: &str,
+    accepts_harm: bool,
+    left: &mut Vec<Member>,
+    done: &mut Vec<NodeId>,
+) -> Result<(), String> {
+    loop {
+        let seen = watcher.await_healthy().await?;
+        let Some(index) = order::next(left, seen.active()) else { return Ok(()) };
+        let member = &left[index];
+        // A roll may last for hours, in which topics are created and changed.
+        let harm = Harm::of(&seen, &layout_of(&seen), std::slice::from_ref(member));
+        harm.refuse_unless(accepts_harm).map_err(|failure| failure.why)?;
+        let Member { id, host, .. } = member;
+        complain(&format!("node {id} ({host}) restarts\n"));
+        let began = Instant::now();
+        restart(watcher, member, &order::command(template, member)?).await?;
+        let took = report::since(began);
+        complain(&format!("node {id} is back after {took}, and everything is in sync\n"));
+        done.push(*id);
+        left.remove(index);
+    }
+}
+
+/// Runs the command, and waits until the node is back and everything is in sync.
+async fn restart(watcher: &mut Watcher<'_>, member: &Member, command: &str) -> Result<(), String> {
+    let witness = watcher.witness(member).await;
+    let end = Instant::now() + watcher.time_limit;
+    shell::run(command, end).await?;
+    witness.await_gone(end).await?;
+    watcher.await_listening(member, witness.is_connected(), end).await?;
+    watcher.await_back(member.id, end).await
+}

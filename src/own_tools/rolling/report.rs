@@ -1,0 +1,130 @@
+//! Prints the plan of a roll or takeover, what each node's stop would break, and the result.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use serde_json::{Value, json};
+
+use super::order::{self, Member};
+use crate::brokers::stopping;
+use crate::command::{FAILED, Failure, list};
+use crate::units;
+use vltava_operations::health::Seen;
+use vltava_planner::layout::Layout;
+use vltava_protocol::collect::CollectMap;
+use vltava_protocol::types::NodeId;
+use vltava_tools::say;
+
+/// The most lines printed for each node about what its stop would break.
+const LISTED_MAX: usize = 5;
+
+/// For each node, what its stop would break even if all replicas are in sync.
+pub(crate) struct Harm(BTreeMap<NodeId, Vec<stopping::Harm>>);
+
+impl Harm {
+    pub(crate) fn of(seen: &Seen, layout: &Layout, members: &[Member]) -> Self {
+        let of = |member: &Member| {
+            let harm = stopping::harm(seen, layout, member.id);
+            (!harm.is_empty()).then_some((member.id, harm))
+        };
+        Self(members.iter().filter_map(of).collect_map())
+    }
+
+    /// The first reason why harm cannot be ruled out, or why a node may not return.
+    pub(crate) fn unknown(&self) -> Option<&str> {
+        self.0.values().flatten().find_map(|harm| match harm {
+            stopping::Harm::Unknown(why) | stopping::Harm::NoReturn(_, why) => Some(why.as_str()),
+            _ => None,
+        })
+    }
+
+    /// Fails if stopping any node would break something, unless the operator has `accepted` that. An outage that would
+    /// not end cannot be accepted.
+    pub(crate) fn refuse_unless(&self, accepted: bool) -> Result<(), Failure> {
+        for (id, harm) in &self.0 {
+            if let Some(one) = harm.iter().find(|it| matches!(it, stopping::Harm::NoReturn(..))) {
+                return Err(Failure::new(format!("node {id} must not be stopped: {one}")));
+            }
+        }
+        if self.0.is_empty() || accepted {
+            return Ok(());
+        }
+        if let Some(why) = self.unknown() {
+            return Err(Failure::new(format!(
+                "it is unknown whether a stop would do harm: {why}. --accept-harm continues anyway"
+            )));
+        }
+        let ids = list(self.0.keys());
+        Err(Failure::new(format!(
+            "stopping these nodes would make something unavailable: {ids}. --dry-run says what, --accept-harm \
+             continues anyway"
+        )))
+    }
+}
+
+/// The nodes in restart order, each with what its stop would break: as text, and as JSON.
+pub(crate) fn plan(
+    mut left: Vec<Member>,
+    active: Option<NodeId>,
+    harm: &Harm,
+) -> (String, Vec<Value>) {
+    let (mut text, mut nodes) = (String::new(), Vec::new());
+    while let Some(index) = order::next(&left, active) {
+        let Member { id, host, votes, .. } = left.remove(index);
+        let found = Vec::from_iter(harm.0.get(&id).into_iter().flatten().map(ToString::to_string));
+        nodes.push(json!({"id": id, "host": host, "controller": votes, "harm": found}));
+        let role = match (votes, active == Some(id)) {
+            (_, true) => " (active controller)",
+            (true, _) => " (controller)",
+            _ => "",
+        };
+        text += &format!("{id}  {host}{role}\n");
+        for line in found.iter().take(LISTED_MAX) {
+            text += &format!("    {line}\n");
+        }
+        if found.len() > LISTED_MAX {
+            text += &format!("    and {} more: --json has all\n", found.len() - LISTED_MAX);
+        }
+    }
+    (text, nodes)
+}
+
+/// The time since `began`, formatted for output.
+pub(crate) fn since(began: Instant) -> String {
+    units::span(i64::try_from(began.elapsed().as_millis()).unwrap_or(i64::MAX))
+}
+
+/// The result of a roll or a takeover.
+pub(crate) struct Outcome<'a> {
+    /// The word for the nodes that are done, such as `restarted`.
+    pub(crate) verb: &'static str,
+    pub(crate) done: &'a [NodeId],
+    pub(crate) left: &'a [Member],
+    /// The unexpected problem that stopped the roll or takeover.
+    pub(crate) surprise: Option<String>,
+}
+
+impl Outcome<'_> {
+    /// Prints the result. Returns the exit code.
+    pub(crate) fn print(self, as_json: bool) -> i32 {
+        let Self { verb, done, left, surprise } = self;
+        let ids: BTreeSet<_> = left.iter().map(|member| member.id).collect();
+        let code = if surprise.is_none() { 0 } else { FAILED };
+        if as_json {
+            say(&format!("{}\n", json!({verb: done, "left": ids, "surprise": surprise})));
+            return code;
+        }
+        say(&format!("{verb}: {}\n", if done.is_empty() { "none".to_owned() } else { list(done) }));
+        if let Some(why) = surprise {
+            say(&format!("stopped: {}\n", why.trim_end()));
+            let nodes: Vec<_> = ids.iter().map(ToString::to_string).collect();
+            if !nodes.is_empty() {
+                let nodes = nodes.join(",");
+                say(&format!(
+                    "when this is fixed, continue with the same command and --nodes {nodes}\n"
+                ));
+            }
+        }
+        code
+    }
+}

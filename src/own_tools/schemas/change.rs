@@ -1,0 +1,199 @@
+//! The commands of `vltava schemas` that check, register and delete schemas, and those for levels and modes.
+
+use serde_json::{Value, json};
+
+use super::{Outcome, Run, kind, optional, plain, read, version};
+use crate::command::{self, FAILED, Failure};
+use vltava_schemas::Format;
+use vltava_schemas::catalog::{Source as _, diff, escaped};
+
+/// A setting of the registry and of each subject.
+pub(super) struct Setting {
+    path: &'static str,
+    /// The setting's JSON field name in a request, and in a response.
+    set: &'static str,
+    got: &'static str,
+}
+
+pub(super) const LEVEL: Setting =
+    Setting { path: "/config", set: "compatibility", got: "compatibilityLevel" };
+pub(super) const MODE: Setting = Setting { path: "/mode", set: "mode", got: "mode" };
+
+/// A reference from `NAME=SUBJECT:VERSION`. A subject may have colons of its own.
+fn reference(text: &str) -> Result<Value, Failure> {
+    let wrong =
+        || Failure::misread(format!("--reference needs NAME=SUBJECT:VERSION, not '{text}'"));
+    let (name, rest) = text
+        .split_once('=')
+        .filter(|(name, rest)| !name.is_empty() && !rest.is_empty())
+        .ok_or_else(wrong)?;
+    let numbered =
+        rest.rsplit_once(':').and_then(|(subject, number)| Some((subject, version(number).ok()?)));
+    let (subject, number) = numbered.unwrap_or((rest, -1));
+    Ok(json!({"name": name, "subject": subject, "version": number}))
+}
+
+impl Run<'_> {
+    /// The schema in a file, with its type and references, as the registry's interface describes one.
+    pub(super) async fn draft(&self, subject: &str, file: &str) -> Result<Value, Failure> {
+        let references: Result<Vec<_>, _> =
+            self.parsed.values("reference").iter().map(|one| reference(one)).collect();
+        let (references, text) = (references?, read(file)?);
+        let ending = file.rsplit('.').next().unwrap_or_default().to_lowercase();
+        let name = match (self.parsed.value("type"), &*ending) {
+            (Some(name), _) => name.to_uppercase(),
+            (None, "avsc") => "AVRO".to_owned(),
+            (None, "proto") => "PROTOBUF".to_owned(),
+            // The extension `.json` may be Avro or JSON Schema, so use the format of the subject's latest version.
+            (None, _) => match optional(self.catalog.version(subject, -1).await)? {
+                Some(latest) => kind(&latest).to_owned(),
+                None if text.contains("\"$schema\"") => "JSON".to_owned(),
+                None => {
+                    return Err(Failure::misread(format!(
+                        "say with --type whether {file} is avro, protobuf or json"
+                    )));
+                }
+            },
+        };
+        let format = Format::from_name(&name)
+            .ok_or_else(|| Failure::misread("--type is avro, protobuf or json"))?;
+        Ok(json!({"schema": text, "schemaType": format.name(), "references": references}))
+    }
+
+    pub(super) async fn check(&self, subject: &str, file: &str) -> Result<Outcome, Failure> {
+        self.check_draft(subject, &self.draft(subject, file).await?).await
+    }
+
+    async fn check_draft(&self, subject: &str, draft: &Value) -> Result<Outcome, Failure> {
+        let (name, normalize) = (escaped(subject), self.parsed.has("normalize"));
+        let target =
+            format!("/compatibility/subjects/{name}/versions?verbose=true&normalize={normalize}");
+        let answer = self.catalog.source.call("POST", &target, Some(draft)).await?;
+        if answer["is_compatible"] == true {
+            return Ok(Outcome::new(answer, format!("compatible with {subject}\n")));
+        }
+        let reasons: String =
+            diff::reasons(&answer).iter().map(|reason| format!("  {reason}\n")).collect();
+        Ok(Outcome {
+            json: answer,
+            text: format!("not compatible with {subject}:\n{reasons}"),
+            code: FAILED,
+        })
+    }
+
+    pub(super) async fn register(&self, subject: &str, file: &str) -> Result<Outcome, Failure> {
+        let (draft, source) = (self.draft(subject, file).await?, &self.catalog.source);
+        let (path, normalize) =
+            (format!("/subjects/{}", escaped(subject)), self.parsed.has("normalize"));
+        let insists =
+            if self.parsed.has("accept-mask-changes") { "&acceptMaskChanges=true" } else { "" };
+        let registered = match source
+            .call("POST", &format!("{path}/versions?normalize={normalize}{insists}"), Some(&draft))
+            .await
+        {
+            Err(refusal) if refusal.status == 409 => {
+                // The compatibility check gives the same reasons in a more readable form.
+                let checked = self.check_draft(subject, &draft).await.ok();
+                return checked.filter(|outcome| outcome.code != 0).ok_or_else(|| refusal.into());
+            }
+            registered => registered?,
+        };
+        let found = match registered["version"] {
+            Value::Null => {
+                source.call("POST", &format!("{path}?normalize={normalize}"), Some(&draft)).await?
+            }
+            _ => registered,
+        };
+        let (id, number) = (&found["id"], &found["version"]);
+        let text = format!("{subject}: version {number}, id {id}\n");
+        Ok(Outcome::new(json!({"subject": subject, "version": number, "id": id}), text))
+    }
+
+    pub(super) async fn delete(
+        &self,
+        subject: &str,
+        number: Option<&str>,
+    ) -> Result<Outcome, Failure> {
+        let mut target = format!("/subjects/{}", escaped(subject));
+        if let Some(number) = number {
+            let number = match version(number)? {
+                -1 => self.catalog.version(subject, -1).await?["version"].to_string(),
+                number => number.to_string(),
+            };
+            target.push_str(&format!("/versions/{number}"));
+        }
+        let permanent = self.parsed.has("permanent");
+        let numbers = match self
+            .catalog
+            .source
+            .call("DELETE", &format!("{target}?permanent={permanent}"), None)
+            .await?
+        {
+            Value::Array(numbers) => numbers,
+            number => vec![number],
+        };
+        let (how, noun) = (
+            if permanent { " permanently" } else { "" },
+            if numbers.len() == 1 { "version" } else { "versions" },
+        );
+        let text = format!("{subject}: deleted{how} {noun} {}\n", command::list(&numbers));
+        Ok(Outcome::new(
+            json!({"subject": subject, "versions": numbers, "permanent": permanent}),
+            text,
+        ))
+    }
+
+    pub(super) async fn setting(
+        &self,
+        setting: &Setting,
+        subject: Option<&str>,
+    ) -> Result<Outcome, Failure> {
+        let path = format!(
+            "{}{}",
+            setting.path,
+            subject.map(|one| format!("/{}", escaped(one))).unwrap_or_default()
+        );
+        let source = &self.catalog.source;
+        if let Some(value) = self.parsed.value("set") {
+            let target =
+                format!("{path}{}", if self.parsed.has("force") { "?force=true" } else { "" });
+            let value = value.trim().to_uppercase().replace('-', "_");
+            source.call("PUT", &target, Some(&json!({setting.set: value}))).await?;
+        } else if self.parsed.has("unset") {
+            self.unset(setting, &path).await?;
+        }
+        let value = self.get(&format!("{path}?defaultToGlobal=true")).await?[setting.got].take();
+        let text = format!("{}\n", plain(&value));
+        Ok(Outcome::new(json!({"subject": subject, setting.got: value}), text))
+    }
+
+    async fn unset(&self, setting: &Setting, path: &str) -> Result<(), Failure> {
+        let Some(own) = optional(self.get(path).await)? else { return Ok(()) };
+        // A DELETE would also remove the other settings, such as an alias or rules.
+        let has_more =
+            own.as_object().is_some_and(|own| own.keys().any(|name| name != setting.got));
+        match has_more {
+            true => {
+                self.catalog.source.call("PUT", path, Some(&json!({setting.set: null}))).await?
+            }
+            false => self.catalog.source.call("DELETE", path, None).await?,
+        };
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reference_may_lack_its_version_and_have_a_context() {
+        let parts = |text| {
+            reference(text).map(|one| format!("{} {}", plain(&one["subject"]), one["version"])).ok()
+        };
+        assert_eq!(parts("a.proto=a/b:3").as_deref(), Some("a/b 3"));
+        assert_eq!(parts("A=:.test:a").as_deref(), Some(":.test:a -1"));
+        assert_eq!(parts("A=:.test:a:latest").as_deref(), Some(":.test:a -1"));
+        assert_eq!((parts("A"), parts("=a")), (None, None));
+    }
+}

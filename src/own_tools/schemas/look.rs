@@ -1,0 +1,182 @@
+//! The commands of `vltava schemas` that only read.
+
+use serde_json::{Value, json};
+
+use super::{Outcome, Run, kind, optional, plain, version};
+use crate::command::{FAILED, Failure};
+use vltava_schemas::catalog::diff::{self, Change};
+use vltava_schemas::catalog::escaped;
+use vltava_schemas::framing::SchemaId;
+use vltava_tools::tool::table;
+
+/// How many unchanged lines are shown around a change.
+const CONTEXT_LINES: usize = 3;
+
+impl Run<'_> {
+    pub(super) async fn list(&self, prefix: Option<&str>) -> Result<Outcome, Failure> {
+        let (prefix, deleted) = (escaped(prefix.unwrap_or(":*:")), self.parsed.has("deleted"));
+        let all = self
+            .all(&format!("/schemas?subjectPrefix={prefix}&latestOnly=true&deleted={deleted}"))
+            .await?;
+        let summary = |one: &Value| json!({"subject": one["subject"], "schemaType": kind(one), "version": one["version"], "id": one["id"]});
+        let all: Vec<_> = all.iter().map(summary).collect();
+        let row = |one: &Value| {
+            ["subject", "schemaType", "version", "id"].map(|name| plain(&one[name])).to_vec()
+        };
+        let text =
+            table(&["SUBJECT", "TYPE", "VERSION", "ID"], &all.iter().map(row).collect::<Vec<_>>());
+        Ok(Outcome::new(all.into(), text))
+    }
+
+    pub(super) async fn show(
+        &self,
+        subject: &str,
+        number: Option<&str>,
+    ) -> Result<Outcome, Failure> {
+        Ok(shown(self.catalog.version(subject, number.map_or(Ok(-1), version)?).await?))
+    }
+
+    pub(super) async fn show_id(&self) -> Result<Outcome, Failure> {
+        let text = self.parsed.value("id").unwrap_or_default();
+        let guid =
+            u128::from_str_radix(&text.replace('-', ""), 16).ok().filter(|_| text.len() == 36);
+        let id = text
+            .parse()
+            .ok()
+            .map(SchemaId::Id)
+            .or(guid.map(|guid| SchemaId::Guid(guid.to_be_bytes())));
+        let id =
+            id.ok_or_else(|| Failure::misread(format!("'{text}' is not the id of a schema")))?;
+        Ok(shown(self.catalog.described(id, "").await?))
+    }
+
+    pub(super) async fn masks(&self, topic: &str) -> Result<Outcome, Failure> {
+        let json = self.get(&format!("/masks/{}", escaped(topic))).await?;
+        let texts = |list: &Value| Vec::from_iter(list.as_array().into_iter().flatten().map(plain));
+        let row = |one: &Value| {
+            let mut fields = texts(&one["fields"]);
+            fields
+                .extend(texts(&one["ambiguous"]).iter().map(|name| format!("{name} (ambiguous)")));
+            fields.extend(
+                texts(&one["emptied"])
+                    .iter()
+                    .map(|name| format!("{name} (undescribed, so emptied)")),
+            );
+            let fields = if fields.is_empty() { "-".to_owned() } else { fields.join(", ") };
+            let cells = ["part", "subject", "version", "id", "tag"].map(|name| plain(&one[name]));
+            cells.into_iter().chain([fields]).collect()
+        };
+        let rows: Vec<Vec<_>> =
+            json["versions"].as_array().into_iter().flatten().map(row).collect();
+        let mut text = match texts(&json["tags"]).is_empty() {
+            true => format!("{topic} has no masked.tags: every reader sees all its fields.\n"),
+            false => table(&["PART", "SUBJECT", "VERSION", "ID", "TAG", "MASKED"], &rows),
+        };
+        let problems = texts(&json["problems"]);
+        text.extend(problems.iter().map(|problem| format!("{problem}\n")));
+        Ok(Outcome { json, text, code: if problems.is_empty() { 0 } else { FAILED } })
+    }
+
+    /// The numbers of a subject's versions, the oldest first.
+    async fn numbers(&self, subject: &str, deleted: bool) -> Result<Vec<i64>, Failure> {
+        let numbers =
+            self.all(&format!("/subjects/{}/versions?deleted={deleted}", escaped(subject))).await?;
+        Ok(numbers.iter().filter_map(Value::as_i64).collect())
+    }
+
+    pub(super) async fn history(&self, subject: &str) -> Result<Outcome, Failure> {
+        let (mut versions, mut rows) = (Vec::<Value>::new(), Vec::new());
+        for number in self.numbers(subject, true).await? {
+            let live = optional(
+                self.get(&format!("/subjects/{}/versions/{number}", escaped(subject))).await,
+            )?;
+            let mut described = self.catalog.version(subject, number).await?;
+            // For a deleted version, a registry may return a version of a subject in another context.
+            let is_deleted = live.is_none_or(|live| live["subject"] != described["subject"]);
+            described["deleted"] = is_deleted.into();
+            let lines = versions.last().map(|before| diff::between(before, &described));
+            let lines = lines.map(|lines| {
+                let count = |kind| lines.iter().filter(|(change, _)| *change == kind).count();
+                format!("+{} -{}", count(Change::Added), count(Change::Removed))
+            });
+            let state = if is_deleted { "deleted" } else { "live" }.to_owned();
+            let (id, kind) = (plain(&described["id"]), kind(&described).to_owned());
+            rows.push(vec![number.to_string(), id, kind, state, lines.unwrap_or_default()]);
+            versions.push(described);
+        }
+        Ok(Outcome::new(
+            versions.into(),
+            table(&["VERSION", "ID", "TYPE", "STATE", "LINES"], &rows),
+        ))
+    }
+
+    pub(super) async fn diff(
+        &self,
+        subject: &str,
+        old: Option<&str>,
+        new: Option<&str>,
+    ) -> Result<Outcome, Failure> {
+        let (old, new) = (old.map(version).transpose()?, new.map(version).transpose()?);
+        let name = |described: &Value| format!("{subject}, version {}", described["version"]);
+        let (old, new, new_name) = match (self.parsed.value("file"), old) {
+            (Some(_), _) if new.is_some() => {
+                return Err(Failure::misread("--file replaces NEW: give only one of them"));
+            }
+            (Some(file), _) => {
+                (old.unwrap_or(-1), self.draft(subject, file).await?, file.to_owned())
+            }
+            (None, _) => {
+                let new = self.catalog.version(subject, new.unwrap_or(-1)).await?;
+                let old = match old {
+                    Some(old) => Some(old),
+                    None => self.numbers(subject, false).await?.into_iter().rev().nth(1),
+                };
+                let old =
+                    old.ok_or_else(|| Failure::new(format!("{subject} has only one version")))?;
+                let new_name = name(&new);
+                (old, new, new_name)
+            }
+        };
+        let old = self.catalog.version(subject, old).await?;
+        let lines = diff::between(&old, &new);
+        let marked: Vec<_> =
+            lines.iter().map(|(change, line)| format!("{}{line}", change.mark())).collect();
+        let is_same = lines.iter().all(|(change, _)| *change == Change::Kept);
+        let text = format!("--- {}\n+++ {new_name}\n{}", name(&old), around_changes(&marked));
+        Ok(Outcome::new(
+            json!({"old": old["version"], "new": new["version"], "same": is_same, "lines": marked}),
+            text,
+        ))
+    }
+}
+
+fn shown(described: Value) -> Outcome {
+    let text = format!("{}\n", diff::readable(&described));
+    Outcome::new(described, text)
+}
+
+/// The marked lines that are near a change, with a line of `@@` where others are left out.
+fn around_changes(lines: &[String]) -> String {
+    let (mut text, mut next) = (String::new(), 0);
+    for (at, line) in lines.iter().enumerate() {
+        let near =
+            &lines[at.saturating_sub(CONTEXT_LINES)..lines.len().min(at + CONTEXT_LINES + 1)];
+        if near.iter().any(|line| !line.starts_with(' ')) {
+            text.push_str(&format!("{}{line}\n", if at > next { "@@\n" } else { "" }));
+            next = at + 1;
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_far_from_a_change_are_left_out() {
+        let lines = [" 1", " 2", " 3", " 4", "+5", " 6", " 7", " 8", " 9"].map(str::to_owned);
+        assert_eq!(around_changes(&lines), "@@\n 2\n 3\n 4\n+5\n 6\n 7\n 8\n");
+        assert_eq!(around_changes(&lines[..4]), "");
+    }
+}

@@ -1,0 +1,187 @@
+//! `vltava schemas`: the schemas of a registry, through Confluent's interface alone, so that it serves any such
+//! registry. `look` reads, `change` writes, and `transfer` moves all schemas to a file and back.
+
+mod change;
+mod look;
+mod transfer;
+
+use serde_json::Value;
+
+use super::command::{self, FAILED, Failure, UNANSWERED};
+use vltava_schemas::catalog::{Catalog, Refusal, Source as _};
+use vltava_tools::argparse::Parsed;
+use vltava_tools::clients::registry::{self, Registry};
+use vltava_tools::clients::registry_choice;
+use vltava_tools::help::commands::schemas::SCHEMAS as TOOL;
+use vltava_tools::{guesses, profiles, say, tool, user_file};
+
+/// The options that only some commands have, with those commands.
+const OWNERS: [(&str, &[&str]); 11] = [
+    ("deleted", &["list"]),
+    ("id", &["show"]),
+    ("file", &["diff"]),
+    ("type", &["check", "register", "diff"]),
+    ("reference", &["check", "register", "diff"]),
+    ("normalize", &["check", "register"]),
+    ("permanent", &["delete"]),
+    ("set", &["level", "mode"]),
+    ("unset", &["level", "mode"]),
+    ("force", &["mode"]),
+    ("accept-mask-changes", &["register"]),
+];
+/// How many entries of a list are asked for at once.
+const PAGE: usize = 250;
+
+/// The result of a `vltava schemas` command, as JSON and as text.
+struct Outcome {
+    json: Value,
+    text: String,
+    code: i32,
+}
+
+impl Outcome {
+    const fn new(json: Value, text: String) -> Self {
+        Self { json, text, code: 0 }
+    }
+}
+
+/// The registry and the options of one run.
+struct Run<'a> {
+    catalog: Catalog<Registry>,
+    parsed: &'a Parsed,
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        Self { code: if refusal.status == 0 { UNANSWERED } else { FAILED }, why: refusal.message }
+    }
+}
+
+/// Runs the command and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    command::execute(&TOOL, args, async |parsed| {
+        let outcome = Run { catalog: connect(parsed).await?, parsed }.command().await?;
+        say(&match parsed.has("json") {
+            true => format!("{}\n", outcome.json),
+            false => outcome.text,
+        });
+        Ok(outcome.code)
+    })
+}
+
+async fn connect(parsed: &Parsed) -> Result<Catalog<Registry>, Failure> {
+    let properties = parsed.value("command-config").map(tool::properties_of).transpose();
+    let unreadable = |thrown| {
+        Failure::misread(format!("the properties cannot be read: {}", Failure::from(thrown).why))
+    };
+    let mut properties = properties.map_err(unreadable)?.unwrap_or_default();
+    properties
+        .extend(parsed.value("registry").map(|url| (registry::URL.to_owned(), url.to_owned())));
+    let in_file = tool::property(&properties, profiles::BROKERS).map(str::to_owned);
+    let brokers = in_file.or_else(|| profiles::variable(profiles::BROKERS_VARIABLE));
+    if let Some(brokers) = brokers.filter(|_| !registry::is_named(&properties)) {
+        let mut client = properties.clone();
+        client.push((profiles::BROKERS.to_owned(), guesses::with_ports(&brokers)));
+        let found = registry_choice::on_this_machine(&client, &properties).await?;
+        properties = [found, properties].concat();
+    }
+    registry::catalog(&properties).map_err(|thrown| Failure::misread(thrown.message))
+}
+
+/// All versions in the registry that `properties` name. Deleted ones count: old records still have their ids.
+pub(super) async fn every_version(
+    parsed: &Parsed,
+    properties: &tool::Properties,
+) -> Result<Vec<Value>, Failure> {
+    let run = Run { catalog: registry::catalog(properties)?, parsed };
+    Ok(run.all("/schemas?subjectPrefix=%3A%2A%3A&deleted=true").await?)
+}
+
+/// The text of a file, or for `-` of the standard input.
+fn read(path: &str) -> Result<String, Failure> {
+    Ok(user_file::read_text(if path == "-" { "/dev/stdin" } else { path })?)
+}
+
+/// The number of a version; −1 is the latest.
+fn version(text: &str) -> Result<i64, Failure> {
+    let number =
+        if text == "latest" { Some(-1) } else { text.parse().ok().filter(|number| *number > 0) };
+    number.ok_or_else(|| {
+        Failure::misread(format!("'{text}' is not a version: use a number, or latest"))
+    })
+}
+
+/// A JSON string without its quotes, or any other value as JSON.
+fn plain(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// The format of a described schema.
+fn kind(described: &Value) -> &str {
+    described["schemaType"].as_str().unwrap_or("AVRO")
+}
+
+/// Turns a "not found" response into `None`.
+fn optional(answer: Result<Value, Refusal>) -> Result<Option<Value>, Refusal> {
+    match answer {
+        Err(refusal) if refusal.is_missing() => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
+impl Run<'_> {
+    async fn command(&self) -> Result<Outcome, Failure> {
+        let words: Vec<&str> = self.parsed.arguments.iter().map(String::as_str).collect();
+        let name = words.first().copied().unwrap_or_default();
+        if let Some((option, owners)) = OWNERS
+            .iter()
+            .find(|(option, owners)| self.parsed.has(option) && !owners.contains(&name))
+        {
+            return Err(Failure::misread(format!("--{option} is for {}", command::list(*owners))));
+        }
+        // A script's unset variable must not turn a change of one subject into one of the whole registry.
+        if name != "list" && words.contains(&"") {
+            return Err(Failure::misread("an argument is empty"));
+        }
+        let word = |at: usize| words.get(at).copied();
+        match words[..] {
+            ["list"] | ["list", _] => self.list(word(1)).await,
+            ["show"] if self.parsed.has("id") => self.show_id().await,
+            ["show", subject] | ["show", subject, _] if !self.parsed.has("id") => {
+                self.show(subject, word(2)).await
+            }
+            ["masks", topic] => self.masks(topic).await,
+            ["history", subject] => self.history(subject).await,
+            ["diff", subject, ..] if words.len() <= 4 => self.diff(subject, word(2), word(3)).await,
+            ["check", subject, file] => self.check(subject, file).await,
+            ["register", subject, file] => self.register(subject, file).await,
+            ["delete", subject] | ["delete", subject, _] => self.delete(subject, word(2)).await,
+            ["level"] | ["level", _] => self.setting(&change::LEVEL, word(1)).await,
+            ["mode"] | ["mode", _] => self.setting(&change::MODE, word(1)).await,
+            ["export"] | ["export", _] => self.export(word(1)).await,
+            ["import", file] => self.import(file).await,
+            _ => Err(Failure::misread("unknown command: see --help")),
+        }
+    }
+
+    async fn get(&self, target: &str) -> Result<Value, Refusal> {
+        self.catalog.source.call("GET", target, None).await
+    }
+
+    /// Reads a whole list page by page, since registries truncate long lists. `target` must have a query string.
+    async fn all(&self, target: &str) -> Result<Vec<Value>, Refusal> {
+        let mut all = Vec::new();
+        loop {
+            let page = self.get(&format!("{target}&offset={}&limit={PAGE}", all.len())).await?;
+            match page {
+                // Some registries ignore paging, and return the list from its start again.
+                Value::Array(page)
+                    if page.first().is_some_and(|first| all.first() != Some(first)) =>
+                {
+                    all.extend(page)
+                }
+                _ => return Ok(all),
+            }
+        }
+    }
+}

@@ -1,0 +1,324 @@
+//! `vltava schemas export` and `import`: all versions with their ids, and the settings, in one file of JSON.
+//!
+//! An import never replaces a version. It can be repeated, and then adds what is missing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use super::{Outcome, Run, optional, plain, read};
+use crate::command::{Failure, counted};
+use vltava_protocol::collect::CollectMap;
+use vltava_registry::no_such_setting;
+use vltava_schemas::catalog::{Refusal, Source as _, escaped, referred_subject};
+use vltava_tools::complain;
+
+/// The version of the file format.
+const LAYOUT: u32 = 1;
+/// The fields of a version that make up its content.
+const CONTENT: [&str; 5] = ["schemaType", "schema", "references", "metadata", "ruleSet"];
+
+#[derive(Deserialize, Serialize)]
+struct Export {
+    layout: u32,
+    /// The settings of the whole registry.
+    config: Value,
+    /// The settings and the modes of subjects and contexts.
+    configs: BTreeMap<String, Value>,
+    modes: BTreeMap<String, String>,
+    versions: Vec<Version>,
+}
+
+#[derive(Deserialize, Serialize)]
+struct Version {
+    subject: String,
+    version: i64,
+    id: i64,
+    #[serde(default)]
+    deleted: bool,
+    #[serde(flatten)]
+    content: Map<String, Value>,
+}
+
+impl Version {
+    fn key(&self) -> (String, i64) {
+        (self.subject.clone(), self.version)
+    }
+
+    fn references(&self) -> impl Iterator<Item = (String, i64)> {
+        self.content.get("references").and_then(Value::as_array).into_iter().flatten().map(|one| {
+            let subject =
+                referred_subject(&self.subject, one["subject"].as_str().unwrap_or_default());
+            (subject, one["version"].as_i64().unwrap_or_default())
+        })
+    }
+}
+
+/// The versions, each after those that it refers to. A cycle comes last, and the registry refuses it.
+fn in_order(versions: &[Version]) -> Vec<&Version> {
+    let mut waiting: Vec<_> = versions.iter().collect();
+    waiting.sort_by_key(|one| (one.version, one.id));
+    let mut missing: BTreeSet<_> = versions.iter().map(Version::key).collect();
+    let mut ordered = Vec::new();
+    loop {
+        let before = ordered.len();
+        waiting.retain(|one| {
+            let is_ready = !one.references().any(|key| missing.contains(&key));
+            if is_ready {
+                missing.remove(&one.key());
+                ordered.push(*one);
+            }
+            !is_ready
+        });
+        if ordered.len() == before {
+            ordered.extend(waiting);
+            return ordered;
+        }
+    }
+}
+
+/// Converts settings as the registry returns them into the form that its update request takes.
+fn for_request(config: &Value) -> Value {
+    let fields = config.as_object().into_iter().flatten().map(|(name, value)| {
+        (
+            if name == "compatibilityLevel" { "compatibility" } else { name }.to_owned(),
+            value.clone(),
+        )
+    });
+    Value::Object(fields.collect())
+}
+
+fn about(name: &str, refusal: Refusal) -> Refusal {
+    Refusal { message: format!("{name}: {refusal}"), ..refusal }
+}
+
+impl Run<'_> {
+    /// All versions of all contexts, and the aliases of their subjects.
+    async fn versions(&self) -> Result<(Vec<Version>, BTreeSet<String>), Failure> {
+        // List all versions before the live ones, so that one registered in between is not taken for deleted.
+        let all = self.all("/schemas?subjectPrefix=%3A%2A%3A&deleted=true").await?;
+        let live = self.all("/schemas?subjectPrefix=%3A%2A%3A&aliases=true").await?;
+        let aliases =
+            live.iter().filter_map(|one| one["aliases"].as_array()).flatten().map(plain).collect();
+        let live: BTreeSet<_> =
+            live.iter().map(|one| (plain(&one["subject"]), one["version"].as_i64())).collect();
+        let mut versions = BTreeMap::new();
+        for described in all {
+            let version = serde_json::from_value::<Version>(described);
+            let mut version = version.map_err(|error| {
+                Failure::new(format!("the registry's list of schemas is invalid: {error}"))
+            })?;
+            version.deleted = !live.contains(&(version.subject.clone(), Some(version.version)));
+            version
+                .content
+                .retain(|name, value| CONTENT.contains(&name.as_str()) && !value.is_null());
+            versions.insert(version.key(), version);
+        }
+        Ok((versions.into_values().collect(), aliases))
+    }
+
+    /// The mode that is set for a subject or a context itself, not inherited.
+    async fn mode_of(&self, name: &str) -> Result<Option<String>, Refusal> {
+        Ok(optional(self.get(&format!("/mode/{}", escaped(name))).await)?
+            .map(|own| plain(&own["mode"])))
+    }
+
+    pub(super) async fn export(&self, file: Option<&str>) -> Result<Outcome, Failure> {
+        let (versions, mut names) = self.versions().await?;
+        names.extend(versions.iter().map(|one| one.subject.clone()));
+        let contexts = optional(self.get("/contexts").await)?.unwrap_or_default();
+        let contexts = contexts.as_array().into_iter().flatten().map(plain);
+        names.extend(
+            contexts.filter(|context| context != ".").map(|context| format!(":{context}:")),
+        );
+        let (mut configs, mut modes) = (BTreeMap::new(), BTreeMap::new());
+        for name in names {
+            let config = optional(self.get(&format!("/config/{}", escaped(&name))).await)?;
+            configs.extend(config.map(|config| (name.clone(), config)));
+            modes.extend(self.mode_of(&name).await?.map(|mode| (name, mode)));
+        }
+        let count = versions.len();
+        let export = json!(Export {
+            layout: LAYOUT,
+            config: self.get("/config").await?,
+            configs,
+            modes,
+            versions
+        });
+        // Escape these control characters, which JSON allows, so that `say` does not replace them.
+        let escape = |letter: char| match letter {
+            '\u{7f}'..='\u{9f}' => format!("\\u{:04x}", u32::from(letter)),
+            _ => letter.to_string(),
+        };
+        let text: String = format!("{export:#}\n").chars().map(escape).collect();
+        let Some(file) = file.filter(|file| *file != "-") else {
+            return Ok(Outcome::new(export, text));
+        };
+        // Write to a temporary file, so that an earlier export stays intact until the new one is complete.
+        let unfinished = format!("{file}.part");
+        let written = std::fs::write(&unfinished, text)
+            .and_then(|()| std::fs::File::open(&unfinished)?.sync_all())
+            .and_then(|()| std::fs::rename(&unfinished, file));
+        written.map_err(|error| Failure::new(format!("{file} cannot be written: {error}")))?;
+        Ok(Outcome::new(
+            json!({"exported": count}),
+            format!("exported {} to {file}\n", counted(count, "version")),
+        ))
+    }
+
+    pub(super) async fn import(&self, file: &str) -> Result<Outcome, Failure> {
+        let export = serde_json::from_str::<Export>(&read(file)?);
+        let export = export.map_err(|error| {
+            Failure::new(format!("{file} is not an export of schemas: {error}"))
+        })?;
+        if export.layout != LAYOUT {
+            return Err(Failure::new(format!("{file} is from a later release")));
+        }
+        let there: BTreeMap<_, _> =
+            self.versions().await?.0.into_iter().map(|one| (one.key(), one)).collect_map();
+        let mut missing = in_order(&export.versions);
+        for one in &missing {
+            if let Some(other) = there.get(&one.key()).filter(|other| other.id != one.id) {
+                let Version { subject, version, id, .. } = one;
+                return Err(Failure::new(format!(
+                    "{subject}, version {version}, has the id {id} in {file} and {} in the registry: nothing is imported",
+                    other.id
+                )));
+            }
+        }
+        let hidden = missing
+            .iter()
+            .rev()
+            .filter(|one| one.deleted && !there.get(&one.key()).is_some_and(|it| it.deleted));
+        let hidden: Vec<_> = hidden.copied().collect();
+        // If the same id has a different text, let the registry decide whether it is the same schema.
+        missing
+            .retain(|one| there.get(&one.key()).is_none_or(|other| other.content != one.content));
+        if there.is_empty() {
+            self.configure("/config", &export.config).await?;
+        }
+        let mut modes = BTreeMap::new();
+        let added = self.add(&missing, &hidden, &mut modes).await;
+        let restored = self.restore(&export, modes, added.is_ok()).await;
+        added.and(restored)?;
+        let (new, old) = (missing.len(), export.versions.len() - missing.len());
+        let text =
+            format!("imported {}; the registry had {old} already\n", counted(new, "version"));
+        Ok(Outcome::new(json!({"imported": new, "present": old}), text))
+    }
+
+    async fn put(&self, target: &str, body: &Value) -> Result<(), Refusal> {
+        self.catalog.source.call("PUT", target, Some(body)).await.map(drop)
+    }
+
+    /// Sets exported settings. Those that this registry refuses as unknown are left out.
+    async fn configure(&self, path: &str, config: &Value) -> Result<(), Refusal> {
+        let mut body = for_request(config);
+        loop {
+            let Err(refusal) = self.put(path, &body).await else { return Ok(()) };
+            let mut names = body.as_object().into_iter().flat_map(|fields| fields.keys());
+            let name = names.find(|name| refusal.message == no_such_setting(name)).cloned();
+            if name.and_then(|name| body.as_object_mut()?.remove(&name)).is_none() {
+                return Err(refusal);
+            }
+            complain(&format!("{path}: {refusal}, so it is left out\n"));
+        }
+    }
+
+    /// Registers versions and hides the deleted ones. `modes` gets the former mode of each subject that it changes.
+    async fn add<'a>(
+        &self,
+        missing: &[&'a Version],
+        hidden: &[&Version],
+        modes: &mut BTreeMap<&'a str, Option<String>>,
+    ) -> Result<(), Refusal> {
+        let source = &self.catalog.source;
+        for Version { subject, version, id, content, .. } in missing {
+            let name = escaped(subject);
+            if !modes.contains_key(subject.as_str()) {
+                let former = self.mode_of(subject).await?;
+                let importing =
+                    self.put(&format!("/mode/{name}?force=true"), &json!({"mode": "IMPORT"})).await;
+                importing.map_err(|refusal| about(subject, refusal))?;
+                modes.insert(subject, former);
+            }
+            let mut body = Value::Object(content.clone());
+            (body["id"], body["version"]) = ((*id).into(), (*version).into());
+            let registered =
+                source.call("POST", &format!("/subjects/{name}/versions"), Some(&body)).await;
+            registered
+                .map_err(|refusal| about(&format!("{subject}, version {version}"), refusal))?;
+        }
+        for Version { subject, version, .. } in hidden {
+            let deleted = source
+                .call("DELETE", &format!("/subjects/{}/versions/{version}", escaped(subject)), None)
+                .await;
+            optional(deleted).map_err(|refusal| about(subject, refusal))?;
+        }
+        Ok(())
+    }
+
+    /// Ends the mode IMPORT, also if an interrupted run left it on. A full import also applies the settings and modes.
+    async fn restore<'a>(
+        &self,
+        export: &'a Export,
+        mut modes: BTreeMap<&'a str, Option<String>>,
+        is_whole: bool,
+    ) -> Result<(), Refusal> {
+        let subjects: BTreeSet<_> =
+            export.versions.iter().map(|one| one.subject.as_str()).collect();
+        for subject in subjects.into_iter().filter(|_| is_whole) {
+            if !modes.contains_key(subject)
+                && self.mode_of(subject).await?.as_deref() == Some("IMPORT")
+            {
+                modes.insert(subject, None);
+            }
+        }
+        for (subject, former) in modes {
+            let path = format!("/mode/{}", escaped(subject));
+            match former.filter(|mode| mode != "IMPORT") {
+                Some(mode) => self.put(&path, &json!({"mode": mode})).await?,
+                None => drop(optional(self.catalog.source.call("DELETE", &path, None).await)?),
+            }
+        }
+        for (name, config) in export.configs.iter().filter(|_| is_whole) {
+            let path = format!("/config/{}", escaped(name));
+            // Write only changed settings: a subject that an earlier import made read-only refuses even equal ones.
+            if optional(self.get(&path).await)?.as_ref() != Some(config) {
+                self.configure(&path, config).await.map_err(|refusal| about(name, refusal))?;
+            }
+        }
+        for (name, mode) in export.modes.iter().filter(|_| is_whole) {
+            let set = self
+                .put(&format!("/mode/{}?force=true", escaped(name)), &json!({"mode": mode}))
+                .await;
+            set.map_err(|refusal| about(name, refusal))?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_version_follows_its_references() {
+        let version = |subject: &str, version: i64, uses: Option<(&str, i64)>| {
+            let references =
+                uses.map(|(subject, version)| json!([{"subject": subject, "version": version}]));
+            let described =
+                json!({"subject": subject, "version": version, "id": 1, "references": references});
+            serde_json::from_value::<Version>(described).expect("it is a version")
+        };
+        let versions = [
+            version("circle", 1, Some(("circle", 1))),
+            version(":.c:a", 1, Some(("b", 2))),
+            version(":.c:b", 2, Some(("elsewhere", 1))),
+            version("b", 1, None),
+        ];
+        let subjects: Vec<_> = in_order(&versions).iter().map(|one| one.subject.as_str()).collect();
+        assert_eq!(subjects, ["b", ":.c:b", ":.c:a", "circle"]);
+    }
+}

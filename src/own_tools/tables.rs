@@ -1,0 +1,231 @@
+//! `vltava tables`: the Iceberg tables of a cluster, and the changes that an operator can make to one.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::command::{self, Failure, UNANSWERED};
+use vltava_client::admin::settings;
+use vltava_client::{Cluster, tables};
+use vltava_protocol::encoding;
+use vltava_protocol::json::encode;
+use vltava_protocol::problems::Severity;
+use vltava_protocol::tables::{
+    Entry, ORDER_BYTES_MAX, Order, Status, Task, Writing, swap, version_in,
+};
+use vltava_protocol::types::Uuid;
+use vltava_tools::argparse::Parsed;
+use vltava_tools::help::commands::cluster::TABLES as TOOL;
+use vltava_tools::{say, tool};
+
+const UNCHANGED: &str = "Nothing has changed. --execute does this.\n";
+const COLUMNS: [&str; 8] =
+    ["TABLE", "TOPIC", "MODE", "BROKER", "ROWS", "LAG", "REJECTED", "MISSED"];
+
+/// Each change, with the options that only it takes.
+const CHANGES: [(&str, &[&str]); 5] = [
+    ("drop", &[]),
+    ("register", &[]),
+    ("erase", &["column", "values", "containing"]),
+    ("alter", &["set"]),
+    ("move", &[]),
+];
+/// The time between two questions for an order's outcome, and the longest without an answer.
+const PAUSE: Duration = Duration::from_millis(500);
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// Runs the command and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    command::run(&TOOL, args, async |parsed: &Parsed, cluster: &mut Cluster| {
+        let executes = parsed.has("execute");
+        for (change, options) in CHANGES.iter().filter(|(change, _)| !parsed.has(change)) {
+            if let Some(option) = options.iter().find(|it| parsed.has(it)) {
+                return Err(Failure::misread(format!("--{option} needs --{change}")));
+            }
+        }
+        let given = CHANGES.iter().filter_map(|&(change, _)| Some((change, parsed.value(change)?)));
+        match Vec::from_iter(given)[..] {
+            [] if !executes => Ok(list(&tables::list(cluster).await?, parsed.has("json"))),
+            [("drop", name)] => drop_table(cluster, name, executes).await,
+            [("register", file)] => register(cluster, file, executes).await,
+            [("erase", name)] => order(cluster, name, erasure(parsed)?, executes).await,
+            [("alter", name)] => order(cluster, name, properties(parsed)?, executes).await,
+            [(_, name)] => order(cluster, name, Task::Move, executes).await,
+            _ => Err(Failure::misread(
+                "a change needs one of --drop, --register, --erase, --alter and --move",
+            )),
+        }
+    })
+}
+
+fn erasure(parsed: &Parsed) -> Result<Task, Failure> {
+    let file = parsed.value("values").filter(|_| parsed.has("column"));
+    let file = file.ok_or_else(|| Failure::misread("--erase needs --column and --values"))?;
+    let wrong = |why: &str| Failure::misread(format!("{file}: {why}"));
+    let bytes = std::fs::read(file).map_err(|error| wrong(&error.to_string()))?;
+    let text = encoding::decode(&bytes).filter(|text| !text.contains('\0'));
+    let text =
+        text.ok_or_else(|| wrong("it is neither UTF-8, nor UTF-16 with a byte order mark"))?;
+    let lines = text.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty());
+    // Spreadsheets add quotes, and a value with blanks or control characters needs them.
+    let values = Vec::from_iter(
+        lines.map(|line| serde_json::from_str(line).unwrap_or_else(|_| line.to_owned())),
+    );
+    if values.is_empty() || encode(&values).len() > ORDER_BYTES_MAX / 2 {
+        return Err(wrong(&format!("it needs values, of at most {} bytes", ORDER_BYTES_MAX / 2)));
+    }
+    Ok(Task::Erase {
+        columns: parsed.values("column").to_vec(),
+        values,
+        containing: parsed.has("containing"),
+    })
+}
+
+fn properties(parsed: &Parsed) -> Result<Task, Failure> {
+    let pairs = parsed.values("set").iter().map(|pair| {
+        let (name, value) =
+            pair.split_once('=').ok_or_else(|| Failure::misread("--set needs NAME=VALUE"))?;
+        Ok((name.trim().to_owned(), value.trim().to_owned()))
+    });
+    pairs.collect::<Result<_, _>>().map(Task::Set)
+}
+
+/// Repeats an order to the table's writer, wherever that moves. Any broker serves a table that has none.
+async fn order(
+    cluster: &mut Cluster,
+    name: &str,
+    task: Task,
+    executes: bool,
+) -> Result<i32, Failure> {
+    let is_change = !matches!(&task, Task::Set(all) if all.is_empty());
+    let order = Order { id: Uuid::random().to_string(), executes: executes && is_change, task };
+    let mut answered_at = Instant::now();
+    while answered_at.elapsed() < SILENCE_MAX {
+        let found = find(cluster, |known, _| known == name).await?;
+        let (_, table) = found.ok_or_else(|| Failure::new(format!("there is no table {name}")))?;
+        let broker = match table.mode.as_str() {
+            "off" | "deleted" => cluster.node_ids().await?.into_iter().min(),
+            _ => table.broker,
+        };
+        if let Some(broker) = broker {
+            match tables::order(cluster, broker, name, &order).await {
+                Ok(Some(outcome)) => {
+                    say(&outcome.map_err(Failure::new)?);
+                    say(if is_change && !executes { UNCHANGED } else { "" });
+                    return Ok(0);
+                }
+                Ok(None) => answered_at = Instant::now(),
+                Err(error) if error.code().is_some() && !error.is_retriable() => {
+                    return Err(error.into());
+                }
+                Err(_) => {}
+            }
+        }
+        sleep(PAUSE).await;
+    }
+    say(&format!("The writer of {name} does not answer. Give the command again when it does.\n"));
+    Ok(UNANSWERED)
+}
+
+fn list(all: &[Status], as_json: bool) -> i32 {
+    let problems = all.iter().flat_map(|table| &table.problems);
+    if as_json {
+        say(&format!("{}\n", encode(&all)));
+    } else if all.is_empty() {
+        say(
+            "There are no tables. A topic gets one with iceberg.mode=bytes or iceberg.mode=schema.\n",
+        );
+    } else {
+        say(&tool::table(&COLUMNS, &Vec::from_iter(all.iter().map(row))));
+        problems.clone().for_each(|problem| say(&format!("{}\n", problem.text)));
+    }
+    let has = |severity| problems.clone().any(|problem| problem.severity == severity);
+    match (has(Severity::Attention), has(Severity::Unknown)) {
+        (true, _) => 1,
+        (false, true) => UNANSWERED,
+        (false, false) => 0,
+    }
+}
+
+fn row(table: &Status) -> Vec<String> {
+    let text = |number: Option<i64>| number.map_or("-".to_owned(), |it| it.to_string());
+    let writer = table.writer.as_ref().filter(|it| it.lag.is_some());
+    let lacking = table.entry.iter().flat_map(|it| it.lacking.values()).map(|it| it.total);
+    let figure = |of: fn(&Writing) -> Option<i64>| text(writer.and_then(of));
+    vec![
+        if table.name.is_empty() { text(None) } else { table.name.clone() },
+        table.topic.clone(),
+        table.mode.clone(),
+        text(table.broker.map(i64::from)),
+        figure(|it| it.rows),
+        figure(|it| it.lag),
+        figure(|it| Some(it.rejected.total)),
+        text(writer.map(|it| it.missed.total).or(lacking.reduce(i64::saturating_add))),
+    ]
+}
+
+async fn find(
+    cluster: &mut Cluster,
+    is_meant: impl Fn(&str, &Entry) -> bool,
+) -> Result<Option<(Entry, Status)>, Failure> {
+    let all = tables::list(cluster).await?.into_iter();
+    let mut all = all.filter_map(|table| Some((table.entry.clone()?, table)));
+    Ok(all.find(|(entry, table)| is_meant(&table.name, entry)))
+}
+
+async fn drop_table(cluster: &mut Cluster, name: &str, executes: bool) -> Result<i32, Failure> {
+    let found = find(cluster, |known, _| known == name).await?;
+    let (entry, table) = found.ok_or_else(|| Failure::new(format!("there is no table {name}")))?;
+    // Otherwise a new table would take the name at once, and the same command would drop that one too.
+    if !["off", "deleted"].contains(&table.mode.as_str()) {
+        return Err(Failure::new(format!(
+            "{name} is being written: set iceberg.mode=off on {} first",
+            entry.topic
+        )));
+    }
+    say(&format!("The cluster forgets {name}, for good. Its files stay in {}.\n", entry.folder));
+    if entry.is_external {
+        say("It also stays in its catalog.\n");
+    }
+    change(cluster, name, &entry, None, executes).await
+}
+
+async fn register(cluster: &mut Cluster, file: &str, executes: bool) -> Result<i32, Failure> {
+    if let Some((entry, _)) = find(cluster, |name, it| it.is_external && name == file).await? {
+        say(&format!("{file} goes on from the last commit in its catalog.\n"));
+        let after = Entry { claimed: None, ..entry.clone() };
+        return change(cluster, file, &entry, Some(&after), executes).await;
+    }
+    let found = find(cluster, |_, it| !it.is_external && file.starts_with(&it.folder)).await?;
+    let why = "this is neither a file of a table in the cluster's catalog, nor the name of a table in another";
+    let (entry, table) = found.ok_or_else(|| Failure::new(why))?;
+    let present = entry.metadata.as_deref().unwrap_or("none");
+    // An earlier file would take rows out of the table, as when this command is given again later.
+    if version_in(file) < version_in(present) {
+        return Err(Failure::new(format!(
+            "{} has a later metadata file already: {present}",
+            table.name
+        )));
+    }
+    say(&format!("{} goes on from {file}.\nIts metadata file so far is {present}.\n", table.name));
+    let after = Entry { metadata: Some(file.to_owned()), ..entry.clone() };
+    change(cluster, &table.name, &entry, Some(&after), executes).await
+}
+
+async fn change(
+    cluster: &mut Cluster,
+    name: &str,
+    before: &Entry,
+    after: Option<&Entry>,
+    executes: bool,
+) -> Result<i32, Failure> {
+    if executes {
+        settings::alter(cluster, swap(name, Some(before), after)).await?;
+    }
+    say(match (executes, after) {
+        (false, _) => UNCHANGED,
+        (true, None) => "Done.\n",
+        (true, Some(_)) => "It is registered. `vltava tables` shows whether the writer goes on.\n",
+    });
+    Ok(0)
+}

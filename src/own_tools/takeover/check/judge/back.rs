@@ -1,0 +1,240 @@
+//! The rules for going back to Kafka: features and settings that Vltava supports and Kafka does not.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::super::look::cluster::{Facts, has_groups};
+use super::super::look::disks::Dir;
+use super::super::report::{Findings, Level, some};
+use super::super::settings::Settings;
+use crate::command::list;
+use vltava_config::OPA_AUTHORIZER;
+use vltava_config::keys::{self, OWN, listener_key};
+use vltava_config::topic_rules;
+use vltava_config::{Config, JAAS_FILE, is_true, master_key, refused_by_kafka};
+use vltava_metadata::support::{self, Usage};
+
+/// The only folder in a log directory that Kafka accepts besides those of partitions.
+const KAFKAS_FOLDER: &str = "remote-log-index-cache";
+
+/// Reports the settings in the node's configuration file that matter when going back to Kafka.
+pub(crate) fn of_file(settings: &Settings, findings: &mut Findings) {
+    own_keys(settings, "", findings);
+    if let Some(path) = settings.get(JAAS_FILE) {
+        findings.difference(
+            "jvm-switch",
+            JAAS_FILE,
+            "Kafka accepts it only as a JVM system property",
+            format!("put -D{JAAS_FILE}={path} into KAFKA_OPTS"),
+        );
+    }
+    let has_providers =
+        settings.get("config.providers").is_some_and(|list| !list.trim().is_empty());
+    let has_reference =
+        |value: &str| ["${file:", "${dir:", "${env:"].iter().any(|start| value.contains(start));
+    let names: Vec<_> =
+        settings.iter().filter(|(_, value)| has_reference(value)).map(|(name, _)| name).collect();
+    if !has_providers && !names.is_empty() {
+        let next =
+            "name the providers in config.providers, each with its config.providers.NAME.class";
+        findings.obstacle(
+            "provider",
+            list(names),
+            "Kafka resolves no reference without config.providers",
+            next,
+        );
+    }
+    let from_vault = settings.iter().filter(|(_, value)| value.contains("${vault:"));
+    let names: Vec<_> = from_vault.map(|(name, _)| name).collect();
+    if !names.is_empty() && !settings.contains_key("config.providers.vault.class") {
+        findings.obstacle(
+            "provider",
+            list(names),
+            "Kafka does not ask Vault, and would take the reference itself as the value",
+            "have Vault's agent write the secrets to a file, and name it by ${file:PATH:KEY}",
+        );
+    }
+}
+
+/// Reports the settings of a broker that only Vltava has. `owner` is appended to the key in the finding.
+fn own_keys(settings: &Settings, owner: &str, findings: &mut Findings) {
+    let has_opa =
+        settings.get("authorizer.class.name").is_some_and(|it| it.trim() == OPA_AUTHORIZER);
+    for (name, value) in settings.iter().filter(|(_, value)| !value.trim().is_empty()) {
+        let key = listener_key(name).unwrap_or(name);
+        let (level, cause, next) = match key {
+            "ldap.java.naming.provider.url" => (
+                Level::Obstacle,
+                "Kafka asks no directory: its users could not log in, and its groups would not count",
+                "give the users passwords of SCRAM, and remove the settings ldap.* and their callback handler",
+            ),
+            "authorizer.class.name" if value.trim() == OPA_AUTHORIZER => (
+                Level::Difference,
+                "Vltava has this plug-in built in, and Kafka does not start without its files",
+                "put opa-authorizer and the libraries that it needs on Kafka's class path",
+            ),
+            "authorizer.groups.enable" if has_opa && is_true(value) => (
+                Level::Obstacle,
+                "Kafka's plug-in sends no groups to Open Policy Agent, so a rule that denies a group would not hold",
+                "make the policy independent of principal.groups, then remove it",
+            ),
+            // The plug-in reads these, except for the one that is ours.
+            _ if key.starts_with("opa.authorizer.") && !key.ends_with(".refresh.interval.ms") => {
+                continue;
+            }
+            _ if vltava_protocol::tenants::prefix_in(name).is_some() => (
+                Level::Obstacle,
+                "Kafka ignores it, and would let the tenant grow beyond it",
+                "remove the limit",
+            ),
+            _ if topic_rules::is_rule(name) => (
+                Level::Obstacle,
+                "Kafka ignores it, and would accept topics and changes that break this rule",
+                "give Kafka's controllers a policy plug-in, or do without one, and remove the rule",
+            ),
+            _ if keys::find(OWN, key).is_none() => continue,
+            "log.encryption.key" if master_key(value).is_some() => (
+                Level::Obstacle,
+                "it encrypts topics, and Kafka would store their records unencrypted",
+                "remove it, and end the encryption of each topic",
+            ),
+            "schema.registry.listener" => (
+                Level::Obstacle,
+                "Kafka has no schema registry, and serves no records over HTTP: the clients of this address would fail",
+                "remove it on all brokers, then start another registry on the topic of the schemas, and point the \
+                 clients to it. Two registries must never write at the same time",
+            ),
+            "ssl.crl.location" => (
+                Level::Obstacle,
+                "Kafka ignores it, and would accept revoked certificates",
+                "remove it when these have expired, or their users have no rights",
+            ),
+            "sasl.oauthbearer.allowed.urls" => (
+                Level::Difference,
+                "Kafka accepts it only as a JVM system property",
+                "put -Dorg.apache.kafka.sasl.oauthbearer.allowed.urls into KAFKA_OPTS",
+            ),
+            _ => (
+                Level::Difference,
+                "only Vltava has this setting, and Kafka ignores it",
+                "nothing, if you can do without it",
+            ),
+        };
+        findings.add(level, "own-setting", format!("{name}{owner}"), cause, next);
+    }
+}
+
+/// Judges the configuration. `pem` has the settings with a private key, each with its text.
+pub(crate) fn of_config(config: &Config, pem: &[(String, String)], findings: &mut Findings) {
+    for line in refused_by_kafka(config) {
+        findings.obstacle(
+            "setting",
+            "the settings",
+            line,
+            "correct it: Kafka does not start with it",
+        );
+    }
+    if config.is_broker() && config.remote_log_storage_system_enable() {
+        findings.difference(
+            "tiered",
+            "remote.log.storage.manager.class.name",
+            "Vltava has this plug-in built in, and Kafka does not start without its files",
+            "install them, and name them in remote.log.storage.manager.class.path",
+        );
+    }
+    let is_traditional = |text: &str| {
+        ["BEGIN RSA PRIVATE KEY", "BEGIN EC PRIVATE KEY"].iter().any(|mark| text.contains(mark))
+    };
+    for (name, _) in pem.iter().filter(|(_, text)| is_traditional(text)) {
+        findings.obstacle(
+            "protection",
+            name,
+            "Kafka reads private keys only in PKCS#8 format",
+            "convert it by `openssl pkcs8 -topk8`",
+        );
+    }
+}
+
+pub(super) fn of_dir(dir: &Dir, findings: &mut Findings) {
+    let encrypted: Vec<_> = dir
+        .replicas
+        .iter()
+        .filter(|replica| replica.has_data_keys)
+        .map(|replica| &replica.at)
+        .collect();
+    if !encrypted.is_empty() {
+        let cause = format!("Kafka cannot read the encrypted segments of {}", some(encrypted));
+        findings.obstacle("encryption", dir.path.display(), cause, support::ENCRYPTION.remedy);
+    }
+    let mut foreign: Vec<_> = dir.foreign.iter().filter(|name| *name != KAFKAS_FOLDER).collect();
+    // A running node empties its journal when it stops.
+    if foreign.extract_if(.., |name| *name == vltava_log::journal::FOLDER).count() > 0
+        && !dir.is_locked
+    {
+        let cause = "the journal may have acknowledged records that the segments lack";
+        findings.obstacle(
+            "journal",
+            dir.path.display(),
+            cause,
+            "start Vltava, and stop it with SIGTERM",
+        );
+    }
+    if !foreign.is_empty() {
+        let cause = format!(
+            "Kafka does not start with folders that belong to no partition: {}",
+            some(foreign)
+        );
+        findings.obstacle("directory", dir.path.display(), cause, "move them elsewhere");
+    }
+}
+
+/// Judges the cluster. The settings in `known` are reported already.
+pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Findings) {
+    let knows_groups = has_groups(known) || facts.files.values().any(has_groups);
+    let principals = |is_denial: bool| {
+        let acls = facts.group_acls.iter().filter(|_| knows_groups);
+        let acls = acls.filter(|acl| acl.is_group_denial() == is_denial);
+        Vec::from_iter(acls.map(|acl| acl.principal.clone()).collect::<BTreeSet<_>>())
+    };
+    for ability in support::ALL {
+        let (kind, users) = match ability.usage {
+            Usage::Topic(needs) => ("topic", names_with(&facts.topics, needs)),
+            Usage::Group(needs) => ("group", names_with(&facts.groups, needs)),
+            Usage::Mirror => ("topic", facts.mirrored.iter().cloned().collect()),
+            Usage::Switch => ("topic", facts.fenced.iter().cloned().collect()),
+            Usage::GroupDenial => ("the ACLs of", principals(true)),
+            // Kafka ignores a link, and its topics have the row of mirrors.
+            Usage::Link | Usage::Automatic => continue,
+        };
+        if !users.is_empty() {
+            let (subject, cause) =
+                (format!("{kind} {}", some(users)), format!("Kafka {}", ability.harm));
+            findings.obstacle(ability.name, subject, cause, ability.remedy);
+        }
+    }
+    let allowed = principals(false);
+    if !allowed.is_empty() {
+        findings.obstacle(
+            support::GROUPS.name,
+            format!("the ACLs of {}", some(allowed)),
+            "Kafka knows no groups or roles: their members would lose these permissions",
+            support::GROUPS.remedy,
+        );
+    }
+    let files = facts.files.iter().map(|(id, settings)| (Some(*id), settings));
+    for (id, settings) in files.chain(facts.dynamic.iter().map(|(id, settings)| (*id, settings))) {
+        let mut new = settings.clone();
+        // Skip only values that are reported already: the node's value may be harmless while the cluster's is not.
+        new.retain(|name, value| known.get(name).is_none_or(|own| own.trim() != value.trim()));
+        own_keys(&new, &format!(" of {}", super::cluster::brokers(id)), findings);
+    }
+}
+
+/// The topics or groups whose settings pass `test`, each with the settings that do.
+fn names_with(all: &BTreeMap<String, Settings>, test: fn(&Settings) -> bool) -> Vec<String> {
+    let named = |(name, settings): (&String, &Settings)| {
+        let passing =
+            settings.iter().filter(|&(key, value)| test(&[(key.clone(), value.clone())].into()));
+        format!("{name} ({})", list(passing.map(|(key, _)| key)))
+    };
+    all.iter().filter(|(_, settings)| test(settings)).map(named).collect()
+}

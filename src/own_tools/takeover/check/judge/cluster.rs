@@ -1,0 +1,359 @@
+//! Judges the cluster: the settings of topics and brokers, its disks, its health, and the cost of a node's stop.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::super::Way;
+use super::super::look::cluster::Facts;
+use super::super::look::disks::Dir;
+use super::super::report::{Findings, Level, some};
+use super::super::settings::{Settings, is_on};
+use super::keys::{FINISH_MIGRATION, PlugIn, plug_ins};
+use super::{back, disks, versions};
+use crate::brokers::stopping::{Harm, known_harm};
+use crate::command::{counted, list};
+use vltava_config::dynamic::still_valid;
+use vltava_config::keys::{self, Effect, Fallback, TOPIC};
+use vltava_config::{Config, MetadataSettings, parse_value, validate_topic_values};
+use vltava_objects::archive;
+use vltava_planner::layout::Layout;
+use vltava_protocol::types::NodeId;
+
+/// The name of one broker, or "all brokers".
+pub(super) fn brokers(id: Option<NodeId>) -> String {
+    id.map_or("all brokers".to_owned(), |id| format!("broker {id}"))
+}
+
+/// Checks everything that does not depend on one node. The settings in `known` are reported already.
+pub(crate) fn judge(facts: &Facts, way: Way, known: &Settings, findings: &mut Findings) {
+    match way {
+        Way::In => {
+            if facts.is_migrating {
+                findings.obstacle(
+                    "migration",
+                    "the cluster",
+                    "its migration from ZooKeeper is not finished",
+                    FINISH_MIGRATION,
+                );
+            }
+            versions::way_in(facts, findings);
+            tiered_topics(facts, findings);
+            confluent_tiers(facts, findings);
+            topic_settings(facts, findings);
+            broker_settings(facts, known, findings);
+        }
+        Way::Back(release) => {
+            versions::way_back(facts, release, findings);
+            back::of_cluster(facts, known, findings);
+        }
+    }
+    for (id, path) in &facts.offline_dirs {
+        findings.obstacle(
+            "disk",
+            format!("broker {id}"),
+            format!("its log directory {path} is offline"),
+            "repair or replace the disk first",
+        );
+    }
+    for (id, replicas) in &facts.moves {
+        disks::moves(*id, replicas, findings);
+    }
+    for (part, why) in &facts.unknown {
+        let next = "make sure that the cluster runs, or name it by --bootstrap-server, with a user who may describe it";
+        findings.unchecked("cluster", part, why, next);
+    }
+}
+
+/// The topics for which a setting is true.
+fn topics_with<'a>(facts: &'a Facts, key: &str) -> Vec<&'a String> {
+    facts.topics.iter().filter(|(_, settings)| is_on(settings, key)).map(|(name, _)| name).collect()
+}
+
+/// Refuses the topics that keep segments in remote storage, until the operator has seen that a node reads them.
+fn tiered_topics(facts: &Facts, findings: &mut Findings) {
+    let topics = topics_with(facts, "remote.storage.enable");
+    if !topics.is_empty() {
+        let cause = "remote.storage.enable is true. Vltava reads the remote segments of Aiven's plug-in and of \
+             LocalTieredStorage, but this check does not test whether it can read those in your store";
+        let next = "take over one broker with --nodes and --accept-obstacles, and read the oldest records of a \
+                    partition that it leads before you go on";
+        findings.obstacle("tiered", format!("topic {}", some(topics)), cause, next);
+    }
+}
+
+/// Refuses the topics in Confluent's own tiered storage, which is not Kafka's.
+fn confluent_tiers(facts: &Facts, findings: &mut Findings) {
+    const KEY: &str = "confluent.tier.enable";
+    let topics = topics_with(facts, KEY);
+    let mut places: Vec<_> = topics.iter().map(|name| format!("topic {name}")).collect();
+    // A broker's value is the default for its topics.
+    let files = facts.files.iter().map(|(id, settings)| (Some(*id), settings));
+    let all = files.chain(facts.dynamic.iter().map(|(id, settings)| (*id, settings)));
+    places.extend(all.filter(|(_, settings)| is_on(settings, KEY)).map(|(id, _)| brokers(id)));
+    if !places.is_empty() {
+        let cause = format!(
+            "{KEY} is true: Vltava cannot read the records that are only in Confluent's store"
+        );
+        findings.obstacle("tiered", some(places), cause, "mirror these topics to new nodes");
+    }
+}
+
+/// Refuses settings of a store or of its metadata that keep a broker from starting, even if no topic is tiered.
+fn remote_storage(config: &Config, findings: &mut Findings) {
+    if !config.is_broker() || !config.remote_log_storage_system_enable() {
+        return;
+    }
+    let class = config.remote_log_storage_manager_class_name().unwrap_or_default();
+    let prefix = config.remote_log_storage_manager_impl_prefix();
+    if let Err(why) = archive::Settings::parse(class, prefix, &config.remote_storage_settings()) {
+        let next = "correct it, or do without tiered storage under Kafka first: see docs/tiered-storage.md";
+        findings.obstacle("tiered", "the remote storage", why, next);
+    }
+    if let Err(why) = MetadataSettings::of(config) {
+        let next = "correct it, or the broker does not start: see docs/tiered-storage.md";
+        findings.obstacle("tiered", "the remote log metadata", why, next);
+    }
+}
+
+fn topic_settings(facts: &Facts, findings: &mut Findings) {
+    let mut wrong: BTreeMap<(bool, String), Vec<&String>> = BTreeMap::new();
+    for (topic, settings) in &facts.topics {
+        for (name, value) in settings {
+            if let Err(why) =
+                validate_topic_values(&Settings::from([(name.clone(), value.clone())]))
+            {
+                let is_known = keys::find(TOPIC, name).is_some();
+                wrong
+                    .entry((is_known, if is_known { why } else { name.clone() }))
+                    .or_default()
+                    .push(topic);
+            }
+        }
+    }
+    for ((is_known, text), topics) in wrong {
+        let place = format!("topic {}", some(topics));
+        match is_known {
+            true => findings.obstacle(
+                "topic-setting",
+                place,
+                format!("{text}; Vltava would use the default instead"),
+                "correct it with `kafka-configs.sh --alter`",
+            ),
+            false => findings.difference(
+                "topic-setting",
+                place,
+                format!("like Kafka 4.4, Vltava ignores {text}"),
+                "nothing, if you can do without it",
+            ),
+        }
+    }
+}
+
+fn broker_settings(facts: &Facts, known: &Settings, findings: &mut Findings) {
+    for (id, settings) in &facts.dynamic {
+        let valid = still_valid(settings.clone(), id.is_some());
+        for (name, value) in settings {
+            let (place, found) = (format!("{name} of {}", brokers(*id)), plug_ins(name, value));
+            for PlugIn { class, .. } in &found {
+                let cause = format!(
+                    "this dynamic setting names the Java class {class}, and Vltava cannot run Java classes"
+                );
+                findings.obstacle(
+                    "plug-in",
+                    &place,
+                    cause,
+                    "delete it with `kafka-configs.sh --alter` when you can do without it",
+                );
+            }
+            if found.is_empty() && !valid.contains_key(name) {
+                let cause = "Vltava would ignore this dynamic setting: its value is invalid, or it may not be set in this way";
+                findings.obstacle(
+                    "dynamic-setting",
+                    place,
+                    cause,
+                    "correct or delete it with `kafka-configs.sh --alter`",
+                );
+            }
+        }
+    }
+    let mut in_files: BTreeMap<(&String, PlugIn), Vec<NodeId>> = BTreeMap::new();
+    for (id, settings) in &facts.files {
+        for (name, value) in settings {
+            let reported = known.get(name).map(|own| plug_ins(name, own)).unwrap_or_default();
+            for plug_in in plug_ins(name, value).into_iter().filter(|it| !reported.contains(it)) {
+                in_files.entry((name, plug_in)).or_default().push(*id);
+            }
+        }
+    }
+    for ((name, PlugIn { class, protects, next }), ids) in in_files {
+        // The operator may give Vltava a file without the plug-in. That is an obstacle only if clients would gain or
+        // lose rights.
+        let level = if protects { Level::Obstacle } else { Level::Difference };
+        findings.add(
+            level,
+            "plug-in",
+            format!("{name} of broker {}", some(ids)),
+            format!("{class} is a Java class, and Vltava cannot run Java classes"),
+            next,
+        );
+    }
+}
+
+/// Checks the node's role in the cluster.
+pub(crate) fn judge_node(
+    facts: &Facts,
+    config: &Config,
+    dirs: &[Dir],
+    way: Way,
+    findings: &mut Findings,
+) {
+    let id = config.node_id();
+    if way == Way::In {
+        remote_storage(config, findings);
+    }
+    let formatted: Vec<_> = dirs.iter().filter_map(|dir| dir.properties.as_ref()).collect();
+    if let (Some(theirs), Some(ours)) =
+        (&facts.cluster_id, formatted.first().and_then(|it| it.cluster_id.as_ref()))
+        && theirs != ours
+    {
+        let cause = format!(
+            "the brokers belong to the cluster {theirs}, and the node's directories to {ours}"
+        );
+        return findings.obstacle(
+            "cluster-id",
+            "the cluster",
+            cause,
+            "name the brokers and the directories of one cluster",
+        );
+    }
+    let registered = facts.directories.get(&id).filter(|_| formatted.len() == dirs.len());
+    let missing = registered
+        .into_iter()
+        .flatten()
+        .filter(|it| formatted.iter().all(|dir| dir.directory_id != Some(**it)));
+    if let Some(missing) = Some(list(missing)).filter(|missing| !missing.is_empty()) {
+        let cause = format!(
+            "broker {id} is registered with the directory.id {missing}, which none of these directories has"
+        );
+        findings.obstacle(
+            "directory-id",
+            "log.dirs",
+            cause,
+            "name all directories of the running node",
+        );
+    }
+    for (node, why) in &facts.refusals {
+        findings.obstacle(
+            "connection",
+            node,
+            format!("Vltava cannot connect to it with the node's settings: {why}"),
+            "correct the node's certificate, trust store or login",
+        );
+    }
+    if let Some(defaults) = facts.defaults.get(&id).filter(|_| way == Way::In) {
+        other_defaults(defaults, config, findings);
+    }
+    if let Some(layout) = &facts.layout {
+        health(layout, facts.unknown.is_empty(), findings);
+        stop(layout, id, findings);
+    }
+}
+
+/// Reports the unset settings whose default differs in the running release.
+fn other_defaults(theirs: &Settings, config: &Config, findings: &mut Findings) {
+    let changed = |(name, text): (&String, &String)| {
+        let key = keys::find_setting(name)
+            .filter(|key| !key.is_internal() && keys::effect(name) == Effect::Full)?;
+        let Fallback::Value(default) = key.default else { return None };
+        let parsed = |text: &str| parse_value(key.name, key.kind, keys::Validator::Any, text).ok();
+        let is_changed = parsed(text) != parsed(default) && !config.originals().contains_key(name);
+        is_changed.then(|| format!("{name} from {text} to {default}"))
+    };
+    let changes: Vec<_> = theirs.iter().filter_map(changed).collect();
+    if !changes.is_empty() {
+        findings.difference(
+            "default",
+            "defaults",
+            format!("Vltava has the defaults of Kafka 4.4: {}", list(changes)),
+            "write the old values into the file to keep them",
+        );
+    }
+}
+
+/// Judges the cluster's health. `has_rights` is false if the cluster has refused other requests.
+fn health(layout: &Layout, has_rights: bool, findings: &mut Findings) {
+    const NEXT: &str = "wait, or fix it first: `vltava cluster status` shows more";
+    if layout.voters.is_empty() {
+        let level = if has_rights { Level::Obstacle } else { Level::Unchecked };
+        findings.add(
+            level,
+            "health",
+            "the controllers",
+            "no active one answers, or this user may not ask it",
+            NEXT,
+        );
+    }
+    let silent = layout.voters.iter().filter(|(_, follows)| !**follows).map(|(id, _)| *id);
+    let fenced = layout.brokers.iter().filter(|(_, broker)| !broker.serves).map(|(id, _)| *id);
+    // Ignore fenced brokers without replicas: a broker that was removed for good stays registered.
+    let away: BTreeSet<_> =
+        silent.chain(fenced.filter(|id| layout.hosted(*id).next().is_some())).collect();
+    if !away.is_empty() {
+        findings.obstacle(
+            "health",
+            format!("node {}", some(away)),
+            "it does not take part in the cluster",
+            NEXT,
+        );
+    }
+    let lacking = layout
+        .partitions
+        .iter()
+        .filter(|(_, it)| it.leader.is_none() || it.in_sync.len() < it.replicas.len());
+    let lacking: Vec<_> = lacking.map(|(at, _)| at).collect();
+    if !lacking.is_empty() {
+        findings.obstacle(
+            "health",
+            counted(lacking.len(), "partition"),
+            format!("not all replicas are in sync, or a reassignment runs: {}", some(lacking)),
+            NEXT,
+        );
+    }
+}
+
+/// Reports what does not work while the node is away. That is no obstacle where the cluster is too small to avoid it.
+fn stop(layout: &Layout, id: NodeId, findings: &mut Findings) {
+    let (mut offline, mut unwritable) = (Vec::new(), Vec::new());
+    for found in known_harm(layout, id) {
+        match found {
+            Harm::Offline(at) => offline.push(at),
+            Harm::NoWrites { partition, .. } => unwritable.push(partition),
+            Harm::Unknown(_) | Harm::NoReturn(..) => {}
+            Harm::NoMajority { voters, .. } => {
+                let level = if voters < 3 { Level::Difference } else { Level::Obstacle };
+                findings.add(
+                    level,
+                    "replicas",
+                    "the controllers",
+                    found,
+                    "run three or five working controllers, or accept the outage",
+                );
+            }
+        }
+    }
+    let level = if layout.brokers.len() > 1 { Level::Obstacle } else { Level::Difference };
+    let next = "give them more replicas with `vltava reassign-partitions`, or accept the outage";
+    for (partitions, cause) in [
+        (offline, "offline while this node is away, as no other replica is in sync"),
+        (unwritable, "below min.insync.replicas while this node is away"),
+    ] {
+        if !partitions.is_empty() {
+            findings.add(
+                level,
+                "replicas",
+                counted(partitions.len(), "partition"),
+                format!("{cause}: {}", some(partitions)),
+                next,
+            );
+        }
+    }
+}

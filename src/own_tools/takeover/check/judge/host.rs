@@ -1,0 +1,141 @@
+//! Judges ports, the rights of files, and the limit of open files.
+
+use std::io::ErrorKind;
+
+use super::super::Way;
+use super::super::look::host::Host;
+use super::super::look::process::Process;
+use super::super::look::user::User;
+use super::super::report::{Findings, Level, some};
+use crate::command::{counted, list};
+use vltava_config::Config;
+
+/// The number of open files that leaves room for a few thousand connections and logs.
+const FILES_ENOUGH: u64 = 10_000;
+/// The open files that a node needs besides two for each connection that it has today.
+const FILES_SPARE: u64 = 1_000;
+/// The user of the packaged units, and the only directory to which these may write.
+const PACKAGED: (&str, &str) = ("vltava", "/var/lib/vltava");
+
+pub(crate) fn judge(
+    config: &Config,
+    machine: &Host,
+    process: Option<&Process>,
+    user: &User,
+    way: Way,
+    findings: &mut Findings,
+) {
+    ports(machine, user, way, findings);
+    rights(machine, user, findings);
+    if way != Way::In {
+        return;
+    }
+    open_files(machine, process, findings);
+    let mut outside = config.all_log_dirs();
+    outside.retain(|dir| !dir.starts_with(PACKAGED.1));
+    if user.name == PACKAGED.0 && !outside.is_empty() {
+        let cause = format!("the packaged systemd units may write only below {}", PACKAGED.1);
+        let next = "if you use one, add ReadWritePaths= with these by `systemctl edit`";
+        findings.difference("rights", list(outside.iter().map(|dir| dir.display())), cause, next);
+    }
+}
+
+fn ports(machine: &Host, user: &User, way: Way, findings: &mut Findings) {
+    let ports: Vec<_> =
+        machine.ports.iter().filter(|port| way == Way::In || !port.is_own).collect();
+    for (at, port) in ports.iter().enumerate() {
+        let (key, number) = (&port.key, port.number);
+        if let Some(other) =
+            ports.iter().take(at).find(|other| port.is_own && other.number == number)
+        {
+            findings.obstacle(
+                "port",
+                key,
+                format!("port {number} is also that of {}", other.key),
+                "choose another port",
+            );
+        } else if user.id != 0 && number < machine.first_free_port {
+            let level = if port.is_held { Level::Difference } else { Level::Obstacle };
+            let cause = format!("the user {} needs a privilege for port {number}", user.name);
+            findings.add(
+                level,
+                "port",
+                key,
+                cause,
+                "give the new node CAP_NET_BIND_SERVICE, or choose a higher port",
+            );
+        } else if let Some(error) = &port.refusal {
+            let (cause, next) = match error.kind() {
+                ErrorKind::AddrInUse => (
+                    format!("port {number} is taken by another process than the node"),
+                    format!(
+                        "`ss -ltnp 'sport = :{number}'` shows it: stop it, or choose another port"
+                    ),
+                ),
+                _ => (
+                    format!("port {number} cannot be opened: {error}"),
+                    "name an address of this machine, or none for all".to_owned(),
+                ),
+            };
+            findings.obstacle("port", key, cause, next);
+        }
+    }
+}
+
+fn rights(machine: &Host, user: &User, findings: &mut Findings) {
+    let name = &user.name;
+    let other_way = "or run the new node as the user of the old one";
+    for dir in &machine.barriers {
+        let cause = format!("the user {name} may not enter it, and the node's files are below it");
+        findings.obstacle(
+            "rights",
+            dir.display(),
+            cause,
+            format!("give that user access, {other_way}"),
+        );
+    }
+    for file in &machine.unreadable {
+        findings.obstacle(
+            "rights",
+            file.display(),
+            format!("the user {name} may not read it"),
+            format!("let that user read it, {other_way}"),
+        );
+    }
+    for (dir, files) in &machine.unwritable {
+        let named = some(files.iter().map(|file| file.display()));
+        let cause =
+            format!("the user {name} may not write {}: {named}", counted(files.len(), "file"));
+        let next = format!(
+            "`chown -R {name} {}` once the old node has stopped, {other_way}",
+            dir.display()
+        );
+        findings.obstacle("rights", dir.display(), cause, next);
+    }
+}
+
+/// Judges the limit of open files. The new node gets that of this check, or that of the old node if it is started in
+/// the same way.
+fn open_files(machine: &Host, process: Option<&Process>, findings: &mut Findings) {
+    let theirs =
+        process.and_then(|process| process.files_max).filter(|theirs| *theirs < machine.files_max);
+    let (limit, whose) =
+        theirs.map_or((machine.files_max, "this check"), |limit| (limit, "the running node"));
+    let sockets = process.map_or(0, |process| process.sockets);
+    let level = match limit {
+        _ if limit < 2 * sockets as u64 + FILES_SPARE => Level::Obstacle,
+        ..FILES_ENOUGH => Level::Difference,
+        _ => return,
+    };
+    let cause = format!(
+        "{whose} may open {limit} files, and the node has {} today",
+        counted(sockets, "socket")
+    );
+    findings.add(
+        level,
+        "open-files",
+        "the limit of open files",
+        cause,
+        "give Vltava LimitNOFILE=100000, or raise `ulimit -Hn`",
+    );
+}

@@ -1,0 +1,395 @@
+//! Loads the configuration as `vltava server` does, but continues after each mistake: the setting is reported and
+//! removed. Settings that only the running node has, by its arguments or its environment, are reported and added.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use regex::Regex;
+
+use super::Way;
+use super::judge::{back, keys};
+use super::look::process::Process;
+use super::look::protection::{self, Protection};
+use super::report::{Findings, some};
+use crate::command::Failure;
+use vltava_config::{
+    BrokenReference, Config, JAAS_FILE, Overlay, Sources, SwitchEffect, is_true, java_switch,
+    parse_list, parse_properties, strimzi, switch_effect,
+};
+use vltava_metadata::Image;
+use vltava_metadata::configs::ResourceType;
+use vltava_protocol::collect::CollectMap;
+use vltava_tools::user_file;
+
+/// Configuration values by setting name.
+pub(crate) type Settings = BTreeMap<String, String>;
+
+/// The keys with the directories of a node.
+const DIRECTORIES: [&str; 3] = ["log.dirs", "log.dir", "metadata.log.dir"];
+/// The JVM system properties that the check can replace by a setting, each with that setting.
+const STAND_INS: [(&str, &str); 5] = [
+    (JAAS_FILE, JAAS_FILE),
+    ("java.security.krb5.conf", "java.security.krb5.conf"),
+    ("java.security.krb5.kdc", "java.security.krb5.kdc"),
+    ("java.security.krb5.realm", "java.security.krb5.realm"),
+    ("org.apache.kafka.sasl.oauthbearer.allowed.urls", "sasl.oauthbearer.allowed.urls"),
+];
+
+/// Whether a setting is true.
+pub(crate) fn is_on(settings: &Settings, key: &str) -> bool {
+    settings.get(key).is_some_and(|value| is_true(value))
+}
+
+/// A file and the overrides of the command line, as they are written.
+pub(crate) struct Written {
+    path: PathBuf,
+    bytes: Vec<u8>,
+    overrides: Vec<String>,
+    /// The settings of the file and the overrides, without the environment. References are not resolved.
+    settings: Settings,
+}
+
+impl Written {
+    pub(crate) fn read(path: &Path, overrides: &[String]) -> Result<Self, Failure> {
+        let unread =
+            |why: &str| Failure::misread(format!("{} cannot be read: {why}", path.display()));
+        let bytes = user_file::read(path).map_err(|thrown| match path.exists() {
+            true => unread(&thrown.message),
+            false => unread("there is no such file"),
+        })?;
+        // Errors are ignored here: the configuration loader reports a mistake in the file.
+        let mut settings: Settings =
+            parse_properties(&bytes).unwrap_or_default().into_iter().collect_map();
+        for text in overrides {
+            let wrong = || Failure::misread(format!("--override {text}: it should be key=value"));
+            let (name, value) = text.split_once('=').ok_or_else(wrong)?;
+            settings.insert(name.trim().to_owned(), value.trim().to_owned());
+        }
+        Ok(Self { path: path.to_owned(), bytes, overrides: overrides.to_vec(), settings })
+    }
+
+    fn sources(&self, variables: Settings) -> Sources<'_> {
+        Sources { file: Some(&self.path), variables, overrides: self.overrides.clone() }
+    }
+
+    /// The directories of the node, as far as they are known before its process is found.
+    pub(crate) fn log_dirs(&self) -> Vec<PathBuf> {
+        let resolved = self.sources(own_variables()).settings_without_vault().ok();
+        let settings = resolved.as_ref().unwrap_or(&self.settings);
+        let lists = DIRECTORIES.iter().filter_map(|key| settings.get(*key));
+        lists.flat_map(|list| parse_list(list)).map(PathBuf::from).collect()
+    }
+}
+
+/// The result of loading a node's configuration.
+#[derive(Default)]
+pub(crate) struct Loaded {
+    /// All settings, including the invalid ones.
+    pub(crate) settings: Settings,
+    /// The configuration without the invalid settings; none if an essential one is missing.
+    pub(crate) config: Option<Config>,
+    /// The files that the node reads, besides those in its directories.
+    pub(crate) files: BTreeSet<PathBuf>,
+    /// The system properties of the running Kafka that Vltava needs too, and that the environment of the check lacks.
+    pub(crate) missing_switches: Settings,
+}
+
+fn own_variables() -> Settings {
+    let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
+        Some((name.into_string().ok()?, value.into_string().ok()?))
+    };
+    std::env::vars_os().filter_map(text).collect_map()
+}
+
+/// Loads the configuration, and reports each mistake in it.
+pub(crate) fn load(
+    written: &Written,
+    process: Option<&Process>,
+    way: Way,
+    findings: &mut Findings,
+) -> Loaded {
+    let mut sources = written.sources(own_variables());
+    let place = written.path.display();
+    for (name, value) in keys::read_otherwise(&written.bytes, &place, way, findings) {
+        // Use Kafka's reading of the paths: that is where the running node has created the directories.
+        if way == Way::In && DIRECTORIES.contains(&name.as_str()) {
+            sources.overrides.insert(0, format!("{name}={value}"));
+        }
+    }
+    if let Some(process) = process {
+        let missing = keys::overrides(&process.line.overrides, &written.settings, way, findings);
+        sources.overrides.extend(missing);
+        compare_files(written, process, findings);
+        compare_environments(written, process, way, findings);
+    }
+    let Some(mut settings) = resolve(sources, process, findings) else {
+        return unloaded(Loaded::default(), findings);
+    };
+    if way == Way::In && strimzi::is_from_operator(&settings) {
+        // The image adds this setting itself.
+        let theirs = process.and_then(|process| process.variables.clone());
+        let metrics = strimzi::metrics_listener(&settings, &theirs.unwrap_or_else(own_variables));
+        settings.extend(metrics.map(|(name, address)| (name.to_owned(), address)));
+    }
+    anchor_paths(&mut settings, process, way, findings);
+    let mut loaded = Loaded { settings: settings.clone(), ..Loaded::default() };
+    if way != Way::In {
+        back::of_file(&written.settings, findings);
+    }
+    let Some(config) = keys::configuration(&mut settings, &place, way, findings) else {
+        return unloaded(loaded, findings);
+    };
+    match way {
+        Way::In => keys::warnings(config.warnings(), &place, findings),
+        Way::Back(_) => {
+            back::of_config(&config, &protection::keys_in_pem(&config), findings);
+            for name in protection::key_folders(&config) {
+                let cause = "Kafka cannot read a folder as a key store";
+                findings.obstacle(
+                    "protection",
+                    name,
+                    cause,
+                    "put key and certificates into one file",
+                );
+            }
+        }
+    }
+    let config = match process.filter(|_| way == Way::In) {
+        Some(process) => with_switches(config, process, &mut loaded.missing_switches),
+        None => config,
+    };
+    keys::protection(&protection::look(&config), way, findings);
+    if way == Way::In
+        && let Some(why) = protection::closed_store(&config)
+    {
+        let next = "correct it, or the broker does not start: see docs/tiered-storage.md";
+        findings.obstacle("tiered", "the remote storage", why, next);
+    }
+    loaded.files = files(written, config.originals());
+    Loaded { config: Some(config), ..loaded }
+}
+
+fn unloaded(loaded: Loaded, findings: &mut Findings) -> Loaded {
+    let cause = "they cannot be checked while settings are invalid";
+    findings.unchecked(
+        "setting",
+        "directories, certificates, ports",
+        cause,
+        "correct the settings, and check again",
+    );
+    loaded
+}
+
+/// Adds the dynamic settings of the node's metadata log, and checks the certificates and logins among them.
+pub(crate) fn add_dynamic(
+    loaded: &mut Loaded,
+    image: Option<&Image>,
+    way: Way,
+    findings: &mut Findings,
+) {
+    let (Some(config), Some(image)) = (&loaded.config, image) else { return };
+    let of = |name: &str| image.configs.get(ResourceType::BROKER, name).map(|map| &**map);
+    let overlay = Overlay::new(of(""), of(&config.node_id().to_string()));
+    let (changed, refused) = config.with_valid_changes(overlay.clone());
+    for line in refused.into_iter().filter(|_| way == Way::In) {
+        let next = "correct or delete it with `vltava configs --alter --entity-type brokers`";
+        findings.obstacle("dynamic-setting", format!("broker {}", config.node_id()), line, next);
+    }
+    if !changed.dynamic_protection().is_empty() {
+        keys::protection(&protection::look(&changed), way, findings);
+    }
+    loaded.files.extend(named_files(&overlay.broker));
+    loaded.config = Some(changed);
+}
+
+/// The settings of all sources. A setting whose reference cannot be resolved is left out.
+fn resolve(
+    mut sources: Sources<'_>,
+    process: Option<&Process>,
+    findings: &mut Findings,
+) -> Option<Settings> {
+    let theirs = process.and_then(|process| process.variables.as_ref());
+    let mut left_out: Vec<String> = Vec::new();
+    // The loop ends, because each iteration resolves a variable or removes a setting.
+    loop {
+        let BrokenReference { setting: name, provider, key, why } =
+            match sources.settings_or_reference() {
+                Ok(Ok((mut settings, remarks))) => {
+                    keys::warnings(&remarks.warnings, &"the environment", findings);
+                    settings.retain(|name, _| !left_out.contains(name));
+                    return Some(settings);
+                }
+                Ok(Err(broken)) if !left_out.contains(&broken.setting) => broken,
+                Ok(Err(broken)) => return unreadable(&broken, findings),
+                Err(error) => return unreadable(&error, findings),
+            };
+        let variable =
+            (provider == Some("env") && !sources.variables.contains_key(&key)).then_some(&key);
+        if let Some((variable, value)) = variable.and_then(|it| theirs?.get_key_value(it)) {
+            let cause = format!(
+                "it comes from the variable {variable}, which the running node has and this check has not"
+            );
+            findings.obstacle(
+                "environment",
+                name,
+                cause,
+                format!("set {variable} for the new node, and for this check"),
+            );
+            sources.variables.insert(variable.clone(), value.clone());
+            continue;
+        }
+        let next = match provider {
+            Some("secrets" | "configmaps") => {
+                "run the check in the node's own pod, whose role must allow it to read this"
+            }
+            Some("vault") => "look at Vault and the settings vault.*: see docs/vault.md",
+            _ => {
+                "correct the reference, or put the value into a file and name it by ${file:PATH:KEY}"
+            }
+        };
+        findings.obstacle("provider", &name, why, next);
+        sources.overrides.push(format!("{name}="));
+        left_out.push(name);
+    }
+}
+
+fn unreadable(why: &dyn std::fmt::Display, findings: &mut Findings) -> Option<Settings> {
+    findings.obstacle("setting", "the settings", why.to_string(), "correct the file");
+    None
+}
+
+/// Compares the checked file with that of the running node.
+fn compare_files(written: &Written, process: &Process, findings: &mut Findings) {
+    let Some(path) = process.file().filter(|_| !process.has_file(&written.path)) else { return };
+    let Ok(theirs) = Written::read(&path, &[]) else { return };
+    let (mut theirs, mut ours) = (theirs.settings, written.settings.clone());
+    // Leave out the settings that the command line overrides: those are compared separately.
+    for settings in [&mut theirs, &mut ours] {
+        settings.retain(|name, _| !process.line.overrides.contains_key(name));
+    }
+    keys::copy(&theirs, &ours, &path.display(), findings);
+}
+
+/// Finds the settings that Vltava takes from the environment of the running node. Kafka takes none.
+fn compare_environments(written: &Written, process: &Process, way: Way, findings: &mut Findings) {
+    let Some(variables) = &process.variables else { return };
+    let Ok((with, _)) = written.sources(variables.clone()).settings() else { return };
+    let is_changed = |(name, value): &(&String, &String)| {
+        written.settings.get(*name).is_none_or(|own| own != *value && !own.contains("${"))
+    };
+    let names: Vec<_> = with.iter().filter(is_changed).map(|(name, _)| name).collect();
+    let place = format!("the environment of process {}", process.pid);
+    match way {
+        _ if names.is_empty() => {}
+        Way::In => {
+            let cause = format!(
+                "Kafka ignores variables that Vltava would take as settings: {}",
+                some(names)
+            );
+            findings.difference(
+                "environment",
+                place,
+                cause,
+                "do not pass them on to Vltava, unless you intend them",
+            );
+        }
+        Way::Back(_) => {
+            let cause = format!("Kafka takes no settings from variables: {}", some(names));
+            findings.obstacle("environment", place, cause, "write them into the file");
+        }
+    }
+}
+
+/// Makes relative paths mean what they mean to the running node.
+fn anchor_paths(
+    settings: &mut Settings,
+    process: Option<&Process>,
+    way: Way,
+    findings: &mut Findings,
+) {
+    let Some(theirs) = process.and_then(|process| process.directory.as_ref()) else { return };
+    if std::env::current_dir().is_ok_and(|ours| ours == *theirs) {
+        return;
+    }
+    for (name, value) in settings.iter_mut() {
+        let paths = parse_list(value);
+        let is_path = DIRECTORIES.contains(&name.as_str()) || name.ends_with(".location");
+        if is_path && paths.iter().any(|path| Path::new(path).is_relative()) {
+            let whole = paths.iter().map(|path| theirs.join(path).display().to_string());
+            let whole = whole.collect::<Vec<_>>().join(",");
+            let cause =
+                format!("{value} depends on the directory in which {} starts", way.successor());
+            findings.obstacle("path", name, cause, format!("write {name}={whole}"));
+            *value = whole;
+        }
+    }
+}
+
+/// The configuration with the system properties of the running Kafka. Those that it needs are added to `missing`.
+fn with_switches(config: Config, process: &Process, missing: &mut Settings) -> Config {
+    let mut settings = config.originals().clone();
+    let protocols: Vec<_> = config
+        .listeners()
+        .iter()
+        .map(|listener| listener.security_protocol)
+        .chain(config.security_protocol(&config.controller_listener_name()))
+        .collect();
+    let has_logins = protocols.iter().any(|protocol| protocol.has_sasl());
+    let has_tls = protocols.iter().any(|protocol| protocol.has_tls());
+    for (name, value) in process.line.switches() {
+        let stand_in = STAND_INS.iter().find(|(switch, _)| *switch == name).map(|(_, key)| *key);
+        let is_given =
+            java_switch(name).is_some() || stand_in.is_some_and(|key| settings.contains_key(key));
+        let is_used = has_logins || has_tls && name.starts_with("javax.net.ssl.");
+        if switch_effect(name) != SwitchEffect::Read || is_given || !is_used {
+            continue;
+        }
+        let is_path = name == JAAS_FILE || name.ends_with(".conf") || name.ends_with(".trustStore");
+        let value =
+            match process.directory.as_ref().filter(|_| is_path && !value.contains([':', '='])) {
+                Some(directory) => directory.join(value).display().to_string(),
+                None => value.to_owned(),
+            };
+        settings.extend(stand_in.map(|key| (key.to_owned(), value.clone())));
+        missing.insert(name.to_owned(), value);
+    }
+    let Ok(changed) = Config::from_map(settings) else { return config };
+    // The JAAS file is not needed if the logins in the settings suffice: they take precedence.
+    let is_whole = |protection: Protection| protection.errors.is_empty();
+    if missing.contains_key(JAAS_FILE) && is_whole(protection::look(&config)) {
+        missing.remove(JAAS_FILE);
+    }
+    changed
+}
+
+/// The configuration file and the files that it names.
+fn files(written: &Written, settings: &Settings) -> BTreeSet<PathBuf> {
+    let mut files = named_files(settings);
+    files.insert(written.path.clone());
+    let reference =
+        Regex::new(r"\$\{[^}:]*:(/[^}]*):([^}:]*)\}").expect("the pattern is a constant");
+    for found in written.settings.values().flat_map(|value| reference.captures_iter(value)) {
+        let path = Path::new(&found[1]);
+        files.insert(if path.is_dir() { path.join(&found[2]) } else { path.to_owned() });
+    }
+    files
+}
+
+/// The files that the settings name: key stores, JAAS files, keytabs and the like.
+fn named_files(settings: &Settings) -> BTreeSet<PathBuf> {
+    let is_file = |name: &str| {
+        name.ends_with(".location") || name == JAAS_FILE || name == "java.security.krb5.conf"
+    };
+    let lists =
+        settings.iter().filter(|(name, _)| is_file(name)).flat_map(|(_, list)| parse_list(list));
+    let mut files: BTreeSet<PathBuf> = lists.map(PathBuf::from).collect();
+    let jaas_file = java_switch(JAAS_FILE).or_else(|| settings.get(JAAS_FILE).cloned());
+    let jaas = jaas_file.as_ref().and_then(|path| user_file::read_text(path).ok());
+    files.extend(
+        jaas_file.into_iter().chain(java_switch("java.security.krb5.conf")).map(PathBuf::from),
+    );
+    let keytab = Regex::new(r#"keyTab\s*=\s*"?([^"\s;]+)"#).expect("the pattern is a constant");
+    let found = settings.values().chain(&jaas).flat_map(|text| keytab.captures_iter(text));
+    files.extend(found.map(|found| PathBuf::from(&found[1])));
+    files
+}

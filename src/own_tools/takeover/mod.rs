@@ -1,0 +1,148 @@
+//! `vltava takeover`: puts Vltava in the place of Apache Kafka on the nodes of a running cluster, or Kafka in Vltava's.
+//!
+//! `check` examines one node beforehand. This file looks at the cluster, `plan` decides, and `replacing` runs the
+//! operator's `commands`. `ends` checks after each node that no partition has lost records.
+//!
+//! The command keeps no state and changes no metadata: each run asks the nodes which program they run. So it can be
+//! interrupted at any moment, and continue or go back from there. It stops no node while another one is unhealthy,
+//! unless the operator forces the way back.
+
+pub(crate) mod check;
+mod commands;
+mod ends;
+mod plan;
+mod replacing;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+
+use super::brokers::look::{self, layout_of};
+use super::command::{self, FAILED, Failure, list};
+use super::rolling::order::{self, Member};
+use super::rolling::report::{self, Harm, Outcome};
+use super::rolling::waiting::Watcher;
+use super::rolling::{self, shell};
+use commands::Commands;
+use plan::{Plan, Software, Survey};
+use replacing::Takeover;
+use vltava_client::Cluster;
+use vltava_operations::health::Seen;
+use vltava_tools::argparse::Parsed;
+use vltava_tools::help::commands::nodes::TAKEOVER as TOOL;
+use vltava_tools::{complain, say, tool};
+
+/// The timeout for finding the cluster's obstacles. Without a quorum some requests hang.
+const LOOK_MAX: Duration = Duration::from_secs(60);
+
+/// Runs the command and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    match args.split_first() {
+        Some((word, rest)) if word == "check" => check::run(rest),
+        _ => command::run(&TOOL, args, take_over),
+    }
+}
+
+async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
+    let target = if parsed.has("back") { Software::Kafka } else { Software::Vltava };
+    let (commands, time_limit) = (Commands::of(parsed, target)?, rolling::time_limit(parsed)?);
+    command::ids(parsed, "nodes")?;
+    let client = |file| tool::cluster_of(parsed, Some(file));
+    let controllers = parsed.value("controller-config").map(client).transpose();
+    let controllers = controllers.map_err(|thrown| Failure::misread(Failure::from(thrown).why))?;
+    let seen = look::before_stop(cluster).await?;
+    if seen.active().is_none() && target == Software::Vltava {
+        return Err(Failure::new("no controller is active, and nothing was stopped"));
+    }
+    let layout = layout_of(&seen);
+    let mut left = rolling::members(parsed, cluster, &layout).await?;
+    let mut watcher = Watcher { cluster, controllers, time_limit };
+    let survey = survey(&mut watcher, &seen, &left, parsed).await;
+    let plan = survey.plan(target).map_err(Failure::new)?;
+    left.retain(|member| !plan.kept.contains(&member.id));
+    commands.fit(&left)?;
+    let obstacles = obstacles(&mut watcher, &commands, &left, target).await?;
+    // Treat unhealthy nodes as recovered, or stopping any other node would look harmful. Other nodes are stopped only
+    // after that recovery anyway.
+    let harm = Harm::of(&seen, &layout.with_recovered(&survey.unhealthy), &plan.running(&left));
+    if parsed.has("dry-run") {
+        let (text, nodes) = report::plan(left, seen.active(), &harm);
+        let json = json!({"nodes": nodes, "kept": plan.kept, "obstacles": obstacles});
+        say(&match parsed.has("json") {
+            true => format!("{json}\n"),
+            false => text + &kept(&plan, target) + &lines(&obstacles),
+        });
+        harm.refuse_unless(survey.accepts_harm)?;
+        return Ok(if obstacles.is_empty() || parsed.has("accept-obstacles") { 0 } else { FAILED });
+    }
+    complain(&lines(&obstacles));
+    if !obstacles.is_empty() && !parsed.has("accept-obstacles") {
+        return Err(Failure::new("nothing was stopped. --accept-obstacles continues anyway"));
+    }
+    let accepts_harm = survey.accepts_harm;
+    harm.refuse_unless(accepts_harm)?;
+    complain(&kept(&plan, target));
+    let mut takeover = Takeover { watcher, commands, target, accepts_harm, left, done: Vec::new() };
+    let surprise = takeover.run(&plan).await.err();
+    let Takeover { done, left, .. } = &takeover;
+    Ok(Outcome { verb: "replaced", done, left, surprise }.print(parsed.has("json")))
+}
+
+/// Asks each node for its program.
+async fn survey(
+    watcher: &mut Watcher<'_>,
+    seen: &Seen,
+    members: &[Member],
+    parsed: &Parsed,
+) -> Survey {
+    let mut software = BTreeMap::new();
+    for member in members {
+        let runs = match watcher.connect(member).await {
+            Some(connection) => replacing::software_at(&connection).await,
+            None => None,
+        };
+        software.insert(member.id, runs);
+    }
+    Survey {
+        software,
+        unhealthy: seen.unhealthy_nodes(),
+        has_quorum: seen.active().is_some(),
+        is_named: parsed.has("nodes"),
+        accepts_harm: parsed.has("accept-harm"),
+    }
+}
+
+/// The obstacles that the cluster shows, and the nodes that fail the operator's check.
+async fn obstacles(
+    watcher: &mut Watcher<'_>,
+    commands: &Commands,
+    left: &[Member],
+    target: Software,
+) -> Result<Vec<String>, Failure> {
+    let mut found = Vec::new();
+    if !left.is_empty() {
+        let look = check::obstacles_of_cluster(watcher.cluster, target == Software::Kafka);
+        let late = || Ok(vec!["the cluster does not describe itself in time".to_owned()]);
+        found = tokio::time::timeout(LOOK_MAX, look).await.unwrap_or_else(|_| late())?;
+    }
+    let Some(template) = &commands.check else { return Ok(found) };
+    for member in left {
+        let command = order::command(template, member).map_err(Failure::misread)?;
+        if let Err(why) = shell::run(&command, Instant::now() + watcher.time_limit).await {
+            found.push(format!("node {} fails its check: {why}", member.id));
+        }
+    }
+    Ok(found)
+}
+
+fn kept(plan: &Plan, target: Software) -> String {
+    match plan.kept.is_empty() {
+        true => String::new(),
+        false => format!("{target} runs already on: {}\n", list(&plan.kept)),
+    }
+}
+
+fn lines(obstacles: &[String]) -> String {
+    obstacles.iter().map(|obstacle| format!("obstacle: {obstacle}\n")).collect()
+}

@@ -1,0 +1,149 @@
+//! Carries a plan out: stops one program on a node, starts the other, and waits until everything is in sync.
+
+use std::time::{Duration, Instant};
+
+use super::commands::Commands;
+use super::ends::Ends;
+use super::plan::{Plan, Software};
+use crate::brokers::look::layout_of;
+use crate::command::counted;
+use crate::rolling::order::{self, Member};
+use crate::rolling::waiting::Watcher;
+use crate::rolling::{report, shell};
+use vltava_client::{Connection, identity};
+use vltava_protocol::types::NodeId;
+use vltava_tools::complain;
+
+/// The timeout for the leaders to report the end offsets of their partitions.
+const ENDS_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A takeover in one direction. An error in any step ends the run.
+pub(super) struct Takeover<'a> {
+    pub(super) watcher: Watcher<'a>,
+    pub(super) commands: Commands,
+    /// The program that the nodes get.
+    pub(super) target: Software,
+    /// Whether the operator accepts that partitions are unavailable while a node is stopped.
+    pub(super) accepts_harm: bool,
+    pub(super) left: Vec<Member>,
+    pub(super) done: Vec<NodeId>,
+}
+
+/// The program at the other end of a connection, if it answers.
+pub(super) async fn software_at(connection: &Connection) -> Option<Software> {
+    let is_vltava = identity::is_vltava(connection).await.ok()?;
+    Some(if is_vltava { Software::Vltava } else { Software::Kafka })
+}
+
+impl Takeover<'_> {
+    /// Replaces all nodes that are left.
+    pub(super) async fn run(&mut self, plan: &Plan) -> Result<(), String> {
+        let all = self.left.clone();
+        let is_down = |member: &&Member| plan.down.contains(&member.id);
+        let down: Vec<_> = self.left.iter().filter(is_down).cloned().collect();
+        self.start_all(&down).await?;
+        if let Some(member) = self.left.iter().find(|member| plan.faulty == Some(member.id)) {
+            self.replace(&member.clone()).await?;
+        }
+        if plan.is_partial {
+            self.left.clear();
+            return Err("the quorum is back: run the same command again for the other nodes".into());
+        }
+        while !self.left.is_empty() {
+            let seen = self.watcher.await_healthy().await?;
+            if let Some(index) = order::next(&self.left, seen.active()) {
+                // Compute the harm again: a takeover may last for hours, in which topics are created and changed.
+                let harm = report::Harm::of(
+                    &seen,
+                    &layout_of(&seen),
+                    std::slice::from_ref(&self.left[index]),
+                );
+                harm.refuse_unless(self.accepts_harm).map_err(|failure| failure.why)?;
+                self.replace(&self.left[index].clone()).await?;
+            }
+        }
+        // Check all nodes again: a service manager may have restarted the replaced program meanwhile.
+        for member in &all {
+            self.confirm(member).await?;
+        }
+        Ok(())
+    }
+
+    /// Starts nodes that are down, all before it waits for any: there may be no quorum without them.
+    async fn start_all(&mut self, down: &[Member]) -> Result<(), String> {
+        let end = Instant::now() + self.watcher.time_limit;
+        for member in down {
+            let Member { id, host, .. } = member;
+            complain(&format!("node {id} ({host}) is down: {} starts\n", self.target));
+            // Stop the old program, which may hang or be in a restart loop. Ignore errors: it may be gone.
+            let _ = shell::run(&order::command(&self.commands.stop, member)?, end).await;
+            shell::run(&order::command(&self.commands.start, member)?, end).await?;
+        }
+        if !down.is_empty() {
+            self.watcher.await_healthy().await?;
+        }
+        for member in down {
+            self.confirm(member).await?;
+            self.finish(member.id);
+        }
+        Ok(())
+    }
+
+    async fn replace(&mut self, member: &Member) -> Result<(), String> {
+        let Member { id, host, .. } = member;
+        let timeout = ENDS_TIMEOUT.min(self.watcher.time_limit);
+        let ends = Ends::read(self.watcher.cluster, timeout).await;
+        if ends.unknown() > 0 {
+            let count = counted(ends.unknown(), "partition");
+            complain(&format!("the ends of {count} are not known, and will not be checked\n"));
+        }
+        let (target, began) = (self.target, Instant::now());
+        let end = began + self.watcher.time_limit;
+        complain(&format!("node {id} ({host}): {} stops, {target} starts\n", target.other()));
+        let witness = self.watcher.witness(member).await;
+        shell::run(&order::command(&self.commands.stop, member)?, end).await?;
+        witness.await_gone(end).await?;
+        let started = async {
+            shell::run(&order::command(&self.commands.start, member)?, end).await?;
+            self.watcher.await_listening(member, witness.is_connected(), end).await?;
+            self.watcher.await_back(*id, end).await?;
+            let checked = ends.check(self.watcher.cluster, timeout).await;
+            checked.map_err(|why| {
+                format!("node {id} is back, but {why}. Does it have the same log.dirs?")
+            })?;
+            self.confirm(member).await
+        };
+        let is_confirmed = started.await.map_err(|why| match target {
+            Software::Vltava => format!(
+                "{}\nto put Kafka on node {id} again, run the same command with --back --nodes {id}, or stop Vltava \
+                 and start Kafka on {host} by hand",
+                why.trim_end()
+            ),
+            Software::Kafka => why,
+        })?;
+        let took = report::since(began);
+        let state = match is_confirmed {
+            true => format!("runs {target}"),
+            false => "cannot be asked for its program, and is back".to_owned(),
+        };
+        complain(&format!("node {id} {state} after {took}, and everything is in sync\n"));
+        self.finish(*id);
+        Ok(())
+    }
+
+    /// Makes sure that the commands have started the right program. False if the node cannot be asked.
+    async fn confirm(&mut self, member: &Member) -> Result<bool, String> {
+        let Some(connection) = self.watcher.reconnect(member).await else { return Ok(false) };
+        match software_at(&connection).await {
+            Some(runs) if runs != self.target => {
+                Err(format!("node {} is back, but it runs {runs}: look at the commands", member.id))
+            }
+            answer => Ok(answer.is_some()),
+        }
+    }
+
+    fn finish(&mut self, id: NodeId) {
+        self.left.retain(|member| member.id != id);
+        self.done.push(id);
+    }
+}

@@ -1,0 +1,81 @@
+//! The ACLs, and the settings of the authorizer.
+
+use crate::command::Failure;
+use crate::why::acl::{self, Facts};
+use vltava_client::Cluster;
+use vltava_client::admin::acls;
+use vltava_client::admin::settings::{self, BROKER};
+use vltava_operations::why::{Answer, recall};
+use vltava_protocol::events::{Event, Kind, Question};
+use vltava_protocol::principal::{GROUP, Groups};
+use vltava_security::vocabulary::Operation;
+
+const AUTHORIZER: &str = "authorizer.class.name";
+const HAS_GROUPS: &str = "authorizer.groups.enable";
+const SUPER_USERS: &str = "super.users";
+const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+
+/// Answers `why acl` for a principal, an operation and a resource.
+pub(in crate::why) async fn acl(
+    cluster: &mut Cluster,
+    [principal, operation, resource]: [&str; 3],
+    host: &str,
+    member_of: &[String],
+) -> Result<Answer, Failure> {
+    let kinds = "topic:NAME, group:NAME, transactional-id:NAME or cluster";
+    let (resource_type, name) = acl::resource(resource)
+        .ok_or_else(|| Failure::misread(format!("'{resource}' is not a resource: use {kinds}")))?;
+    let operation = Operation::from_name(operation)
+        .filter(|operation| resource_type.operations().contains(operation))
+        .ok_or_else(|| {
+            let known = resource_type.operations().iter().map(|operation| operation.spelled());
+            let known = known.collect::<Vec<_>>().join(", ");
+            Failure::misread(format!(
+                "'{operation}' is not one of the operations of a {}: {known}",
+                resource_type.spelled()
+            ))
+        })?;
+    if !principal.contains(':') {
+        return Err(Failure::misread(format!(
+            "'{principal}' is not a principal, such as User:{principal}"
+        )));
+    }
+    let names = member_of.iter().map(|name| name.strip_prefix(GROUP).unwrap_or(name));
+    let groups = Groups::new(names).map_err(Failure::misread)?;
+    let id = cluster.node_ids().await?.first().copied().unwrap_or_default();
+    let found = settings::values(
+        cluster,
+        BROKER,
+        &id.to_string(),
+        &[AUTHORIZER, SUPER_USERS, ALLOW_EVERYONE, HAS_GROUPS],
+    )
+    .await?;
+    let value = |key: &str| found.get(key).cloned().flatten().unwrap_or_default();
+    let super_users = value(SUPER_USERS);
+    let super_users = super_users.split(';').map(str::trim).filter(|user| !user.is_empty());
+    let is_wanted = |event: &Event| {
+        let is_of_resource = event.group == name || event.topics.contains_key(&name);
+        let mut words = event.text.split([' ', ',']);
+        event.kind == Kind::Access
+            && (is_of_resource || words.any(|it| it == principal || it == "User:*"))
+    };
+    let events = recall(cluster, vec![Question::default()], is_wanted).await;
+    Ok(acl::explain(&Facts {
+        principal: principal.to_owned(),
+        host: host.to_owned(),
+        operation,
+        resource_type,
+        name,
+        authorizer: value(AUTHORIZER),
+        super_users: super_users.map(str::to_owned).collect(),
+        allows_everyone: value(ALLOW_EVERYONE) == "true",
+        has_groups: value(HAS_GROUPS).trim().eq_ignore_ascii_case("true"),
+        groups,
+        hides: [SUPER_USERS, ALLOW_EVERYONE]
+            .into_iter()
+            .filter(|key| found.get(*key).is_some_and(Option::is_none))
+            .collect(),
+        acls: acls::all(cluster).await?.unwrap_or_default(),
+    })
+    .after(&events))
+}

@@ -1,0 +1,63 @@
+//! Groups: their members, offsets and latest generations.
+
+use std::io::IsTerminal;
+use std::time::{Duration, Instant};
+
+use super::generations::{self, WINDOW_MS};
+use crate::command::Failure;
+use crate::why::group;
+use vltava_client::Cluster;
+use vltava_client::admin::groups::describe_group;
+use vltava_operations::why::{self, Answer, PATIENCE, recall};
+use vltava_protocol::clock::Clock;
+use vltava_protocol::events::{Kind, Question};
+
+/// The shortest watch: by default, consumers commit and send heartbeats at least every five seconds.
+const WATCH: Duration = Duration::from_secs(6);
+
+/// Answers `why group` from the group's state and its latest generations. A rebalance has `time` to end.
+pub(in crate::why) async fn group(
+    cluster: &mut Cluster,
+    name: &str,
+    time: Option<Duration>,
+) -> Result<Answer, Failure> {
+    let began = Instant::now();
+    let mut found = describe_group(cluster, name).await?;
+    while !matches!(&*found.state, "Stable" | "Empty")
+        && began.elapsed() < time.unwrap_or(WATCH * 2)
+    {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        found = describe_group(cluster, name).await?;
+    }
+    let now = Clock::System.now();
+    let generations = generations::read(cluster, &found, now - WINDOW_MS).await.ok();
+    let of_nodes = recall(cluster, vec![Question::default()], |it| it.kind == Kind::Node).await;
+    let answer = group::explain(&group::Facts {
+        group: name.to_owned(),
+        state: found.state.clone(),
+        coordinator: found.coordinator.id,
+        members: found.members.len(),
+        generations,
+        restarts: of_nodes.iter().map(|event| event.time).collect(),
+        window_ms: WINDOW_MS,
+        now,
+    });
+    let question = Question { group: Some(name.to_owned()), ..Question::default() };
+    Ok(answer.after(&recall(cluster, vec![question], |_| true).await))
+}
+
+/// Answers `why lag`. Without a `time`, it watches the group until its commits tell the answer.
+pub(in crate::why) async fn lag(
+    cluster: &mut Cluster,
+    name: &str,
+    time: Option<Duration>,
+) -> Result<Answer, Failure> {
+    let found = describe_group(cluster, name).await?;
+    if std::io::stderr().is_terminal() && time.is_none() {
+        vltava_tools::complain(&format!(
+            "Watching the group's commits, for {} s at most.\n",
+            PATIENCE.as_secs()
+        ));
+    }
+    Ok(why::lag(cluster, &found, time.unwrap_or(WATCH)..=time.unwrap_or(PATIENCE)).await?)
+}

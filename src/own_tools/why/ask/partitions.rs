@@ -1,0 +1,293 @@
+//! The replicas of partitions: which are in sync, which leads, and how far behind the others are.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use super::{concerns, generations, of_topic, place};
+use crate::brokers::look::layout_of;
+use crate::command::Failure;
+use crate::why::isr::{self, Missing};
+use crate::why::leader::{self, Replica};
+use crate::why::problem::{self, of_offline};
+use vltava_client::admin::settings::{self, BROKER, TOPIC};
+use vltava_client::admin::topics;
+use vltava_client::offsets::{self, LATEST};
+use vltava_client::{ClientError, Cluster, problems};
+use vltava_operations::health::{self, Seen};
+use vltava_operations::why::{Answer, Cause, recall};
+use vltava_planner::layout::Partition;
+use vltava_protocol::clock::Clock;
+use vltava_protocol::collect::CollectMap;
+use vltava_protocol::events::{Event, Kind, Question};
+use vltava_protocol::extensions::tag;
+use vltava_protocol::log_ends::{self, Holding};
+use vltava_protocol::problems::{Code, Problem};
+use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition, list_items};
+use vltava_protocol::wire::api_key::ApiKey;
+use vltava_protocol::wire::messages::describe_log_dirs::{
+    DescribableLogDirTopic, DescribeLogDirsRequest,
+};
+use vltava_protocol::wire::messages::describe_topic_partitions::{
+    Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponsePartition, TopicRequest,
+};
+use vltava_protocol::wire::messages::list_offsets::ListOffsetsRequest;
+use vltava_protocol::wire::records::BatchHeader;
+
+/// The time between two readings of the replicas' end offsets.
+const PAUSE: Duration = Duration::from_secs(2);
+/// The replica id of a debugging consumer, to which followers also report their log end offset.
+const DEBUGGER: NodeId = -2;
+const RATE: &str = "follower.replication.throttled.rate";
+const THROTTLED: &str = "follower.replication.throttled.replicas";
+
+/// The most partitions for which the first missing record is read, to find its age.
+const DATED_MAX: usize = 20;
+
+/// The ends of the logs of one broker.
+type Ends = BTreeMap<TopicPartition, Offset>;
+
+/// Answers `why isr` for a topic, or for one partition.
+pub(in crate::why) async fn isr(cluster: &mut Cluster, subject: &str) -> Result<Answer, Failure> {
+    let seen = health::look(cluster).await?;
+    let layout = layout_of(&seen);
+    let of_topic = |(place, _): &(&TopicPartition, &Partition)| place.topic == subject;
+    let mut partitions: Vec<_> = layout.partitions.iter().filter(of_topic).collect();
+    if partitions.is_empty() {
+        let place = place(subject)?;
+        let found = layout.partitions.get_key_value(&place);
+        partitions.extend([found.ok_or_else(|| missing(&seen, subject))?]);
+    }
+    let all = partitions.len();
+    let events = history(cluster, &partitions).await;
+    let problems = problems_of(cluster, &partitions).await?;
+    partitions.retain(|(_, partition)| partition.in_sync.len() < partition.replicas.len());
+    let places: BTreeSet<_> = partitions.iter().map(|(place, _)| (*place).clone()).collect();
+    let behind = partitions.iter().flat_map(|(_, partition)| absent(partition));
+    let asked: BTreeSet<NodeId> =
+        behind.chain(partitions.iter().filter_map(|(_, partition)| partition.leader)).collect();
+    let before = ends(cluster, &asked, &places).await;
+    let began = Instant::now();
+    if !places.is_empty() {
+        tokio::time::sleep(PAUSE).await;
+    }
+    let now = ends(cluster, &asked, &places).await;
+    let over_ms = i64::try_from(began.elapsed().as_millis()).unwrap_or(i64::MAX);
+    let mut lacking = Vec::new();
+    for (place, partition) in partitions {
+        let behind = |id: NodeId, ends: &BTreeMap<NodeId, Ends>| {
+            let end = |id: &NodeId| ends.get(id)?.get(place).copied();
+            Some((end(&partition.leader?)? - end(&id)?).max(0))
+        };
+        let mut missing = Vec::new();
+        for id in absent(partition) {
+            let end = now.get(&id).and_then(|ends| ends.get(place)).copied();
+            missing.push(Missing {
+                id,
+                serves: layout.serves(id),
+                silence_ms: seen.silence_ms(id),
+                offline: partition.offline.contains(&id).then(|| of_offline(id, place, &problems)),
+                is_new: is_new(&seen, place, id),
+                throttle: throttle(cluster, place, id).await,
+                behind: behind(id, &before).zip(behind(id, &now)).map(|(then, now)| [then, now]),
+                over_ms,
+                since_ms: match end.filter(|_| lacking.len() < DATED_MAX) {
+                    Some(end) => age(cluster, place, end).await,
+                    None => None,
+                },
+            });
+        }
+        lacking.push(isr::Facts {
+            place: place.clone(),
+            replicas: partition.replicas.len(),
+            in_sync: partition.in_sync.clone(),
+            min_in_sync: partition.min_in_sync,
+            leader: partition.leader,
+            missing,
+        });
+    }
+    let answer = isr::explain(subject, all, &lacking).after(&events);
+    Ok(problems.iter().filter_map(problem::cause).fold(answer, Answer::because))
+}
+
+/// The events of these partitions, which belong to one topic, and those of the brokers that they lack.
+async fn history(
+    cluster: &mut Cluster,
+    partitions: &[(&TopicPartition, &Partition)],
+) -> Vec<Event> {
+    let brokers = BTreeSet::from_iter(partitions.iter().flat_map(|(_, one)| absent(one)));
+    let mut questions = Vec::from_iter(partitions.first().map(|(place, _)| of_topic(place)));
+    questions
+        .extend(brokers.into_iter().map(|id| Question { broker: Some(id), ..Question::default() }));
+    let is_wanted = |event: &Event| match event.kind {
+        Kind::Node | Kind::Condition => event.group.is_empty(),
+        Kind::Leader | Kind::OutOfSync | Kind::InSync | Kind::Reassignment | Kind::Setting => {
+            event.topics.is_empty() || partitions.iter().any(|(place, _)| concerns(event, place))
+        }
+        _ => false,
+    };
+    recall(cluster, questions, is_wanted).await
+}
+
+/// The problems of brokers that concern these partitions, which belong to one topic.
+async fn problems_of(
+    cluster: &mut Cluster,
+    partitions: &[(&TopicPartition, &Partition)],
+) -> Result<Vec<Problem>, ClientError> {
+    let Some((first, _)) = partitions.first() else { return Ok(Vec::new()) };
+    let topic = DescribableLogDirTopic {
+        topic: first.topic.clone(),
+        partitions: partitions.iter().map(|(place, _)| place.partition).collect(),
+        ..Default::default()
+    };
+    let has_replica = |id: NodeId| partitions.iter().any(|(_, one)| one.replicas.contains(&id));
+    let found = problems::of_brokers(cluster, vec![topic]).await?;
+    Ok(found.into_iter().filter(|one| has_replica(one.node)).collect())
+}
+
+fn missing(seen: &Seen, subject: &str) -> Failure {
+    let unseen = seen.unseen().into_iter().map(|why| format!("; {why}"));
+    let scope = if unseen.len() == 0 { "" } else { " that this user sees" };
+    Failure::new(format!(
+        "there is no topic or partition {subject}{scope}{}",
+        String::from_iter(unseen)
+    ))
+}
+
+/// The replicas of a partition that are not in sync.
+fn absent(partition: &Partition) -> impl Iterator<Item = NodeId> {
+    partition.replicas.iter().copied().filter(|id| !partition.in_sync.contains(id))
+}
+
+fn is_new(seen: &Seen, place: &TopicPartition, id: NodeId) -> bool {
+    let adding = seen.adding.get(&(place.topic.clone(), place.partition));
+    adding.is_some_and(|adding| adding.contains(&id))
+}
+
+/// The throttle of a replica, in bytes a second, if it has one.
+async fn throttle(cluster: &mut Cluster, place: &TopicPartition, id: NodeId) -> Option<i64> {
+    let of_topic = settings::values(cluster, TOPIC, &place.topic, &[THROTTLED]).await.ok()?;
+    let listed = of_topic.get(THROTTLED)?.clone()?;
+    let own = format!("{}:{id}", place.partition);
+    list_items(&listed).find(|one| *one == "*" || *one == own)?;
+    let of_broker = settings::values(cluster, BROKER, &id.to_string(), &[RATE]).await.ok()?;
+    of_broker.get(RATE)?.as_ref()?.parse().ok().filter(|rate| *rate < i64::MAX)
+}
+
+/// The age of a record by its batch; none if there is no such record yet, or it cannot be read.
+async fn age(cluster: &mut Cluster, place: &TopicPartition, offset: Offset) -> Option<Millis> {
+    topics::refresh(cluster, [place]).await.ok()?;
+    let bytes = generations::fetch(cluster, place, offset, 1).await.ok()?;
+    let header = BatchHeader::parse(&bytes).ok()??;
+    let written = Some(header.max_timestamp).filter(|written| *written >= 0)?;
+    Some((Clock::System.now() - written).max(0))
+}
+
+/// The ends of the logs on each broker that answers.
+async fn ends(
+    cluster: &mut Cluster,
+    brokers: &BTreeSet<NodeId>,
+    places: &BTreeSet<TopicPartition>,
+) -> BTreeMap<NodeId, Ends> {
+    let request = offsets::request(places.iter().map(|place| (place.into(), LATEST)));
+    let request = ListOffsetsRequest { replica_id: DEBUGGER, ..request };
+    let mut ends = BTreeMap::new();
+    for id in brokers {
+        let asked = async { cluster.node(*id).await?.ask(&request).await };
+        let Ok::<_, ClientError>(answer) = asked.await else { continue };
+        let found = offsets::listed(answer).filter_map(|(place, end)| Some((place, end.ok()?)));
+        ends.insert(*id, found.collect_map());
+    }
+    ends
+}
+
+/// Answers `why leader` for one partition.
+pub(in crate::why) async fn leader(
+    cluster: &mut Cluster,
+    subject: &str,
+) -> Result<Answer, Failure> {
+    let place = place(subject)?;
+    let seen = health::look(cluster).await?;
+    let layout = layout_of(&seen);
+    let partition = layout.partitions.get(&place).ok_or_else(|| missing(&seen, subject))?;
+    let of_controller =
+        seen.quorum.iter().flat_map(|it| problems::reported(it.leader_id, &it.unknown_tags));
+    if let Some(problem) = of_controller.into_iter().find(|it| it.code == Code::SecondQuorum) {
+        let cause = Cause::new("the cluster has two quorums of controllers").seen(&problem.text);
+        let cause = cause.next("keep one quorum, and let the nodes of the others rejoin it");
+        return Ok(
+            Answer::new(format!("{place} may have another leader in each quorum")).because(cause)
+        );
+    }
+    let problems = problems_of(cluster, &[(&place, partition)]).await?;
+    let events = history(cluster, &[(&place, partition)]).await;
+    let described = describe(cluster, &place).await?;
+    let eligible = described.as_ref().and_then(|one| one.eligible_leader_replicas.as_deref());
+    let eligible = eligible.unwrap_or_default();
+    let asked =
+        partition.replicas.iter().filter(|id| partition.leader.is_none() && layout.serves(**id));
+    let asked: BTreeSet<_> = asked.copied().collect();
+    let holdings = holdings(cluster, &asked, &place).await;
+    let ends = ends(cluster, &asked, &BTreeSet::from([place.clone()])).await;
+    let replica = |id: &NodeId| Replica {
+        id: *id,
+        serves: layout.serves(*id),
+        is_offline: partition.offline.contains(id),
+        is_complete: partition.in_sync.contains(id) || eligible.contains(id),
+        holding: holdings.get(id).copied(),
+        end: ends.get(id).and_then(|ends| ends.get(&place)).copied(),
+    };
+    let answer = leader::explain(&leader::Facts {
+        leader: partition.leader,
+        epoch: partition.epoch,
+        replicas: partition.replicas.iter().map(replica).collect(),
+        has_controller: !seen.lacks_controller(),
+        problems: problems.clone(),
+        place,
+    });
+    Ok(problems.iter().filter_map(problem::cause).fold(answer.after(&events), Answer::because))
+}
+
+/// The reports of these brokers on their replicas of a partition without a leader.
+async fn holdings(
+    cluster: &mut Cluster,
+    brokers: &BTreeSet<NodeId>,
+    place: &TopicPartition,
+) -> BTreeMap<NodeId, Holding> {
+    let (topic, partitions) = (place.topic.clone(), vec![place.partition]);
+    let topics = Some(vec![DescribableLogDirTopic { topic, partitions, ..Default::default() }]);
+    let mut request = DescribeLogDirsRequest { topics, ..Default::default() };
+    request.unknown_tags.push(tag::LOG_ENDS, &[]);
+    let mut holdings = BTreeMap::new();
+    for id in brokers {
+        let asked = async { cluster.node(*id).await?.ask(&request).await };
+        let Ok::<_, ClientError>(answer) = asked.await else { continue };
+        holdings.extend(
+            log_ends::reported(&answer.unknown_tags).map(|(_, (_, holding))| (*id, holding)),
+        );
+    }
+    holdings
+}
+
+/// The partition with its eligible leaders; none if the brokers are too old to report those.
+async fn describe(
+    cluster: &mut Cluster,
+    place: &TopicPartition,
+) -> Result<Option<DescribeTopicPartitionsResponsePartition>, ClientError> {
+    let node = cluster.any().await?;
+    if !node.supports(ApiKey::DescribeTopicPartitions) {
+        return Ok(None);
+    }
+    let topic = TopicRequest { name: place.topic.clone(), ..Default::default() };
+    let request = DescribeTopicPartitionsRequest {
+        topics: vec![topic],
+        response_partition_limit: 1,
+        cursor: Some(Cursor {
+            topic_name: place.topic.clone(),
+            partition_index: place.partition,
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    let topics = node.ask(&request).await?.topics.into_iter();
+    Ok(topics.flat_map(|topic| topic.partitions).find(|one| one.partition_index == place.partition))
+}

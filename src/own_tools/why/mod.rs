@@ -1,0 +1,90 @@
+//! `vltava why`: the cause of a state, the evidence, and the next step. `ask` collects the facts; a pure file for each
+//! question decides. The questions that the console asks too are in [`vltava_operations::why`].
+
+mod acl;
+mod ask;
+mod group;
+mod healer;
+mod isr;
+mod leader;
+mod problem;
+
+use std::time::Duration;
+
+use super::command::{self, FAILED, Failure};
+use vltava_client::Cluster;
+use vltava_operations::why::Answer;
+use vltava_security::vocabulary::WILDCARD;
+use vltava_tools::argparse::Parsed;
+use vltava_tools::help::commands::cluster::WHY as TOOL;
+use vltava_tools::say;
+
+const QUESTIONS: &str = "ask one of these questions: lag GROUP, group GROUP, isr TOPIC, leader TOPIC-PARTITION, \
+    lso TOPIC-PARTITION, acl PRINCIPAL OPERATION RESOURCE, healer";
+
+/// Runs the command and returns the exit code.
+pub(crate) fn run(args: &[String]) -> i32 {
+    command::run(&TOOL, args, why)
+}
+
+async fn why(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
+    let seconds = command::number(parsed, "seconds")?;
+    let time = seconds.map(|it| Duration::from_secs(u64::try_from(it).unwrap_or(0)));
+    let host = parsed.value("host").unwrap_or(WILDCARD);
+    let words: Vec<&str> = parsed.arguments.iter().map(String::as_str).collect();
+    let answer = match words[..] {
+        ["group", name] => ask::group(cluster, name, time).await?,
+        ["healer"] => ask::healer(cluster).await?,
+        ["isr", subject] => ask::isr(cluster, subject).await?,
+        ["lag", name] => ask::lag(cluster, name, time).await?,
+        ["lso", place] => ask::lso(cluster, place, time).await?,
+        ["leader", place] => ask::leader(cluster, place).await?,
+        ["acl", principal, operation, resource] => {
+            ask::acl(cluster, [principal, operation, resource], host, parsed.values("member-of"))
+                .await?
+        }
+        _ => return Err(Failure::misread(QUESTIONS)),
+    };
+    let answer = with_server(answer, parsed);
+    say(&match parsed.has("json") {
+        true => format!("{}\n", answer.json()),
+        false => answer.text(),
+    });
+    Ok(if answer.causes.is_empty() { 0 } else { FAILED })
+}
+
+/// Adds the connection options to the commands in the next steps, so that they can be pasted.
+fn with_server(mut answer: Answer, parsed: &Parsed) -> Answer {
+    let mut options =
+        format!("--bootstrap-server {}", parsed.value("bootstrap-server").unwrap_or_default());
+    if let Some(file) = parsed.value("command-config") {
+        options.push_str(&format!(" --command-config {file}"));
+    }
+    for step in answer.causes.iter_mut().flat_map(|cause| &mut cause.next) {
+        *step = completed(step, &options);
+    }
+    answer
+}
+
+/// Inserts `options` after the command name in a suggested next step.
+fn completed(step: &str, options: &str) -> String {
+    let Some((before, command)) = step.split_once("vltava ") else { return step.to_owned() };
+    let words = if command.starts_with("cluster status") { 2 } else { 1 };
+    let end = command.match_indices(' ').nth(words - 1).map_or(command.len(), |(at, _)| at);
+    let (name, rest) = command.split_at(end);
+    format!("{before}vltava {name} {options}{rest}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_can_be_copied() {
+        let done = |step| completed(step, "-b h:1");
+        assert_eq!(done("wait"), "wait");
+        assert_eq!(done("or: vltava why isr t-0"), "or: vltava why -b h:1 isr t-0");
+        assert_eq!(done("vltava cluster status"), "vltava cluster status -b h:1");
+        assert_eq!(done("vltava rebalance"), "vltava rebalance -b h:1");
+    }
+}
