@@ -25,7 +25,7 @@ use vltava_network::transport::{OFFER_LIFETIME, Stream};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::mirrors::link::{Link, OFFER_LISTENER, OFFER_USER, OPENED_BY, PROTOCOL};
 use vltava_protocol::mirrors::link_sync::{Outcome, Part};
-use vltava_protocol::mirrors::questions::Question;
+use vltava_protocol::mirrors::questions::OfferQuestion;
 use vltava_protocol::types::host_port;
 use vltava_requests::api::context::{Call, Context};
 use vltava_requests::net::listener_actor::{ListenerSpec, serve_opened};
@@ -174,7 +174,7 @@ impl Opener {
 
     async fn offer(&self, to: &str) -> Result<(Stream, ListenerSpec), ClientError> {
         let (spec, address) = self.listener().map_err(ClientError::Unsupported)?;
-        let offer = Question::Offer { link: self.link.name.clone(), address };
+        let offer = OfferQuestion { link: self.link.name.clone(), address };
         let opened =
             timeout(OPENING_MAX, Box::pin(questions::offer(&self.settings, to, &offer))).await;
         Ok((opened.map_err(|_| ClientError::Timeout("It does not answer.".to_owned()))??, spec))

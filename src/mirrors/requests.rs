@@ -18,7 +18,7 @@ use vltava_metadata::{Image, mirrors};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::mirror_resource::{LINK, PREVIEW, REPORT, SWITCH, TOPIC};
 use vltava_protocol::extensions::tag;
-use vltava_protocol::json::{decode, encode};
+use vltava_protocol::json::decode;
 use vltava_protocol::mirrors::link::{OWNER, is_secret};
 use vltava_protocol::mirrors::state::Stored;
 use vltava_protocol::mirrors::{
@@ -243,8 +243,7 @@ pub(super) async fn describe(
                     Some(question) => Box::pin(switching::answer(call, question)).await,
                     None => Err(invalid("This release does not know the question.")),
                 };
-            unknown_tags
-                .push(tag::SWITCH, answer.as_ref().map(encode).unwrap_or_default().as_bytes());
+            unknown_tags.push(tag::SWITCH, answer.as_deref().unwrap_or_default().as_bytes());
             Ok(vec![answer.map(|_| Entries::new())])
         }
         _ if are_previews => Box::pin(previews(call, all)).await,

@@ -4,7 +4,7 @@
 //! in `tests/released`, and all later ones must read it.
 
 use crate::json::{Private, Unreadable, decode, encode, listed, seal, unseal};
-use crate::mirrors::{questions, switch};
+use crate::mirrors::{answers, questions, switch};
 use crate::{comparison, events, problems, tables, undo, unread, usage};
 
 macro_rules! private {
@@ -34,7 +34,18 @@ private! {
     "events-question": events::Question,
     "problems": Vec<problems::Problem>,
     "switch": switch::Switch,
-    "switch-answer": questions::Answer,
+    "switch-answer-admits": answers::AdmitsAnswer,
+    "switch-answer-brokers": answers::BrokersAnswer,
+    "switch-answer-done": answers::Done,
+    "switch-answer-ends": answers::EndsAnswer,
+    "switch-answer-logins": answers::LoginsAnswer,
+    "switch-answer-mirrored": answers::MirroredAnswer,
+    "switch-answer-origins": answers::OriginsAnswer,
+    "switch-answer-peers": answers::PeersAnswer,
+    "switch-answer-schemas": answers::SchemasAnswer,
+    "switch-answer-shards": answers::ShardsAnswer,
+    "switch-answer-side": answers::SideAnswer,
+    "switch-answer-topics": answers::TopicsAnswer,
     "switch-id": switch::SwitchId,
     "switch-question": questions::Question,
     "table-entry": tables::Entry,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::list::Filters;
 use crate::state::Partitions;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::mirrors::questions;
+use vltava_protocol::mirrors::answers;
 use vltava_protocol::mirrors::switch::SwitchId;
 use vltava_protocol::types::{NodeId, TopicPartition};
 use vltava_protocol::wire::messages::describe_transactions;
@@ -90,7 +90,7 @@ pub enum TransactionRequest {
     /// Give all ids, for a switch that leaves this cluster.
     Export(SwitchId),
     /// Store the ids of another cluster. Without any, this only shows that the shard is loaded.
-    Import(SwitchId, Vec<questions::Producer>),
+    Import(SwitchId, Vec<answers::Producer>),
     /// Count the transactions in each state, for the metrics.
     Survey,
 }
@@ -160,7 +160,7 @@ pub enum TransactionReply {
     /// Answers [`TransactionRequest::Survey`] with the number of transactions in each state, by state number.
     Survey([usize; 6]),
     /// Answers [`TransactionRequest::Export`] with all ids, or with one whose transaction has not ended.
-    Exported(Result<Vec<questions::Producer>, String>),
+    Exported(Result<Vec<answers::Producer>, String>),
     /// Answers any request that the shard cannot handle.
     Refused(ErrorCode),
 }

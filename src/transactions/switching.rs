@@ -9,7 +9,7 @@ use crate::state::{Status, Transaction};
 use vltava_coordinator::Decision;
 use vltava_metadata::{Image, switches};
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::mirrors::questions::Producer;
+use vltava_protocol::mirrors::answers::Producer;
 use vltava_protocol::mirrors::switch::{Stage, SwitchId};
 use vltava_protocol::types::Millis;
 

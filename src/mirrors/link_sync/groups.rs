@@ -20,7 +20,6 @@ use vltava_metadata::{Image, mirrors, switches};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::extensions::mirror_resource::REPORT;
 use vltava_protocol::mirrors::link::Link;
-use vltava_protocol::mirrors::questions::Question;
 use vltava_protocol::mirrors::resource_with;
 use vltava_protocol::mirrors::state::{Mirror, Phase, Stored};
 use vltava_protocol::types::{Offset, TopicPartition};
@@ -199,7 +198,7 @@ struct Scope<'a> {
 
 /// This cluster's own topics that the source mirrors, and the source's id.
 async fn own_topics(round: &mut Round<'_>) -> Result<(Vec<Mirrored>, String), String> {
-    let answer = round.ask_source(Question::Mirrored(round.context.cluster_id.clone())).await?;
+    let answer = round.mirrored_at_source().await?;
     let image = round.context.image();
     let topics = answer.mirrored.into_iter().filter_map(|(name, id)| {
         let topic = image.topics.by_name(&name).filter(|topic| Some(topic.id.to_string()) == id)?;

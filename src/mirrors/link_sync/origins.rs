@@ -10,8 +10,9 @@ use vltava_client::mirrors::questions;
 use vltava_metadata::{Image, mirrors, switches};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::mirror_resource::REPORT;
+use vltava_protocol::mirrors::answers::{MirroredAnswer, OriginsAnswer, Side};
 use vltava_protocol::mirrors::link_sync::Part;
-use vltava_protocol::mirrors::questions::{Answer, Question};
+use vltava_protocol::mirrors::questions::{MirroredQuestion, OriginsQuestion, TypedQuestion};
 use vltava_protocol::mirrors::resource_with;
 use vltava_protocol::mirrors::state::Phase;
 
@@ -35,20 +36,41 @@ pub(crate) fn all(image: &Image, part: Part) -> BTreeMap<String, String> {
 }
 
 impl Round<'_> {
-    /// Asks the source about its own links. Apache Kafka and earlier releases tell only their id.
-    pub(super) async fn ask_source(&mut self, question: Question) -> Result<Answer, String> {
-        match Box::pin(questions::ask(&mut self.source, &question)).await {
-            // The second error is that of a link that reads another registry than the source's own.
-            Err(error)
-                if matches!(error, ClientError::Unsupported(_))
-                    || error.code() == Some(ErrorCode::TopicAuthorizationFailed) =>
-            {
-                let mut answer = Answer::default();
-                let metadata = self.source.metadata(Some(&[]), false).await.map_err(at_source)?;
-                answer.side.id = metadata.cluster_id.unwrap_or_default();
-                Ok(answer)
-            }
-            answer => answer.map_err(at_source),
+    /// Asks the source about its own links. Returns `None` if it cannot tell: Apache Kafka and earlier releases have no
+    /// such answers.
+    async fn ask_source<Q: TypedQuestion>(
+        &mut self,
+        question: &Q,
+    ) -> Result<Option<Q::Answer>, String> {
+        match Box::pin(questions::ask(&mut self.source, question)).await {
+            Ok(answer) => Ok(Some(answer)),
+            Err(ClientError::Unsupported(_)) => Ok(None),
+            // The link reads another registry than the source's own.
+            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => Ok(None),
+            Err(error) => Err(at_source(error)),
+        }
+    }
+
+    /// The source by its id alone, which every Kafka tells.
+    async fn source_side(&mut self) -> Result<Side, String> {
+        let metadata = self.source.metadata(Some(&[]), false).await.map_err(at_source)?;
+        Ok(Side::with_id(metadata.cluster_id.unwrap_or_default()))
+    }
+
+    /// Asks the source which of this cluster's topics it mirrors.
+    pub(super) async fn mirrored_at_source(&mut self) -> Result<MirroredAnswer, String> {
+        let question = MirroredQuestion(self.context.cluster_id.clone());
+        match self.ask_source(&question).await? {
+            Some(answer) => Ok(answer),
+            None => Ok(MirroredAnswer { side: self.source_side().await?, ..Default::default() }),
+        }
+    }
+
+    /// Asks the source where its own copies come from.
+    async fn origins_at_source(&mut self, part: Part) -> Result<OriginsAnswer, String> {
+        match self.ask_source(&OriginsQuestion(part)).await? {
+            Some(answer) => Ok(answer),
+            None => Ok(OriginsAnswer { side: self.source_side().await?, ..Default::default() }),
         }
     }
 
@@ -65,7 +87,7 @@ impl Round<'_> {
         theirs: &BTreeSet<String>,
         ours: &BTreeSet<String>,
     ) -> Result<[BTreeSet<String>; 2], String> {
-        let Answer { side, mut origins, .. } = self.ask_source(Question::Origins(part)).await?;
+        let OriginsAnswer { side, mut origins } = self.origins_at_source(part).await?;
         let (image, has_handed_over) = (self.context.image(), self.has_handed_over());
         origins.retain(|_, origin| !has_handed_over || *origin != self.context.cluster_id);
         let known = BTreeMap::from_iter(of_link(&image, &self.link.name, part));

@@ -18,7 +18,7 @@ use vltava_metadata::mirrors;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::link::{Link, SCHEMAS, SCHEMAS_TOPIC, context_of};
 use vltava_protocol::mirrors::link_sync::{Outcome, Part};
-use vltava_protocol::mirrors::questions::{Question, fingerprint};
+use vltava_protocol::mirrors::questions::{SchemasQuestion, fingerprint};
 use vltava_protocol::types::{Offset, TopicId, TopicPartition};
 use vltava_registry::State;
 use vltava_registry_actor::Registry;
@@ -78,7 +78,7 @@ impl Reading {
                 if denial.code() == Some(ErrorCode::TopicAuthorizationFailed)
                     && link.get(SCHEMAS_TOPIC).is_none() =>
             {
-                let answer = match Box::pin(questions::ask(source, &Question::Schemas)).await {
+                let answer = match Box::pin(questions::ask(source, &SchemasQuestion)).await {
                     Err(ClientError::Unsupported(_)) => return Err(denial),
                     answer => answer?,
                 };

@@ -9,7 +9,6 @@ use crate::topic_settings::{self, Extent, Rules};
 use vltava_client::admin::settings::{TOPIC, alter_request, change};
 use vltava_client::mirrors::{Start, many};
 use vltava_metadata::{Image, mirrors};
-use vltava_protocol::mirrors::questions::Question;
 use vltava_protocol::mirrors::state::Phase;
 use vltava_protocol::types::TopicId;
 
@@ -29,8 +28,7 @@ pub(super) async fn start_new(round: &mut Round<'_>) -> Ended {
     let mut names: Vec<_> =
         names.filter(|(it, _)| !it.starts_with('_') && filter.matches(it)).collect();
     // A topic that was deleted here must not return from its mirror.
-    let own =
-        round.ask_source(Question::Mirrored(round.context.cluster_id.clone())).await?.mirrored;
+    let own = round.mirrored_at_source().await?.mirrored;
     names.retain(|(name, _)| !own.contains_key(name));
     let renamed = live_names(&round.context.image(), &round.link.name);
     for some in names.chunks(BATCH) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::{Mirrors, SILENCE_MAX_MS};
 use vltava_metadata::topics::TopicImage;
 use vltava_metadata::{Image, mirrors, switches};
-use vltava_protocol::mirrors::questions::Answer;
+use vltava_protocol::mirrors::answers::EndsAnswer;
 use vltava_protocol::mirrors::switch::SwitchId;
 use vltava_protocol::types::Offset;
 use vltava_replicas::partition::replica::Replica;
@@ -15,9 +15,10 @@ use vltava_runtime::together::together;
 /// The most partitions that are asked at once.
 const ASKED_MAX: usize = 256;
 
-pub(super) async fn add(context: &Context, image: &Image, id: &SwitchId, answer: &mut Answer) {
+pub(super) async fn collect(context: &Context, image: &Image, id: &SwitchId) -> EndsAnswer {
+    let mut answer = EndsAnswer::default();
     let Some(switch) = switches::with(image, &id.peer).filter(|it| it.serial == id.serial) else {
-        return;
+        return answer;
     };
     let led = |topic: &TopicImage| {
         let replicas = topic.registrations().filter_map(|(id, _)| context.partitions.get(&id));
@@ -41,9 +42,10 @@ pub(super) async fn add(context: &Context, image: &Image, id: &SwitchId, answer:
     for (replica, end) in ends {
         match end {
             Ok(end) => answer.ends.push((replica.name.topic.clone(), replica.name.partition, end)),
-            Err(why) => answer.remarks.push(format!("{}: {why}", replica.name)),
+            Err(why) => answer.add_not_ready(&replica.name.topic, replica.name.partition, &why),
         }
     }
+    answer
 }
 
 /// The end of a fenced log. Its actor answers, so no write is under way; and all later leaders know the fence too.

@@ -13,7 +13,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::mirror_resource::{REPORT, TOPIC};
 use vltava_protocol::json::encode;
 use vltava_protocol::mirrors::link::Link;
-use vltava_protocol::mirrors::questions::Question;
+use vltava_protocol::mirrors::questions::MirroredQuestion;
 use vltava_protocol::mirrors::state::{Handover, Phase};
 use vltava_protocol::mirrors::switch::{SWITCH, SwitchId};
 use vltava_protocol::mirrors::{TOPICS_MAX, resource_with};
@@ -69,7 +69,7 @@ async fn fence(
         )));
     }
     if let Err(ClientError::Unsupported(_)) =
-        questions::ask(source, &Question::Mirrored(String::new())).await
+        questions::ask(source, &MirroredQuestion(String::new())).await
     {
         leading::send(context, due.iter().map(|one| report(one, Handover::Unfenced)).collect())
             .await;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use vltava_metadata::Image;
 use vltava_network::sasl::{Mechanism, scram};
-use vltava_protocol::mirrors::questions::Login;
+use vltava_protocol::mirrors::answers::Login;
 use vltava_requests::api::context::Context;
 
 fn protocol_of(context: &Context, image: &Image, listener: &str) -> Option<i16> {

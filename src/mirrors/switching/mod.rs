@@ -10,6 +10,8 @@ mod logins;
 pub(super) mod peers;
 mod producers;
 
+use std::collections::BTreeMap;
+
 use crate::link_sync::{self, origins};
 use crate::offering;
 use crate::requests::invalid;
@@ -17,8 +19,17 @@ use crate::source::{Opened, unanswered};
 use vltava_client::admin;
 use vltava_metadata::{Image, mirrors, switches};
 use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::json::encode;
+use vltava_protocol::mirrors::answers::{
+    AdmitsAnswer, BrokersAnswer, Done, LoginsAnswer, MirroredAnswer, OriginsAnswer, PeersAnswer,
+    SchemasAnswer, Side, SideAnswer, Topic, TopicsAnswer,
+};
 use vltava_protocol::mirrors::link_sync::Part;
-use vltava_protocol::mirrors::questions::{Answer, Question, Side, Topic};
+use vltava_protocol::mirrors::questions::{
+    AdmitsQuestion, BrokersQuestion, EndsQuestion, ExportQuestion, ImportQuestion, LoginsQuestion,
+    MirroredQuestion, OfferQuestion, OriginsQuestion, PeersQuestion, Question, RegistryQuestion,
+    SchemasQuestion, SideQuestion, SyncQuestion, TopicsQuestion, TypedQuestion,
+};
 use vltava_protocol::mirrors::state::Phase;
 use vltava_protocol::mirrors::switch::{Stage, SwitchId};
 use vltava_protocol::types::TRANSACTION_TOPIC;
@@ -37,10 +48,12 @@ pub(super) async fn authorize(call: &Call) -> Result<(), ErrorCode> {
 async fn authorize_question(call: &Call, question: &Question) -> Result<(), ErrorCode> {
     match question {
         // These check each topic, each subject, or the principal of the link.
-        Question::Mirrored(_) | Question::Schemas | Question::Offer { .. } => Ok(()),
+        Question::Mirrored(_) | Question::Schemas | Question::Offer(_) => Ok(()),
         Question::Topics(_) => call.check_cluster(&permissions::INCREMENT_CONFIGS).await,
-        Question::Origins(Part::Acls) => call.check_cluster(&permissions::DESCRIBE_ACLS).await,
-        Question::Origins(Part::Schemas) => {
+        Question::Origins(OriginsQuestion(Part::Acls)) => {
+            call.check_cluster(&permissions::DESCRIBE_ACLS).await
+        }
+        Question::Origins(OriginsQuestion(Part::Schemas)) => {
             let config = call.context.config.load_full();
             call.check(&permissions::FETCH, config.schema_registry_topic()).await
         }
@@ -51,62 +64,101 @@ async fn authorize_question(call: &Call, question: &Question) -> Result<(), Erro
     }
 }
 
-pub(super) async fn answer(call: &Call, question: Question) -> Result<Answer, ApiError> {
+/// Returns the JSON of the answer to a question.
+pub(super) async fn answer(call: &Call, question: Question) -> Result<String, ApiError> {
     authorize_question(call, &question).await?;
     let context = &*call.context;
-    let (image, mut answer) = (context.image(), Answer::default());
-    answer.side.id.clone_from(&context.cluster_id);
-    match question {
+    let image = context.image();
+    let only_id = Side::with_id(context.cluster_id.clone());
+
+    let json = match question {
         Question::Side => {
-            answer.side =
-                Side { topics: topics(context, &image).collect(), ..side(context, &image) }
+            let side = Side { topics: topics(context, &image).collect(), ..side(context, &image) };
+            reply::<SideQuestion>(SideAnswer { side })
         }
-        Question::Brokers => {
-            answer.side = side(context, &image);
-            let moved =
-                answer.side.moved_to.iter().map(|link| {
-                    format!("the cluster sends its clients on to the source of '{link}'")
-                });
-            answer.remarks = moved.chain(problems::of_switches(&image)).collect();
-            for broker in image.cluster.alive_brokers() {
-                for one in &broker.listeners {
-                    answer
-                        .endpoints
-                        .entry(one.name.clone())
-                        .or_default()
-                        .insert(broker.id, (one.host.clone(), one.port));
-                }
-            }
+        Question::Brokers => reply::<BrokersQuestion>(brokers(context, &image)),
+        Question::Peers => {
+            reply::<PeersQuestion>(PeersAnswer { peers: peers::all(context, &image).await })
         }
-        Question::Peers => answer.peers = peers::all(context, &image).await,
-        Question::Logins => answer.logins = logins::present(context, &image),
-        Question::Admits(all) => {
-            answer.remarks =
-                all.iter().filter_map(|it| logins::refusal(context, &image, it)).collect()
+        Question::Logins => {
+            reply::<LoginsQuestion>(LoginsAnswer { logins: logins::present(context, &image) })
         }
-        Question::Ends(id) => ends::add(context, &image, &id, &mut answer).await,
-        Question::Export(id) => producers::export(context, &id, &mut answer).await,
-        Question::Import(id, all) => producers::import(context, &id, all, &mut answer).await,
-        Question::Sync(link, is_last) => {
-            link_sync::wishes::run(context, &link, is_last).await.map_err(|why| invalid(&why))?
+        Question::Admits(AdmitsQuestion(all)) => {
+            let refusals = all.iter().filter_map(|login| logins::refusal(context, &image, login));
+            reply::<AdmitsQuestion>(AdmitsAnswer { refusals: refusals.collect() })
         }
-        Question::Registry(id, stage) => set_registry(call, &id, stage).await?,
-        Question::Origins(part) => answer.origins = origins::all(&image, part),
-        Question::Mirrored(cluster) => add_mirrored(call, &image, &cluster, &mut answer).await,
+        Question::Ends(EndsQuestion(id)) => {
+            reply::<EndsQuestion>(ends::collect(context, &image, &id).await)
+        }
+        Question::Export(ExportQuestion(id)) => {
+            reply::<ExportQuestion>(producers::export(context, &id).await)
+        }
+        Question::Import(ImportQuestion(id, all)) => {
+            reply::<ImportQuestion>(producers::import(context, &id, all).await)
+        }
+        Question::Sync(SyncQuestion(link, is_last)) => {
+            link_sync::wishes::run(context, &link, is_last).await.map_err(|why| invalid(&why))?;
+            reply::<SyncQuestion>(Done {})
+        }
+        Question::Registry(RegistryQuestion(id, stage)) => {
+            set_registry(call, &id, stage).await?;
+            reply::<RegistryQuestion>(Done {})
+        }
+        Question::Origins(OriginsQuestion(part)) => {
+            let origins = origins::all(&image, part);
+            reply::<OriginsQuestion>(OriginsAnswer { side: only_id, origins })
+        }
+        Question::Mirrored(MirroredQuestion(cluster)) => {
+            let mirrored = mirrored_from(call, &image, &cluster).await;
+            reply::<MirroredQuestion>(MirroredAnswer { side: only_id, mirrored })
+        }
         Question::Schemas => {
-            answer.schemas =
-                ask_registry(call, "GET", "/copies", "").await.map_err(|why| invalid(&why))?
+            let listing = ask_registry(call, "GET", "/copies", "").await;
+            let schemas = listing.map_err(|why| invalid(&why))?;
+            reply::<SchemasQuestion>(SchemasAnswer { side: only_id, schemas })
         }
-        Question::Topics(link) => {
+        Question::Topics(TopicsQuestion(link)) => {
             let mut source = Opened::new(context, &image, &link, &[]).await?.source;
-            answer.topics = admin::topics::names(&mut source).await.map_err(unanswered)?;
+            let topics = admin::topics::names(&mut source).await.map_err(unanswered)?;
+            reply::<TopicsQuestion>(TopicsAnswer { topics })
         }
-        Question::Offer { link, address } => offering::accept(call, &link, address)?,
-    }
-    Ok(answer)
+        Question::Offer(OfferQuestion { link, address }) => {
+            offering::accept(call, &link, address)?;
+            reply::<OfferQuestion>(Done {})
+        }
+    };
+    Ok(json)
 }
 
-async fn add_mirrored(call: &Call, image: &Image, cluster: &str, answer: &mut Answer) {
+/// Encodes an answer. Naming the question lets the compiler check that the asker expects this type.
+fn reply<Q: TypedQuestion>(answer: Q::Answer) -> String {
+    encode(&answer)
+}
+
+fn brokers(context: &Context, image: &Image) -> BrokersAnswer {
+    let mut answer = BrokersAnswer { side: side(context, image), ..BrokersAnswer::default() };
+    if let Some(link) = &answer.side.moved_to {
+        answer.remarks.push(format!("the cluster sends its clients on to the source of '{link}'"));
+    }
+    answer.remarks.extend(problems::of_switches(image));
+
+    for broker in image.cluster.alive_brokers() {
+        for listener in &broker.listeners {
+            let endpoints = answer.endpoints.entry(listener.name.clone()).or_default();
+            endpoints.insert(broker.id, (listener.host.clone(), listener.port));
+        }
+    }
+    answer
+}
+
+/// The topics that are mirrored from `cluster`, and that the caller may see. Each has its id at the source, if the
+/// offsets of its records are the same there.
+async fn mirrored_from(
+    call: &Call,
+    image: &Image,
+    cluster: &str,
+) -> BTreeMap<String, Option<String>> {
+    let mut mirrored = BTreeMap::new();
     for (topic, mirror) in mirrors::mirrors(image) {
         let is_live = mirror.source_cluster == cluster && mirror.phase != Phase::Stopped;
         if is_live && call.check(&permissions::METADATA_OF_ALL, &topic.name).await.is_ok() {
@@ -114,11 +166,11 @@ async fn add_mirrored(call: &Call, image: &Image, cluster: &str, answer: &mut An
                 && mirrors::all_stored(image, topic)
                     .iter()
                     .all(|(_, it)| it.keep.is_none() && it.failure.is_none());
-            answer
-                .mirrored
+            mirrored
                 .insert(topic.name.to_string(), is_same.then(|| mirror.source_topic.to_string()));
         }
     }
+    mirrored
 }
 
 /// The body of the answer that the caller gets from the registry, once that has caught up.

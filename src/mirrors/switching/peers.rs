@@ -11,7 +11,7 @@ use vltava_client::mirrors::questions;
 use vltava_client::{Cluster, Connection};
 use vltava_metadata::{Image, mirrors};
 use vltava_protocol::mirrors::link::Link;
-use vltava_protocol::mirrors::questions::Question;
+use vltava_protocol::mirrors::questions::BrokersQuestion;
 use vltava_protocol::mirrors::state::plain_reason;
 use vltava_requests::api::context::Context;
 use vltava_runtime::together::together;
@@ -38,7 +38,7 @@ pub(super) async fn all(
     let ids = together(links.iter().map(async |link| {
         let settings = source::settings(context, link).await?;
         let asking = async {
-            questions::ask(&mut source::greeted(link, settings).await?, &Question::Brokers).await
+            questions::ask(&mut source::greeted(link, settings).await?, &BrokersQuestion).await
         };
         asking.await.map(|answer| answer.side.id).map_err(|error| plain_reason(&error.to_string()))
     }))

@@ -2,23 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use vltava_protocol::mirrors::questions::{Answer, Producer};
+use vltava_protocol::mirrors::answers::{Producer, ShardsAnswer};
 use vltava_protocol::mirrors::switch::SwitchId;
 use vltava_protocol::types::{PartitionId, TRANSACTION_TOPIC};
 use vltava_requests::api::context::Context;
 use vltava_runtime::together::together;
 use vltava_transactions::request::{TransactionReply, TransactionRequest};
 
-pub(super) async fn export(context: &Context, id: &SwitchId, answer: &mut Answer) {
-    ask_shards(context, answer, |_| TransactionRequest::Export(id.clone())).await;
+pub(super) async fn export(context: &Context, id: &SwitchId) -> ShardsAnswer {
+    ask_shards(context, |_| TransactionRequest::Export(id.clone())).await
 }
 
-pub(super) async fn import(
-    context: &Context,
-    id: &SwitchId,
-    all: Vec<Producer>,
-    answer: &mut Answer,
-) {
+pub(super) async fn import(context: &Context, id: &SwitchId, all: Vec<Producer>) -> ShardsAnswer {
     let mut shares = BTreeMap::<_, Vec<Producer>>::new();
     for producer in all {
         shares
@@ -26,24 +21,29 @@ pub(super) async fn import(
             .or_default()
             .push(producer);
     }
-    if !shares.contains_key(&None) {
-        let request = |shard| {
-            TransactionRequest::Import(id.clone(), shares.remove(&Some(shard)).unwrap_or_default())
-        };
-        ask_shards(context, answer, request).await;
+
+    // This broker does not know the coordinators' topic yet. The asker tries again until all shards have answered.
+    if shares.contains_key(&None) {
+        return ShardsAnswer::default();
     }
+
+    let request = |shard| {
+        TransactionRequest::Import(id.clone(), shares.remove(&Some(shard)).unwrap_or_default())
+    };
+    ask_shards(context, request).await
 }
 
 async fn ask_shards(
     context: &Context,
-    answer: &mut Answer,
     mut request: impl FnMut(PartitionId) -> TransactionRequest,
-) {
+) -> ShardsAnswer {
     let shards = Vec::from_iter(context.transactions.led());
     let replies =
         together(shards.iter().map(|shard| context.transactions.ask_in(*shard, request(shard.0))))
             .await;
     let image = context.image();
+
+    let mut answer = ShardsAnswer::default();
     for ((number, epoch), reply) in shards.into_iter().zip(replies) {
         // A shard may hear of the switch before it hears that another broker has taken its place.
         if image
@@ -61,10 +61,11 @@ async fn ask_shards(
             }
             Ok(TransactionReply::Exported(Err(open))) => {
                 answer
-                    .remarks
+                    .open_transactions
                     .push(format!("The transaction of '{}' is open.", open.escape_debug()));
             }
             _ => {}
         }
     }
+    answer
 }

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vltava_protocol::mirrors::questions::{Answer, Side};
+use vltava_protocol::mirrors::answers::{EndsAnswer, Side};
 use vltava_protocol::mirrors::switch::{Stage, Switch, SwitchId};
-use vltava_protocol::types::Offset;
+use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_runtime::faults::is_planted;
 
 /// The two clusters of a switch.
@@ -110,9 +110,9 @@ impl Sides {
     pub(super) fn equal_ends(
         &self,
         topics: &[String],
-        source: &Answer,
-        destination: &Answer,
-    ) -> Result<BTreeMap<String, Vec<Offset>>, String> {
+        source: &EndsAnswer,
+        destination: &EndsAnswer,
+    ) -> Result<BTreeMap<String, Vec<Offset>>, TopicPartition> {
         let [theirs, ours] = [source, destination].map(|answer| {
             // Of a leader and its successor, the one with more records counts.
             let sorted = BTreeSet::from_iter(&answer.ends).into_iter();
@@ -124,7 +124,7 @@ impl Sides {
             let end = ours
                 .get(&place)
                 .filter(|end| theirs.get(&place) == Some(end) || is_planted("switch-ignores-ends"));
-            let end = end.ok_or_else(|| format!("{}-{}", place.0, place.1))?;
+            let end = end.ok_or_else(|| TopicPartition::new(place.0.clone(), place.1))?;
             ends.entry(place.0.clone()).or_default().push(*end);
         }
         Ok(ends)

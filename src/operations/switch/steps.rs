@@ -7,15 +7,19 @@ use tokio::time::{Instant, sleep};
 
 use super::{Order, Sides, Switcher, refusal, store};
 use vltava_client::cluster::CoordinatorKind;
-use vltava_client::mirrors::questions::{self, ask_all};
+use vltava_client::mirrors::questions::{self, Answers, ask_all};
 use vltava_client::mirrors::{many, send};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::extensions::mirror_resource::{self, TOPIC};
 use vltava_protocol::json::encode;
-use vltava_protocol::mirrors::questions::{Answer, Producer, Question};
+use vltava_protocol::mirrors::answers::{EndsAnswer, Producer, ShardsAnswer};
+use vltava_protocol::mirrors::questions::{
+    EndsQuestion, ExportQuestion, ImportQuestion, RegistryQuestion, SideQuestion, SyncQuestion,
+    TypedQuestion,
+};
 use vltava_protocol::mirrors::switch::{EPOCH_JUMP, SWITCH, Stage, Switch, SwitchId, Terms};
 use vltava_protocol::mirrors::{TOPICS_MAX, TRUNCATE, resource_with};
-use vltava_protocol::types::Offset;
+use vltava_protocol::types::{Offset, TopicPartition};
 
 /// How long a step waits for a condition. Then the clusters are looked at again, and their brokers may have changed.
 const WAIT_MAX: Duration = Duration::from_secs(3);
@@ -41,28 +45,41 @@ async fn until<T>(mut look: impl AsyncFnMut() -> Result<T, ClientError>) -> Resu
     }
 }
 
-/// The error for something that the brokers have not done yet, with their first reason that begins with `subject`.
-fn not_yet(what: String, subject: &str, told: &[&(Answer, Vec<ClientError>)]) -> ClientError {
-    let remarks =
-        told.iter().flat_map(|it| &it.0.remarks).filter(|it| it.starts_with(subject)).cloned();
-    let why = remarks.chain(told.iter().flat_map(|it| &it.1).map(ToString::to_string)).next();
-    refusal(why.map_or(what.clone(), |why| format!("{what} {why}")))
+/// The error for something that the brokers have not done yet, with the reason if one is known.
+fn not_yet(what: &str, why: Option<String>) -> ClientError {
+    match why {
+        Some(why) => refusal(format!("{what} {why}")),
+        None => refusal(what),
+    }
+}
+
+/// The reason that a leader gives why `partition` is not ready, or else the error of a broker that has not answered.
+fn why_not_ready(partition: &TopicPartition, told: &[&Answers<EndsAnswer>]) -> Option<String> {
+    for answers in told {
+        if let Some(why) = answers.joined.why_not_ready(&partition.topic, partition.partition) {
+            return Some(why.to_owned());
+        }
+    }
+    told.iter().find_map(|answers| answers.errors.first()).map(ToString::to_string)
 }
 
 /// Asks until each of `count` transaction coordinators has answered, and returns their producers.
 async fn ask_coordinators(
     cluster: &mut Cluster,
-    question: &Question,
+    question: &impl TypedQuestion<Answer = ShardsAnswer>,
     count: usize,
 ) -> Result<Vec<Producer>, ClientError> {
     until(async || {
-        let told = ask_all(cluster, question).await;
-        match told.0.shards.len() == count && BTreeSet::from_iter(&told.0.shards).len() == count {
-            true => Ok(told.0.producers),
-            false => {
-                Err(not_yet("Not all transaction coordinators are ready.".to_owned(), "", &[&told]))
-            }
+        let Answers { joined, errors } = ask_all(cluster, question).await;
+        // A shard that moves between brokers may answer twice.
+        let distinct = BTreeSet::from_iter(&joined.shards).len();
+        if joined.shards.len() == count && distinct == count {
+            return Ok(joined.producers);
         }
+
+        let open_transaction = joined.open_transactions.into_iter().next();
+        let why = open_transaction.or_else(|| errors.first().map(ToString::to_string));
+        Err(not_yet("Not all transaction coordinators are ready.", why))
     })
     .await
 }
@@ -70,7 +87,7 @@ async fn ask_coordinators(
 /// Has the sync of a link run a round now. The last one before a switch waits for the offsets of transactions.
 pub async fn sync(cluster: &mut Cluster, link: &str, is_last: bool) -> Result<(), ClientError> {
     let first = cluster.nodes().next().map_or(-1, |node| node.id);
-    questions::ask_at(&*cluster.node(first).await?, &Question::Sync(link.to_owned(), is_last))
+    questions::ask_at(&*cluster.node(first).await?, &SyncQuestion(link.to_owned(), is_last))
         .await
         .map(drop)
 }
@@ -82,8 +99,7 @@ pub(super) async fn set_registry(
     stage: Stage,
 ) -> Result<(), ClientError> {
     if terms.moves_schemas {
-        until(async || questions::ask(cluster, &Question::Registry(id.clone(), stage)).await)
-            .await?;
+        until(async || questions::ask(cluster, &RegistryQuestion(id.clone(), stage)).await).await?;
     }
     Ok(())
 }
@@ -135,7 +151,7 @@ impl Switcher<'_> {
         // Only now can the source get no further topics and partitions.
         let coordinators = sides.source.coordinator_epochs.len();
         until(async || {
-            sides.source = ask_all(self.source, &Question::Side).await.0.side;
+            sides.source = ask_all(self.source, &SideQuestion).await.joined.side;
             let is_known = sides.fenced(order.serial) == order.topics;
             is_known
                 .then_some(())
@@ -165,15 +181,16 @@ impl Switcher<'_> {
         let [_, here] = sides.ids(order.serial);
         self.raise_coordinators(sides, order, EPOCH_JUMP / 2).await?;
         until(async || {
-            let told = ask_all(self.destination, &Question::Ends(here.clone())).await;
-            let ready = sides.equal_ends(&order.topics, &told.0, &told.0);
+            let told = ask_all(self.destination, &EndsQuestion(here.clone())).await;
+            let ready = sides.equal_ends(&order.topics, &told.joined, &told.joined);
             ready.map_err(|place| {
-                not_yet(format!("The mirror of {place} is not ready."), &place, &[&told])
+                let why = why_not_ready(&place, &[&told]);
+                not_yet(&format!("The mirror of {place} is not ready."), why)
             })
         })
         .await?;
         let count = sides.destination.coordinator_epochs.len();
-        ask_coordinators(self.destination, &Question::Import(here, Vec::new()), count).await?;
+        ask_coordinators(self.destination, &ImportQuestion(here, Vec::new()), count).await?;
         sync(self.destination, &order.link, false).await
     }
 
@@ -215,7 +232,7 @@ impl Switcher<'_> {
     async fn export(&mut self, sides: &Sides, id: &SwitchId) -> Result<Vec<Producer>, ClientError> {
         ask_coordinators(
             self.source,
-            &Question::Export(id.clone()),
+            &ExportQuestion(id.clone()),
             sides.source.coordinator_epochs.len(),
         )
         .await
@@ -226,11 +243,14 @@ impl Switcher<'_> {
         sides: &Sides,
         order: &Order,
     ) -> Result<BTreeMap<String, Vec<Offset>>, ClientError> {
-        let [there, here] = sides.ids(order.serial).map(Question::Ends);
+        let [there, here] = sides.ids(order.serial).map(EndsQuestion);
         until(async || {
-            let (theirs, ours) = tokio::join!(biased; ask_all(self.source, &there), ask_all(self.destination, &here));
-            sides.equal_ends(&order.topics, &theirs.0, &ours.0).map_err(|place| {
-                not_yet(format!("The last records of {place} have not arrived."), &place, &[&theirs, &ours])
+            let at_source = ask_all(self.source, &there);
+            let at_destination = ask_all(self.destination, &here);
+            let (theirs, ours) = tokio::join!(biased; at_source, at_destination);
+            sides.equal_ends(&order.topics, &theirs.joined, &ours.joined).map_err(|place| {
+                let why = why_not_ready(&place, &[&theirs, &ours]);
+                not_yet(&format!("The last records of {place} have not arrived."), why)
             })
         })
         .await
@@ -265,12 +285,8 @@ impl Switcher<'_> {
         change(self.destination, ("open", &here), ends).await?;
         for some in producers.chunks(PRODUCERS_MAX).filter(|_| order.terms.moves_clients) {
             let count = sides.destination.coordinator_epochs.len();
-            ask_coordinators(
-                self.destination,
-                &Question::Import(here.clone(), some.to_vec()),
-                count,
-            )
-            .await?;
+            ask_coordinators(self.destination, &ImportQuestion(here.clone(), some.to_vec()), count)
+                .await?;
         }
         store(self.destination, &here.peer, &order.at(Stage::Serving)).await?;
         self.await_leaders(sides, order).await?;
@@ -299,19 +315,18 @@ impl Switcher<'_> {
     }
 
     async fn await_leaders(&mut self, sides: &Sides, order: &Order) -> Result<(), ClientError> {
-        let [_, here] = sides.ids(order.serial).map(Question::Ends);
+        let [_, here] = sides.ids(order.serial).map(EndsQuestion);
         until(async || {
             let told = ask_all(self.destination, &here).await;
-            let open =
-                BTreeSet::from_iter(told.0.open.iter().map(|(topic, number)| (topic, *number)));
-            match sides.partitions(&order.topics).find(|place| !open.contains(place)) {
-                Some((topic, number)) => Err(not_yet(
-                    format!("No leader of {topic}-{number} takes writes."),
-                    topic,
-                    &[&told],
-                )),
-                None => Ok(()),
-            }
+            let open = BTreeSet::from_iter(
+                told.joined.open.iter().map(|(topic, number)| (topic, *number)),
+            );
+            let closed = sides.partitions(&order.topics).find(|place| !open.contains(place));
+            let Some((topic, number)) = closed else { return Ok(()) };
+
+            let place = TopicPartition::new(topic.clone(), number);
+            let why = why_not_ready(&place, &[&told]);
+            Err(not_yet(&format!("No leader of {place} takes writes."), why))
         })
         .await
     }

@@ -16,7 +16,7 @@ use look::{Asked, Schemas};
 use vltava_client::mirrors::{copier_status, describe, questions, source_user};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::mirrors::link::{ACCEPT_MASKED, BOOTSTRAP, Link};
-use vltava_protocol::mirrors::questions::Question;
+use vltava_protocol::mirrors::questions::MirroredQuestion;
 use vltava_tools::argparse::Parsed;
 use vltava_tools::clients::registry;
 use vltava_tools::help::commands::copies::LINK as TOOL;
@@ -82,7 +82,7 @@ pub(super) async fn findings(
         destination.schemas = Some(schemas_of(parsed, ours).await);
     }
     let id = cluster.metadata(Some(&[]), false).await?.cluster_id.unwrap_or_default();
-    source.mirrored_back = match questions::ask(there, &Question::Mirrored(id)).await {
+    source.mirrored_back = match questions::ask(there, &MirroredQuestion(id)).await {
         Err(ClientError::Unsupported(_)) => None,
         answer => Some(answer.map_err(at_source)?.mirrored.into_keys().collect()),
     };

@@ -21,7 +21,7 @@ use vltava_client::Cluster;
 use vltava_client::mirrors::{self, Action, many, questions};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::mirrors::link::{BOOTSTRAP, Link};
-use vltava_protocol::mirrors::questions::Question;
+use vltava_protocol::mirrors::questions::BrokersQuestion;
 use vltava_protocol::mirrors::state::{Described, Handover, Phase};
 use vltava_tools::argparse::Parsed;
 use vltava_tools::help::commands::copies::CLUSTER_MIRRORS as TOOL;
@@ -303,7 +303,7 @@ async fn show(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         texts.push(report::text(link, &link_sync, &own));
     }
     let moved_to =
-        questions::ask(cluster, &Question::Brokers).await.unwrap_or_default().side.moved_to;
+        questions::ask(cluster, &BrokersQuestion).await.unwrap_or_default().side.moved_to;
     texts.extend(
         moved_to
             .iter()

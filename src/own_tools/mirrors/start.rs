@@ -12,7 +12,7 @@ use vltava_client::mirrors::{self, Start, many};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::link::Link;
-use vltava_protocol::mirrors::questions::Question;
+use vltava_protocol::mirrors::questions::TopicsQuestion;
 use vltava_protocol::mirrors::state::{Described, Phase};
 use vltava_tools::argparse::Parsed;
 
@@ -121,7 +121,7 @@ async fn wanted(
                 .any(|it| parsed.has(it)) =>
         {
             let answer =
-                mirrors::questions::ask(cluster, &Question::Topics(link.name.clone())).await?;
+                mirrors::questions::ask(cluster, &TopicsQuestion(link.name.clone())).await?;
             answer.topics.into_iter().filter(|name| !is_private(name)).collect()
         }
         None => {

@@ -4,6 +4,7 @@
 //! resources that Kafka does not have. [`link`] has the settings of a link, [`state`] those of topics and partitions.
 //! [`switch`] has the stages of a switch between two clusters, and [`questions`] what it asks their brokers.
 
+pub mod answers;
 pub mod link;
 pub mod link_sync;
 pub mod questions;

@@ -18,7 +18,7 @@ use vltava_client::mirrors::questions;
 use vltava_metadata::switches;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java::partition_for;
-use vltava_protocol::mirrors::questions::Question;
+use vltava_protocol::mirrors::questions::BrokersQuestion;
 use vltava_protocol::types::{Millis, NONE, NodeId};
 use vltava_protocol::wire::api_key::ApiKey;
 use vltava_protocol::wire::codec::Reader;
@@ -173,7 +173,7 @@ async fn ask<R: Request>(call: &Call, link: &str, request: &R) -> Option<(R::Res
     call.session.usage.get().inspect(|usage| usage.sent_on(call.context.clock.now()));
     let connection = call.context.mirrors.connect(&call.context, link).await?;
     let response = connection.ask(request).await.ok()?;
-    let mut answer = questions::ask_at(&connection, &Question::Brokers).await.ok()?;
+    let mut answer = questions::ask_at(&connection, &BrokersQuestion).await.ok()?;
     let brokers = answer.endpoints.remove(&*call.session.listener)?;
     Some((response, Successor { brokers, has_moved: answer.side.moved_to.is_some() }))
 }

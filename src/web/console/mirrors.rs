@@ -7,7 +7,7 @@ use super::fault::Fault;
 use vltava_client::Cluster;
 use vltava_client::mirrors::{self, Action, questions};
 use vltava_protocol::mirrors::link::BOOTSTRAP;
-use vltava_protocol::mirrors::questions::Question;
+use vltava_protocol::mirrors::questions::BrokersQuestion;
 use vltava_protocol::mirrors::state::{Described, Status};
 
 /// A change of one mirrored topic.
@@ -73,7 +73,7 @@ pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
         let (source, link_sync) = (link.get(BOOTSTRAP), link_sync(cluster, &link.name).await);
         rows.push(json!({"name": link.name, "source": source, "copier": link_sync, "topics": own}));
     }
-    let notes = questions::ask(cluster, &Question::Brokers).await.unwrap_or_default().remarks;
+    let notes = questions::ask(cluster, &BrokersQuestion).await.unwrap_or_default().remarks;
     Ok(json!({"mirrors": rows, "notes": notes}))
 }
 

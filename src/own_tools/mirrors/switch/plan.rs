@@ -13,7 +13,7 @@ use vltava_client::mirrors::questions::{self, ask_all};
 use vltava_config::describe::ConfigSource;
 use vltava_operations::switch::{self, Order, Sides};
 use vltava_protocol::mirrors::link::{BOOTSTRAP, Link, SCHEMAS, SCHEMAS_TOPIC};
-use vltava_protocol::mirrors::questions::Question;
+use vltava_protocol::mirrors::questions::{AdmitsQuestion, LoginsQuestion, PeersQuestion};
 use vltava_protocol::mirrors::switch::Terms;
 use vltava_protocol::wire::messages::describe_transactions::TransactionState;
 use vltava_runtime::pause::Pause;
@@ -78,7 +78,7 @@ pub(super) async fn make(
 type Peers = BTreeMap<String, Result<String, String>>;
 
 async fn peers(source: &mut Cluster) -> Result<Peers, Failure> {
-    Ok(questions::ask(source, &Question::Peers).await.map_err(link::at_source)?.peers)
+    Ok(questions::ask(source, &PeersQuestion).await.map_err(link::at_source)?.peers)
 }
 
 fn reaching(peers: &Peers, sides: &Sides) -> Option<String> {
@@ -209,11 +209,11 @@ async fn judge_clients(
     [source, cluster]: [&mut Cluster; 2],
     terms: &Terms,
 ) -> Result<(), Failure> {
-    let (mut theirs, mut errors) = ask_all(source, &Question::Logins).await;
-    theirs.logins.retain(|login| !terms.kept_listeners.contains(&login.listener));
-    let (ours, more) = ask_all(cluster, &Question::Admits(theirs.logins)).await;
-    errors.extend(more);
-    for error in errors {
+    let theirs = ask_all(source, &LoginsQuestion).await;
+    let mut logins = theirs.joined.logins;
+    logins.retain(|login| !terms.kept_listeners.contains(&login.listener));
+    let ours = ask_all(cluster, &AdmitsQuestion(logins)).await;
+    for error in theirs.errors.into_iter().chain(ours.errors) {
         findings.obstacle(
             "clients",
             "a broker",
@@ -221,7 +221,7 @@ async fn judge_clients(
             "see vltava cluster status",
         );
     }
-    for why in ours.remarks {
+    for why in ours.joined.refusals {
         findings.obstacle(
             "clients",
             "a connected client",
