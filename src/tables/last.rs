@@ -33,7 +33,8 @@ const POSITION_ID: i32 = 2_147_483_545;
 const KEYS_MAX: usize = 900_000;
 const MOVED: &str = "a key is in two partitions, so the order of its records is unknown";
 
-/// The first 128 bits of the SHA-256 of a key. Tables hold these, so they must never change.
+/// The first 128 bits of the SHA-256 of a key. Tables hold these, so they must never change:
+/// `identity_tests.rs` pins them.
 pub(crate) type Identity = [i64; 2];
 
 /// It depends neither on the schema's id, nor on the order of the fields, nor on those without a value.

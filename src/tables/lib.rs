@@ -31,6 +31,8 @@ mod erasure;
 mod expiry;
 mod folder;
 mod iceberg;
+#[cfg(test)]
+mod identity_tests;
 mod idle;
 mod last;
 mod mark;
