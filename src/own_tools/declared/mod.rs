@@ -21,6 +21,8 @@ pub(super) mod overrides;
 pub(super) mod present;
 mod record;
 mod steps;
+#[cfg(test)]
+mod tests;
 mod wanted;
 
 use std::collections::{BTreeMap, BTreeSet};

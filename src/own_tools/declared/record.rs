@@ -35,6 +35,18 @@ pub(super) struct Record {
 }
 
 impl Record {
+    /// A record that is kept in no cluster.
+    #[cfg(test)]
+    pub(super) fn empty() -> Self {
+        Self {
+            place: TopicPartition::new("record", 0),
+            owner: "default".to_owned(),
+            exists: false,
+            own: Notes::new(),
+            others: BTreeSet::new(),
+        }
+    }
+
     pub(super) async fn read(
         cluster: &mut Cluster,
         topic: &str,
