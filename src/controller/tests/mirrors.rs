@@ -16,9 +16,14 @@ use vltava_protocol::wire::stored::metadata::{
     ConfigRecord, MetadataRecord, PartitionRecord, RemoveTopicRecord, UnfenceBrokerRecord,
 };
 
-const ID: Uuid = Uuid::from_bytes([7; 16]);
+pub(super) const ID: Uuid = Uuid::from_bytes([7; 16]);
 
-fn ask(cluster: &mut Cluster, of: (i8, &str), action: &str, entries: &[(&str, &str)]) -> ErrorCode {
+pub(super) fn ask(
+    cluster: &mut Cluster,
+    of: (i8, &str),
+    action: &str,
+    entries: &[(&str, &str)],
+) -> ErrorCode {
     let entries = entries.iter().map(|(name, value)| (*name, Some((*value).to_owned())));
     let resources = vec![resource_with(of, action, entries)];
     let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
@@ -92,7 +97,7 @@ fn a_topic_is_writable_only_after_each_step_of_its_stop() {
 }
 
 /// A cluster with the link `east`, and the ordinary topic `t` in leader epoch 3.
-fn linked() -> Cluster {
+pub(super) fn linked() -> Cluster {
     let (isr, leader, leader_epoch) = (vec![1, 2], 1, 3);
     let partition = PartitionRecord { isr, leader, leader_epoch, ..Default::default() };
     let mut cluster = Cluster::with_partition(2, partition);
@@ -102,7 +107,7 @@ fn linked() -> Cluster {
 }
 
 /// Starts mirroring `topic` from the cluster `source`, with a plan made for the topic id [`ID`].
-fn start(cluster: &mut Cluster, topic: &str, source: &str) -> ErrorCode {
+pub(super) fn start(cluster: &mut Cluster, topic: &str, source: &str) -> ErrorCode {
     let (link, source_cluster) = ("east".to_owned(), source.to_owned());
     let (plan, id) =
         (Mirror { link, source_cluster, ..Mirror::default() }.encode(), ID.to_string());

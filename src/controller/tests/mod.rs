@@ -13,6 +13,7 @@ mod mirrors;
 mod reassign;
 mod replicas;
 mod scripts;
+mod switches;
 mod topic_rules;
 
 use std::sync::Arc;

@@ -11,6 +11,8 @@
 
 mod machine;
 mod steps;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 
