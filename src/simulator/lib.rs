@@ -93,6 +93,8 @@ mod world;
 #[cfg(test)]
 mod founding_tests;
 #[cfg(test)]
+mod remembered_tests;
+#[cfg(test)]
 mod repetition_tests;
 #[cfg(test)]
 mod tests;

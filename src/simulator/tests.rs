@@ -8,6 +8,7 @@ use crate::deliveries::{Deliveries, LIMIT};
 use crate::event_log::EventLog;
 use crate::known::Known;
 use crate::ledger::{Entry, Ledger};
+use crate::remembered_tests::search;
 use crate::run::follow;
 use crate::{Finding, Plan, find_planted, run, run_mirrors};
 use vltava_protocol::random::Random;
@@ -250,12 +251,11 @@ pub(super) fn must_find(
     round: &'static [Step],
     sign: &str,
 ) {
-    let mut findings = (0..10).filter_map(|seed| {
+    let first = search(planted, 0..10, |seed| {
         let mut steps = round.iter().copied().cycle().take(24);
         let course = Course { features, steps: Box::new(move |_| steps.next()) };
         follow(Plan { seed, steps: 0, is_loud: false, planted: Some(planted) }, course).err()
     });
-    let first = findings.next().unwrap_or_else(|| panic!("{planted} is not found"));
     assert!(first.findings.iter().any(|one| one.contains(sign)), "{}", text(&first));
 }
 

@@ -4,6 +4,7 @@ use super::Kind;
 use super::receipts::{Duty, Receipts, Values};
 use crate::event_log::EventLog;
 use crate::known::Known;
+use crate::remembered_tests::search;
 use crate::tests::text;
 use crate::{Plan, find_planted, run_disaster};
 use vltava_protocol::types::TopicPartition;
@@ -57,11 +58,11 @@ fn a_gap_is_wrong_unless_a_power_failure_has_left_it() {
 /// of `signs`. In others the mistake may only leave a partition without a leader.
 fn must_find(planted: &'static str, kind: Kind, signs: &[&str]) {
     let seeds = (0..300).filter(|seed| Kind::of(*seed) == kind);
-    let found = seeds
-        .filter_map(|seed| find_planted(Plan { planted: Some(planted), ..PLAN }, seed..=seed))
-        .inspect(|found| println!("{planted}: seed {}: {}", found.seed, found.findings[0]))
-        .find(|found| signs.iter().any(|sign| found.findings[0].contains(sign)));
-    assert!(found.is_some(), "{planted} is not found");
+    search(planted, seeds, |seed| {
+        let found = find_planted(Plan { planted: Some(planted), ..PLAN }, seed..=seed)?;
+        println!("{planted}: seed {seed}: {}", found.findings[0]);
+        signs.iter().any(|sign| found.findings[0].contains(sign)).then_some(found)
+    });
 }
 
 /// The signs of a leader that lacks records which another replica has.

@@ -6,6 +6,7 @@ use super::{Membership, Progress};
 use crate::Plan;
 use crate::counts::{Counts, Event};
 use crate::course::{Course, Features, Step};
+use crate::remembered_tests::search;
 use crate::run::follow;
 use crate::tests::{must_find, text};
 
@@ -46,8 +47,8 @@ fn planted_skipped_record_is_found() {
 
 #[test]
 fn planted_group_that_never_settles_is_found() {
-    let planted = Some("group-loaded-without-sessions");
-    let mut findings = (0..30).filter_map(|seed| {
+    let planted = "group-loaded-without-sessions";
+    let first = search(planted, 0..30, |seed| {
         // Short steps pass until a member has crashed. Then the coordinator restarts within its session.
         let mut restart = [Step::Kill, Step::Revive].into_iter();
         let mut waiting = std::iter::repeat_n(Step::Repair, 200);
@@ -55,9 +56,8 @@ fn planted_group_that_never_settles_is_found() {
             0 => waiting.next(),
             _ => restart.next(),
         });
-        let plan = Plan { seed, steps: 0, is_loud: false, planted };
+        let plan = Plan { seed, steps: 0, is_loud: false, planted: Some(planted) };
         follow(plan, Course { features: one_node(), steps }).err()
     });
-    let first = findings.next().expect("the mistake is found");
     assert!(first.findings[0].contains("consumer-group does not settle"), "{}", text(&first));
 }

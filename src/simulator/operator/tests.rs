@@ -2,6 +2,7 @@
 
 use crate::counts::{Counts, Event};
 use crate::course::{Course, Features, Step};
+use crate::remembered_tests::search;
 use crate::run::follow;
 use crate::tests::{number, text};
 use crate::{Plan, find_planted};
@@ -63,13 +64,11 @@ fn a_deleted_topic_and_deleted_records_return() {
 
 /// Plants a bug, and runs these steps with one seed after another. The first finding must contain one of `signs`.
 fn must_find(planted: &'static str, features: Features, steps: &'static [Step], signs: &[&str]) {
-    let found = (0..SEEDS_MAX).find_map(|seed| {
+    let found = search(planted, 0..SEEDS_MAX, |seed| {
         let mut steps = steps.iter().copied();
         let course = Course { features, steps: Box::new(move |_| steps.next()) };
         follow(plan(seed, Some(planted)), course).err()
     });
-    let found = found.unwrap_or_else(|| panic!("{planted} is not found"));
-    println!("{planted}: seed {}: {}", found.seed, found.findings[0]);
     assert!(signs.iter().any(|sign| found.findings[0].contains(sign)), "{}", text(&found));
 }
 
@@ -116,7 +115,7 @@ fn planted_early_high_watermark_is_found() {
 
 #[test]
 fn planted_write_to_a_mirror_is_found() {
-    let plan = Plan { steps: 24, ..plan(0, Some("mirror-takes-writes")) };
-    let found = find_planted(plan, 0..SEEDS_MAX).expect("the mistake is found");
-    println!("mirror-takes-writes: seed {}: {}", found.seed, found.findings[0]);
+    let planted = "mirror-takes-writes";
+    let plan = Plan { steps: 24, ..plan(0, Some(planted)) };
+    search(planted, 0..SEEDS_MAX, |seed| find_planted(plan, seed..=seed));
 }

@@ -2,6 +2,7 @@
 
 use super::story::{Cause, Story};
 use crate::counts::Event;
+use crate::remembered_tests::search;
 use crate::tests::text;
 use crate::{Plan, find_planted, run_hub, run_mirrors, run_switches};
 use vltava_protocol::random::Random;
@@ -21,10 +22,13 @@ fn must_happen(fits: fn(&Story) -> bool, events: &[Event]) {
 }
 
 fn must_find(planted: &'static str, fits: fn(&Story) -> bool, signs: &[&str]) {
-    // A mistake can also keep a run from ending, before the check that is meant for it.
-    let mut all = plans(fits, Some(planted)).take(8).filter_map(|plan| run_mirrors(plan).err());
-    let is_found = all.any(|found| signs.iter().any(|sign| found.findings[0].contains(sign)));
-    assert!(is_found, "{planted} is not found by any of {signs:?}");
+    let seeds = plans(fits, Some(planted)).take(8).map(|plan| plan.seed);
+    search(planted, seeds, |seed| {
+        let found =
+            run_mirrors(Plan { seed, steps: 0, is_loud: false, planted: Some(planted) }).err()?;
+        // A mistake can also keep a run from ending, before the check that is meant for it.
+        signs.iter().any(|sign| found.findings[0].contains(sign)).then_some(found)
+    });
 }
 
 /// Whether the west cluster retains less than the east, and both links exclude the retention settings.
@@ -83,16 +87,22 @@ fn a_disturbed_switch_is_finished_or_taken_back() {
 
 #[test]
 fn planted_early_lifting_of_a_fence_is_found() {
-    let plan =
-        Plan { seed: 0, steps: 0, is_loud: false, planted: Some("switch-lifts-fence-early") };
-    let found = find_planted(plan, 78..278).expect("the mistake is found");
+    let planted = "switch-lifts-fence-early";
+    let plan = Plan { seed: 0, steps: 0, is_loud: false, planted: Some(planted) };
+    let found = search(planted, 78..278, |seed| find_planted(plan, seed..=seed));
     assert!(found.findings[0].contains("takes writes"), "{}", text(&found));
 }
 
 #[test]
-fn a_hub_keeps_its_archive_and_a_planted_cut_is_found() {
+fn a_hub_keeps_its_archive() {
     let plan = Plan { seed: 0, steps: 16, is_loud: false, planted: None };
     let counts = run_hub(plan).unwrap_or_else(|finding| panic!("{}", text(&finding)));
     assert!(counts.of(Event::LocalDeletion) > 0);
-    assert!(find_planted(Plan { planted: Some("hub-cuts-uploads"), ..plan }, 0..3).is_some());
+}
+
+#[test]
+fn planted_cut_of_a_hubs_uploads_is_found() {
+    let planted = "hub-cuts-uploads";
+    let plan = Plan { seed: 0, steps: 16, is_loud: false, planted: Some(planted) };
+    search(planted, 0..3, |seed| find_planted(plan, seed..=seed));
 }
