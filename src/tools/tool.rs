@@ -1,6 +1,7 @@
 //! Helpers of Kafka's tools: the runtime, the cluster's client, tables, include lists.
 
 use std::collections::BTreeSet;
+use std::pin::Pin;
 
 use crate::argparse::Parsed;
 use crate::clients::client_config::{Client, ClientConfig};
@@ -32,11 +33,17 @@ pub fn property<'a>(properties: &'a Properties, name: &str) -> Option<&'a str> {
 /// Runs a tool's work on a runtime with one thread. Blocking jobs that are still running at the end are abandoned: they
 /// may be writing to a pipe that is never read.
 pub fn run<T>(work: impl Future<Output = T>) -> T {
+    // Behind `dyn`, the runtime's code is compiled once and not for each of some sixty callers.
+    let mut result = None;
+    block_on(Box::pin(async { result = Some(work.await) }));
+    result.expect("`block_on` returns when the work has ended")
+}
+
+fn block_on(work: Pin<Box<dyn Future<Output = ()> + '_>>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.expect("a single-threaded runtime can always be built");
-    let done = runtime.block_on(work);
+    runtime.block_on(work);
     runtime.shutdown_background();
-    done
 }
 
 /// Waits for SIGINT or SIGTERM. Returns the exit code of a Java program that ends by that signal.
