@@ -1,8 +1,12 @@
 //! The build script: finds the commit that `--version` prints. Outside a clone, the variable `BUILD_COMMIT` gives it.
 //! It also names the kind of the build.
+//!
+//! An optimised program names the exact commit. A debug build names the commit at which its source last changed, so
+//! that a commit which touches only a page compiles nothing.
 
 use std::env;
-use std::path::Path;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 fn git(arguments: &[&str]) -> Option<String> {
@@ -13,23 +17,50 @@ fn git(arguments: &[&str]) -> Option<String> {
 }
 
 fn kind() -> String {
-    match env::var("CARGO_ENCODED_RUSTFLAGS").is_ok_and(|flags| flags.contains("profile-use")) {
-        true => "profile-guided".to_owned(),
-        false => env::var("PROFILE").unwrap_or_default(),
+    if env::var("CARGO_ENCODED_RUSTFLAGS").is_ok_and(|flags| flags.contains("profile-use")) {
+        return "profile-guided".to_owned();
     }
+    env::var("PROFILE").unwrap_or_default()
+}
+
+/// The files and folders from which the program is built.
+fn source() -> Vec<PathBuf> {
+    let mut paths = vec![PathBuf::from("Cargo.toml"), PathBuf::from("Cargo.lock")];
+    for entry in fs::read_dir("src").into_iter().flatten().flatten() {
+        // The packages for other languages are no part of it, and their tests write into that folder.
+        if entry.file_name() != "packages" {
+            paths.push(entry.path());
+        }
+    }
+    paths
+}
+
+/// The files of git that change with each commit.
+fn head() -> Vec<PathBuf> {
+    let files = git(&["rev-parse", "--git-path", "HEAD", "--git-path", "logs/HEAD"]);
+    files.unwrap_or_default().lines().map(PathBuf::from).collect()
+}
+
+/// Returns the present commit, and tells Cargo when to ask again.
+fn commit(kind: &str) -> Option<String> {
+    println!("cargo::rerun-if-env-changed=BUILD_COMMIT");
+    if let Ok(given) = env::var("BUILD_COMMIT")
+        && !given.is_empty()
+    {
+        return Some(given);
+    }
+
+    let watched = if kind == "debug" { source() } else { head() };
+    // For a missing file Cargo would build the program every time.
+    for path in watched.iter().filter(|path| path.exists()) {
+        println!("cargo::rerun-if-changed={}", path.display());
+    }
+    git(&["rev-parse", "--short=8", "HEAD"])
 }
 
 fn main() {
-    println!("cargo::rustc-env=BUILT_AS={}", kind());
-    println!("cargo::rerun-if-env-changed=BUILD_COMMIT");
-    let given = env::var("BUILD_COMMIT").ok().filter(|it| !it.is_empty());
-    let commit = given.or_else(|| {
-        let files = git(&["rev-parse", "--git-path", "HEAD", "--git-path", "logs/HEAD"])?;
-        // For a missing file Cargo would build the program every time.
-        for file in files.lines().filter(|file| Path::new(file).exists()) {
-            println!("cargo::rerun-if-changed={file}");
-        }
-        git(&["rev-parse", "--short=8", "HEAD"])
-    });
+    let kind = kind();
+    let commit = commit(&kind);
+    println!("cargo::rustc-env=BUILT_AS={kind}");
     println!("cargo::rustc-env=BUILT_FROM={}", commit.as_deref().unwrap_or("unknown"));
 }
