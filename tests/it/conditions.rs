@@ -5,8 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use vltava_protocol::json::encode;
 use vltava_protocol::problems::Code;
 
-const PAGE: &str = include_str!("../../docs/conditions.md");
 const ALERTS: &str = include_str!("../../config/prometheus/alerts.yml");
+
+/// It is read when the test runs, so that an edit of the page compiles nothing.
+fn page() -> String {
+    std::fs::read_to_string("docs/conditions.md").expect("the manual has this page")
+}
 
 fn alerts_in(text: &str) -> BTreeSet<&str> {
     text.split('`').skip(1).step_by(2).filter(|word| word.starts_with("Vltava")).collect()
@@ -24,12 +28,13 @@ fn shipped() -> BTreeMap<&'static str, Vec<&'static str>> {
 
 #[test]
 fn each_condition_has_a_row_with_its_severity_and_its_alerts() {
+    let page = page();
     let shipped = shipped();
     for code in Code::ALL {
         let name = code.name();
         let start =
             format!("| `{name}` | {} |", encode(&code.problem("").severity).trim_matches('"'));
-        let named = alerts_in(PAGE.lines().find(|line| line.starts_with(&start)).expect(&start));
+        let named = alerts_in(page.lines().find(|line| line.starts_with(&start)).expect(&start));
         assert!(!named.is_empty(), "{name} has no alert");
         for (alert, codes) in shipped.iter().filter(|(_, codes)| !codes.is_empty()) {
             assert_eq!(codes.contains(&name.as_str()), named.contains(alert), "{name} in {alert}");
@@ -39,7 +44,7 @@ fn each_condition_has_a_row_with_its_severity_and_its_alerts() {
 
 #[test]
 fn each_alert_is_in_the_manual_and_selects_known_codes() {
-    assert_eq!(alerts_in(PAGE), shipped().into_keys().collect());
+    assert_eq!(alerts_in(&page()), shipped().into_keys().collect());
     let names = BTreeSet::from(Code::ALL.map(Code::name));
     assert_eq!(names.len(), Code::ALL.len());
     for code in shipped().into_values().flatten() {
