@@ -1,0 +1,52 @@
+"""The table of scripts/drill, the links to that script, and the modules of the drills agree. No drill is run."""
+
+import re
+import subprocess
+
+from support import TOP
+
+SCRIPTS = TOP / "scripts"
+DRILL = SCRIPTS / "drill"
+MODULES = TOP / "tests/clients/drills"
+# The commands of an entry that hands over to a script with a body of its own.
+OWN_SCRIPT = 'exec "$folder/$script" "$@"'
+
+
+def entries() -> dict[str, str]:
+    """The commands of each entry of the table, by the name of the drill's file."""
+    table = DRILL.read_text().partition("\ncase $script in\n")[2]
+    found = re.findall(r"^([\w-]+)\)\s+(.*?)\s+;;\n(?! )", table, re.MULTILINE | re.DOTALL)
+    assert len(found) > 30, "the test does not see the table"
+    assert len(found) == len(dict(found)), "a name has two entries"
+    return dict(found)
+
+
+def test_each_link_has_an_entry_and_each_entry_a_link_or_a_script() -> None:
+    own = {name for name, commands in entries().items() if commands == OWN_SCRIPT}
+    links = {file.name for file in SCRIPTS.iterdir() if file.is_symlink() and file.resolve() == DRILL.resolve()}
+    assert links == entries().keys() - own
+    assert [name for name in own if not (SCRIPTS / name).is_file()] == []
+    assert {file.name for file in SCRIPTS.glob("*-drill")} <= entries().keys()
+
+
+def test_the_table_runs_exactly_the_modules_that_are_programs() -> None:
+    named = {module for commands in entries().values() for module in re.findall(r"-m drills\.([\w.]+)", commands)}
+    programs = {
+        ".".join(file.relative_to(MODULES).with_suffix("").parts).removesuffix(".__main__")
+        for file in MODULES.rglob("*.py")
+        if file.name == "__main__.py" or '\nif __name__ == "__main__":' in file.read_text()
+    }
+    assert named == programs
+
+
+def test_without_arguments_it_describes_each_drill() -> None:
+    listing = subprocess.run([DRILL], check=True, capture_output=True, text=True).stdout
+    described = re.findall(r"^(\S+)\n    \S", listing, re.MULTILINE)
+    assert described == [name.removesuffix("-drill").removeprefix("test-") for name in entries()]
+    assert len(described) == len(set(described)), "two drills have the same short name"
+
+
+def test_an_unknown_name_is_refused() -> None:
+    ended = subprocess.run([DRILL, "nothing"], check=False, capture_output=True, text=True)
+    assert (ended.returncode, ended.stdout) == (2, "")
+    assert ended.stderr == "drill: there is no drill nothing; scripts/drill lists them\n"
