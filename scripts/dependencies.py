@@ -1,7 +1,9 @@
-"""Checks the libraries in the program: their licences, their source, and that none is unwanted."""
+"""Checks the libraries in the program: their licences, their source, their features, and that none is unwanted."""
 
 import re
+import subprocess
 import sys
+from pathlib import Path
 
 from licences import libraries
 
@@ -24,6 +26,19 @@ def is_allowed(expression: str) -> bool:
     return any(all(part.strip(" +") in LICENCES for part in choice.split(" AND ")) for choice in choices)
 
 
+def with_features(*options: str) -> set[str]:
+    """The libraries that `cargo tree` shows with these options, each as a line with its version and its features."""
+    command = ["cargo", "tree", "--locked", "--prefix=none", "--format={p} with the features '{f}'", *options]
+    top = Path(__file__).parent.parent
+    output = subprocess.run(command, cwd=top, check=True, stdout=subprocess.PIPE, text=True).stdout
+    return {line.removesuffix(" (*)") for line in output.splitlines() if line}
+
+
+def compiled_twice() -> list[str]:
+    """The libraries that have other features in the tests. All that uses one is compiled for the tests again."""
+    return sorted(with_features("--edges=no-dev") - with_features("--workspace"))
+
+
 def main() -> None:
     found = libraries()
     names = [one["name"] for one in found]
@@ -34,6 +49,7 @@ def main() -> None:
             problems.append(f"{one['name']} comes from {one['source']}")
         if not is_allowed(one["license"] or ""):
             problems.append(f"{one['name']} has the licence {one['license']}")
+    problems += [f"the program has {library}, and the tests have others" for library in compiled_twice()]
     sys.exit("\n".join(problems) or None)
 
 
