@@ -53,6 +53,7 @@ def clone(tmp_path: Path) -> Path:
     ("path", "expected"),
     [
         (HANDLER, ["kafka"]),
+        ("src/transactions/state.rs", ["combinations", "kafka", "switch", "takeover"]),
         ("docs/undo.md", []),
         ("docs/production.md", ["debian"]),
         ("config/helm/values.yaml", ["chart"]),
