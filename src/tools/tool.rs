@@ -1,4 +1,4 @@
-//! Helpers of Kafka's tools: the runtime, the cluster's client, tables, include lists.
+//! Helpers of all tools: the runtime, the cluster's client, tables, include lists.
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
