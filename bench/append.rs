@@ -135,7 +135,8 @@ fn fill(mut log: Log, bytes: usize, size: usize) -> Log {
 fn read(c: &mut Criterion) {
     let dir = scratch();
     let log = filled(&dir.path().join("bench-0"), 64 << 20, 1 << 10);
-    let (view, end) = (log.view().clone(), log.log_end_offset());
+    let view = log.view().clone();
+    let end = log.log_end_offset();
     let mut group = c.benchmark_group("read");
     group.bench_function("the last batch", |b| {
         b.iter(|| view.read(black_box(end - 1), 1 << 20, true, end).expect("batches"));

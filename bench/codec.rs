@@ -120,8 +120,9 @@ fn message<M: Message>(criterion: &mut Criterion, message: &M, version: i16) {
 }
 
 fn hot_path(criterion: &mut Criterion) {
-    let ((produce, produced), (fetch, fetched), (metadata, described)) =
-        (produce(), fetch(), metadata());
+    let (produce, produced) = produce();
+    let (fetch, fetched) = fetch();
+    let (metadata, described) = metadata();
     message(criterion, &produce, 13);
     message(criterion, &produced, 13);
     message(criterion, &fetch, 17);

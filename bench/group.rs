@@ -214,7 +214,8 @@ async fn measure(node: &Node, count: usize) {
         peers.push(Peer::connect(&node.address).await);
     }
     let before_kib = node.memory_kib();
-    let (begun, cpu_s) = (Instant::now(), node.cpu_s());
+    let begun = Instant::now();
+    let cpu_s = node.cpu_s();
     let leaves: Vec<Rc<Notify>> = (0..count).map(|_| Rc::default()).collect();
     for (number, peer) in peers.into_iter().enumerate() {
         let request = ConsumerGroupHeartbeatRequest {

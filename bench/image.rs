@@ -47,7 +47,8 @@ fn applied(base: &Image, records: &[MetadataRecord]) -> Image {
 }
 
 fn image(c: &mut Criterion) {
-    let (name, feature_level) = ("metadata.version".to_owned(), MetadataVersion::LATEST.level());
+    let name = "metadata.version".to_owned();
+    let feature_level = MetadataVersion::LATEST.level();
     let version = FeatureLevelRecord { name, feature_level, ..Default::default() };
     let mut records = vec![MetadataRecord::FeatureLevel(version)];
     records.extend((0..TOPICS).flat_map(topic));

@@ -29,7 +29,8 @@ fn avro() -> (String, Vec<u8>) {
 }
 
 fn protobuf() -> (String, Vec<u8>) {
-    let (mut fields, mut payload) = (String::new(), vec![0]);
+    let mut fields = String::new();
+    let mut payload = vec![0];
     for (number, name) in (1_u8..).zip(FIELDS) {
         let option = if is_hidden(name) { "[(confluent.field_meta).tags = \"PII\"]" } else { "" };
         fields += &format!("string {name} = {number} {option};");
@@ -41,7 +42,8 @@ fn protobuf() -> (String, Vec<u8>) {
 }
 
 fn json_schema() -> (String, Vec<u8>) {
-    let (mut schema, mut record) = (json!({"type": "object", "properties": {}}), json!({}));
+    let mut schema = json!({"type": "object", "properties": {}});
+    let mut record = json!({});
     for name in FIELDS {
         schema["properties"][name] = json!({"type": "string", "confluent:tags": tags(name)});
         record[name] = json!("x".repeat(15));
@@ -56,7 +58,9 @@ fn mask(criterion: &mut Criterion) {
     for (format, (schema, payload)) in formats {
         let key = json!({"keytype": "SCHEMA", "subject": "t-value", "version": 1, "magic": 1});
         let value = json!({"subject": "t-value", "version": 1, "id": 1, "schemaType": format, "schema": schema});
-        let (mut state, masks, hidden) = (State::default(), Masks::default(), ["PII".to_owned()]);
+        let mut state = State::default();
+        let masks = Masks::default();
+        let hidden = ["PII".to_owned()];
         let applied =
             state.apply(key.to_string().as_bytes(), Some(value.to_string().as_bytes()), 0);
         applied.expect("the record of the schema is valid");
@@ -67,7 +71,8 @@ fn mask(criterion: &mut Criterion) {
             key_strategy: Strategy::Topic,
             value_strategy: Strategy::Topic,
         };
-        let (record, mut out) = ([&[0, 0, 0, 0, 1][..], &payload].concat(), Vec::new());
+        let record = [&[0, 0, 0, 0, 1][..], &payload].concat();
+        let mut out = Vec::new();
         group.bench_function(format, |b| {
             b.iter(|| {
                 let mut masker = masks.masker(&state, topic);

@@ -128,7 +128,8 @@ fn long_poll(c: &mut Criterion) {
     let dir = scratch();
     let node = Node::start(dir.path());
     let topic_id = node.topic("poll");
-    let (mut writer, mut reader) = (node.connect(), node.connect());
+    let mut writer = node.connect();
+    let mut reader = node.connect();
     let record = frame(&produce(topic_id, 0, &batch(100)), 13);
     let mut next = 1;
     c.bench_function("long poll", |b| {
@@ -151,7 +152,8 @@ fn wide_fetch(c: &mut Criterion) {
     // `cargo test` only checks that the benchmark runs.
     let most = if cfg!(debug_assertions) { 200 } else { 10_000 };
     for partitions in [1, 100, most] {
-        let (mut writer, mut reader) = (node.connect(), node.connect());
+        let mut writer = node.connect();
+        let mut reader = node.connect();
         let topic_id = writer.create(&format!("wide-{partitions}"), vec![vec![1]; partitions]);
         writer.produce_when_led(topic_id, 0);
         let mut request = fetch(topic_id, 0, 1 << 20, 0);

@@ -74,8 +74,8 @@ impl Peer {
 
     /// Writes one small batch, as soon as the node leads the partition.
     pub(crate) fn produce_when_led(&mut self, topic_id: Uuid, partition: i32) {
-        let (request, end) =
-            (produce(topic_id, partition, &batch(100)), Instant::now() + Duration::from_secs(60));
+        let request = produce(topic_id, partition, &batch(100));
+        let end = Instant::now() + Duration::from_secs(60);
         while self.ask(&request, 13).responses[0].partition_responses[0].error_code != 0 {
             assert!(Instant::now() < end, "nobody leads the partition");
         }

@@ -142,7 +142,8 @@ impl Assignments {
 
     /// Drops the replicas that are gone, and those whose directory the metadata shows by now.
     fn forget_known(&mut self) {
-        let (image, node) = (self.spec.image.load_full(), self.spec.node_id);
+        let image = self.spec.image.load_full();
+        let node = self.spec.node_id;
         self.pending.retain(|id, directory| {
             let known = image.topics.partition_by_id(id.topic_id, id.partition);
             known.is_none_or(|known| {
@@ -279,7 +280,8 @@ mod tests {
 
     #[test]
     fn a_lost_replica_leaves_the_in_sync_set_though_it_has_moved_since() {
-        let (id, directory) = (id(1, 0), Uuid::from_bytes([9; 16]));
+        let id = id(1, 0);
+        let directory = Uuid::from_bytes([9; 16]);
         let mut pending = Pending::default();
         pending.add(Placed { id, directory: DIRECTORY_LOST });
         pending.add(Placed { id, directory });
@@ -299,7 +301,8 @@ mod tests {
             pending.announce(Announce { placed: Placed { id, directory: new }, stored });
             answer
         };
-        let (mut pending, none) = (Pending::default(), BTreeSet::new());
+        let mut pending = Pending::default();
+        let none = BTreeSet::new();
         pending.add(Placed { id, directory: old });
         let under_way = pending.next();
         let mut answer = announce(&mut pending);
@@ -322,7 +325,8 @@ mod tests {
 
     #[test]
     fn one_request_holds_all_directories() {
-        let (one, two) = (Uuid::from_bytes([1; 16]), Uuid::from_bytes([2; 16]));
+        let one = Uuid::from_bytes([1; 16]);
+        let two = Uuid::from_bytes([2; 16]);
         let sent = [(id(1, 0), one), (id(1, 1), two), (id(1, 2), one), (id(2, 0), one)];
         let request = request(7, 9, &sent);
         let shape = |data: &DirectoryData| {

@@ -79,7 +79,8 @@ mod tests {
 
     #[test]
     fn a_report_is_dropped_when_its_broker_restarts() {
-        let (broker, controller) = (HealerReports::default(), HealerReports::default());
+        let broker = HealerReports::default();
+        let controller = HealerReports::default();
         let mut tags = UnknownTags::default();
         broker.offer_report(3, "9 8", 0);
         broker.attach_report(&mut tags);

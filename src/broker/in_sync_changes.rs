@@ -21,7 +21,8 @@ pub(crate) struct Counts {
 pub(crate) fn count(before: &Image, after: &Image, changes: &Changes, node_id: NodeId) -> Counts {
     let mut counts = Counts::default();
     for (topic_id, partitions) in &changes.topics {
-        let (old, new) = (before.topics.by_id(*topic_id), after.topics.by_id(*topic_id));
+        let old = before.topics.by_id(*topic_id);
+        let new = after.topics.by_id(*topic_id);
         let Some((old, new)) = old.zip(new) else { continue };
         for partition in partitions {
             let pair = old.partition(*partition).zip(new.partition(*partition));
@@ -63,15 +64,19 @@ mod tests {
     #[test]
     fn in_sync_changes_are_counted_on_the_leader_and_elections_everywhere() {
         let image = |isr: &[NodeId], elr: &[NodeId], leader| {
-            let (replicas, isr, elr) = (vec![1, 2], isr.to_vec(), elr.to_vec());
+            let replicas = vec![1, 2];
+            let isr = isr.to_vec();
+            let elr = elr.to_vec();
             let partition =
                 PartitionRegistration { replicas, isr, elr, leader, ..Default::default() };
-            let (mut image, mut topic) = (Image::default(), TopicImage::new("t", Uuid::ONE));
+            let mut image = Image::default();
+            let mut topic = TopicImage::new("t", Uuid::ONE);
             topic.partitions.insert(0, partition);
             image.topics.insert(topic);
             image
         };
-        let (before, after) = (image(&[], &[1, 2], NONE), image(&[2], &[1], 2));
+        let before = image(&[], &[1, 2], NONE);
+        let after = image(&[2], &[1], 2);
         let changes = Changes::between(&before, &after);
         let counts = |node_id| count(&before, &after, &changes, node_id);
         assert_eq!(counts(1), Counts { eligible: 1, ..Counts::default() });

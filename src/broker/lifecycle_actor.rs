@@ -126,7 +126,8 @@ impl LifecycleActor {
     /// Whether the controllers were recovered from a copy that is older than this broker's registration. A broker that
     /// was unregistered has none, and one that another process has replaced has a later one.
     fn is_forgotten(&self, image: &Image) -> bool {
-        let (me, epoch) = (image.cluster.brokers.get(&self.spec.node_id), self.machine.epoch());
+        let me = image.cluster.brokers.get(&self.spec.node_id);
+        let epoch = self.machine.epoch();
         self.refusal == Some(ErrorCode::StaleBrokerEpoch)
             && image.provenance.offset > epoch
             && me.is_some_and(|me| me.epoch < epoch)
@@ -260,8 +261,9 @@ impl LifecycleActor {
             return self.log_ends = Arc::default();
         }
         self.is_surveying = true;
-        let (surveyor, before, topics) =
-            (self.spec.surveyor.clone(), self.log_ends.clone(), self.topics.clone());
+        let surveyor = self.spec.surveyor.clone();
+        let before = self.log_ends.clone();
+        let topics = self.topics.clone();
         let surveying = async move { surveyor.survey(&replicas, &before).await };
         ctx.spawn(wrap_future::<_, Self>(surveying).map(move |(report, is_whole), actor, ctx| {
             actor.is_surveying = false;

@@ -274,7 +274,8 @@ impl Publisher {
                 soon.map(move |(), publisher, ctx| publisher.wait_for_partitions(change, end, ctx)),
             );
         }
-        let (table, offset) = (spec.table.clone(), self.latest.provenance.offset);
+        let table = spec.table.clone();
+        let offset = self.latest.provenance.offset;
         let following =
             async move { tokio::time::timeout_at(end, table.until_applied(offset)).await.is_ok() };
         ctx.wait(wrap_future::<_, Self>(following).map(move |in_time, publisher, ctx| {

@@ -98,7 +98,8 @@ impl Handler<Published> for RegistrarActor {
 
     fn handle(&mut self, published: Published, ctx: &mut Self::Context) {
         let registration = &self.spec.registration;
-        let (id, incarnation_id) = (registration.controller_id, registration.incarnation_id);
+        let id = registration.controller_id;
+        let incarnation_id = registration.incarnation_id;
         self.step(Event::published(&published.image, id, incarnation_id), ctx);
     }
 }

@@ -25,7 +25,8 @@ pub(crate) fn tell(image: &Image, changes: &Changes) {
 
 /// Formats the number of names, and the first few of them, for a log line.
 fn named(all: impl Iterator<Item = impl AsRef<str>>) -> (usize, String) {
-    let (mut count, mut names) = (0, String::new());
+    let mut count = 0;
+    let mut names = String::new();
     for one in all {
         if count < NAMED_MAX {
             names.push_str(if count > 0 { ", " } else { "" });

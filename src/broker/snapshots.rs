@@ -41,7 +41,8 @@ impl SnapshotSchedule {
         let waited = self.interval_ms.is_some_and(|interval| now - self.last >= interval);
         let due = self.bytes >= self.bytes_max || waited && self.bytes > 0;
         if due {
-            (self.bytes, self.last) = (0, now);
+            self.bytes = 0;
+            self.last = now;
         }
         due
     }

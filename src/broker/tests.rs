@@ -176,7 +176,8 @@ async fn spec(controller: &Arc<Controller>, clock: &Clock) -> LifecycleSpec {
 #[test]
 fn heartbeats_go_on_when_the_wall_clock_is_set_back() {
     actix_rt::System::new().block_on(async {
-        let (controller, clock) = (Arc::<Controller>::default(), Clock::manual(1_700_000_000_000));
+        let controller = Arc::<Controller>::default();
+        let clock = Clock::manual(1_700_000_000_000);
         let _actor =
             LifecycleActor::new(spec(&controller, &clock).await, DeathWatch::nobody()).start();
         let heard = |times| {

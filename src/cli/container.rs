@@ -117,7 +117,8 @@ fn hint_at_owner(folder: &Path) -> Option<String> {
     let is_refused =
         |path: &Path| rustix::fs::access(path, Access::WRITE_OK) == Err(rustix::io::Errno::ACCESS);
     let path = paths.iter().find(|path| is_refused(path))?;
-    let (owner, own) = (path.metadata().ok()?.uid(), rustix::process::getuid().as_raw());
+    let owner = path.metadata().ok()?.uid();
+    let own = rustix::process::getuid().as_raw();
     Some(format!(
         "{} belongs to the user {owner}, and the container runs as {own}: set `user: \"{owner}\"` in the Compose file, \
          or give the volume to {own}",
@@ -129,7 +130,8 @@ fn hint_at_owner(folder: &Path) -> Option<String> {
 /// pick up renewed certificates.
 fn link(mounted: &Path, own: &Path, warnings: &mut Vec<String>) {
     for entry in std::fs::read_dir(mounted).into_iter().flatten().flatten() {
-        let (name, path) = (entry.file_name(), entry.path());
+        let name = entry.file_name();
+        let path = entry.path();
         let place = own.join(&name);
         // Kubernetes keeps the versions of mounted files in folders that begin with dots.
         if name == "server.properties" || name.as_encoded_bytes().starts_with(b".") {
@@ -205,7 +207,8 @@ fn format(image: Image, config: &Config, start: &Start) -> Result<(), Error> {
     let formatted = match &start.initial_controllers {
         Some(voters) if is_dynamic && is_new => parse_voters(voters).and_then(|voters| {
             let mut request = Request::new(config, id.unwrap_or_default(), now);
-            (request.initial_voters, request.scram) = (Some(voters), start.users.clone());
+            request.initial_voters = Some(voters);
+            request.scram = start.users.clone();
             request.run(&Disk, &mut std::io::sink())
         }),
         _ if is_dynamic && is_new && !is_alone(config) => {

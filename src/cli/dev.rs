@@ -158,10 +158,14 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
         UNDO.to_owned(),
     ];
     settings.extend(options.advertised.iter().flat_map(|it| it.registry(registry)));
-    let (mut users, mut client, mut secured) = (Vec::new(), None, Vec::new());
+    let mut users = Vec::new();
+    let mut client = None;
+    let mut secured = Vec::new();
     if options.secure {
         let made = dev_secure::prepare(&options.dir, options.port, controller_port)?;
-        (users, client, secured) = (vec![made.user], Some(made.client), made.settings);
+        users = vec![made.user];
+        client = Some(made.client);
+        secured = made.settings;
     }
     let mut overrides = [
         &settings[..],
@@ -431,7 +435,8 @@ mod tests {
     fn the_program_is_called_so_that_a_shell_finds_it() {
         let folder = tempfile::tempdir().expect("a folder");
         let folder = folder.path().canonicalize().expect("it exists");
-        let (here, other) = (folder.join("it's here"), folder.join("other"));
+        let here = folder.join("it's here");
+        let other = folder.join("other");
         for folder in [&here, &other] {
             std::fs::create_dir(folder).expect("a folder");
             let file = folder.join("vltava");

@@ -227,7 +227,8 @@ fn prepare(options: &Options) -> Result<Vec<Member>, Error> {
 
 /// The settings of one node of the development cluster.
 fn settings(id: u16, (broker, controller): (u16, u16), nodes: u16) -> Vec<String> {
-    let (factor, min_isr) = (nodes.min(3), if nodes >= 3 { 2 } else { 1 });
+    let factor = nodes.min(3);
+    let min_isr = if nodes >= 3 { 2 } else { 1 };
     let (roles, controller_listener) = match id <= CONTROLLERS_MAX {
         true => ("broker,controller", format!(",CONTROLLER://127.0.0.1:{controller}")),
         false => ("broker", String::new()),
@@ -327,7 +328,8 @@ fn addresses(members: &[Member]) -> String {
 }
 
 fn welcome(members: &[Member], options: &Options) -> String {
-    let (program, all) = (dev::program(), addresses(members));
+    let program = dev::program();
+    let all = addresses(members);
     let nodes: String = members.iter().map(Member::line).collect();
     let console = members.iter().find_map(|member| member.console.as_deref());
     let console = console.map(|url| format!("console: {url}\n")).unwrap_or_default();

@@ -14,12 +14,10 @@ const PARTITIONS: i32 = 50_000;
 /// Prints the time of each kind of plan. The exit code is 1 if one takes a second or more.
 pub(super) fn run() -> i32 {
     say(&format!("{BROKERS} brokers in 3 racks, {PARTITIONS} partitions with 3 replicas\n"));
-    let (well, hurt) =
-        (large_cluster(BROKERS, PARTITIONS, false), large_cluster(BROKERS, PARTITIONS, true));
-    let (off, onto) = (
-        Goal { off: [1].into(), ..Goal::default() },
-        Goal { onto: [BROKERS].into(), ..Goal::default() },
-    );
+    let well = large_cluster(BROKERS, PARTITIONS, false);
+    let hurt = large_cluster(BROKERS, PARTITIONS, true);
+    let off = Goal { off: [1].into(), ..Goal::default() };
+    let onto = Goal { onto: [BROKERS].into(), ..Goal::default() };
     let settings = short_timeout();
     let are_quick = [
         timed("a broker is emptied", || plan(&hurt.layout, &off).targets.len()),
@@ -39,7 +37,8 @@ pub(super) fn run() -> i32 {
 
 fn timed(name: &str, count: impl FnOnce() -> usize) -> bool {
     let began = Instant::now();
-    let (count, ms) = (count(), began.elapsed().as_millis());
+    let count = count();
+    let ms = began.elapsed().as_millis();
     say(&format!("{name}: {count} partitions change, {ms} ms\n"));
     ms < 1_000
 }

@@ -81,7 +81,8 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     if options.plants_all {
         return plant_all(&options);
     }
-    let (next, findings) = (AtomicU64::new(0), AtomicUsize::new(0));
+    let next = AtomicU64::new(0);
+    let findings = AtomicUsize::new(0);
     let mut counts = Counts::default();
     thread::scope(|scope| {
         let spawn = |_| scope.spawn(|| work(&options, &next, &findings));
@@ -96,7 +97,8 @@ pub(super) fn run(arguments: &[String]) -> i32 {
 
 /// Checks that the simulator detects each bug that can be injected on purpose. Returns the exit code.
 fn plant_all(options: &Options) -> i32 {
-    let (next, missed) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let next = AtomicUsize::new(0);
+    let missed = AtomicUsize::new(0);
     let search = || {
         while let Some(name) = PLANTED.get(next.fetch_add(1, Ordering::Relaxed)).copied() {
             let seeds = (0..options.count).map(|number| options.plan(number).seed);

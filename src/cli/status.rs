@@ -165,7 +165,8 @@ fn report(address: &str, options: &Options) -> Result<(String, bool), String> {
 
 /// The first lines: whether the node is healthy, and the `causes` and the offline actors if it is not.
 fn verdict(address: &str, mut causes: Vec<String>, actors: &Value) -> (String, bool) {
-    let (mut open, mut restarts) = (vec![actors], 0);
+    let mut open = vec![actors];
+    let mut restarts = 0;
     while let Some(actor) = open.pop() {
         if actor["state"] == "offline" {
             causes.push(format!("the actor {} is offline", actor["name"].as_str().unwrap_or("?")));

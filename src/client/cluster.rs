@@ -253,7 +253,8 @@ impl Cluster {
         &mut self,
         addresses: Vec<String>,
     ) -> Result<Arc<Connection>, ClientError> {
-        let (mut waiting, mut running) = (addresses.iter(), Vec::new());
+        let mut waiting = addresses.iter();
+        let mut running = Vec::new();
         let mut last = ClientError::Timeout("no address of any node is known".to_owned());
         loop {
             if let Some(address) = waiting.next() {

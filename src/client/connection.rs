@@ -445,7 +445,8 @@ fn end(waiting: &Waiting, counted: &Counted) {
 
 async fn read_frames(read: ReadHalf, waiting: Waiting, counted: Counted) {
     // With a `BufReader`, a small response takes one system call.
-    let (mut read, mut large) = (BufReader::new(read), None::<Bytes>);
+    let mut read = BufReader::new(read);
+    let mut large = None::<Bytes>;
     loop {
         if large.is_some() && timeout(LARGE_KEPT, read.fill_buf()).await.is_err() {
             large = None;

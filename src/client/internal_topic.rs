@@ -44,7 +44,8 @@ pub async fn read(
             return wanted.iter().map(|(at, _)| (at.partition, Err(error.clone()))).collect();
         }
     };
-    let (mut results, mut lost) = (Vec::new(), Vec::new());
+    let mut results = Vec::new();
+    let mut lost = Vec::new();
     for data in partitions {
         let Some((at, _)) = wanted.iter().find(|(at, _)| at.partition == data.partition_index)
         else {
@@ -136,7 +137,8 @@ mod tests {
         let wanted = [0, 1, 2].map(|number| (Target::new("t", number), 0));
         let results = read(&leader, &wanted, (1, 1), 0).await.into_iter();
         let results: Vec<_> = results.map(|(_, one)| one.map_err(ErrorCode::from)).collect();
-        let (empty, unknown) = (Read::Batches(Bytes::new()), ErrorCode::OffsetNotAvailable);
+        let empty = Read::Batches(Bytes::new());
+        let unknown = ErrorCode::OffsetNotAvailable;
         assert_eq!(results, [Ok(empty), Ok(Read::OutOfRange(7)), Err(unknown)]);
     }
 }

@@ -103,7 +103,8 @@ mod tests {
 
     #[test]
     fn a_rate_covers_at_least_one_window() {
-        let (start, mut meter) = (Instant::now(), Meter::default());
+        let start = Instant::now();
+        let mut meter = Meter::default();
         assert!(meter.average(start).is_nan() && meter.max(start).is_nan());
         assert!(meter.rate(start) == 0.0 && meter.rate(start).is_sign_positive());
         meter.record(start, 10.0);
@@ -115,7 +116,8 @@ mod tests {
 
     #[test]
     fn old_values_count_only_in_the_total() {
-        let (start, mut meter) = (Instant::now(), Meter::default());
+        let start = Instant::now();
+        let mut meter = Meter::default();
         meter.record(start, 8.0);
         let later = start + WINDOW;
         meter.record(later, 2.0);

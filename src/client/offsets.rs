@@ -133,7 +133,8 @@ async fn fetch_committed(
         for p in topic.partitions {
             ClientError::check(p.error_code, None)?;
             let metadata = p.metadata.unwrap_or_default();
-            let (offset, leader_epoch) = (p.committed_offset, p.committed_leader_epoch);
+            let offset = p.committed_offset;
+            let leader_epoch = p.committed_leader_epoch;
             let place = TopicPartition::new(&topic.name, p.partition_index);
             found.insert(place, Committed { offset, metadata, leader_epoch });
         }
@@ -155,7 +156,8 @@ pub fn in_group(
     group.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|p| {
             let metadata = p.metadata.clone().unwrap_or_default();
-            let (offset, leader_epoch) = (p.committed_offset, p.committed_leader_epoch);
+            let offset = p.committed_offset;
+            let leader_epoch = p.committed_leader_epoch;
             let committed = Committed { offset, metadata, leader_epoch };
             let place = TopicPartition::new(&topic.name, p.partition_index);
             (place, ClientError::check(p.error_code, None).map(|()| committed))

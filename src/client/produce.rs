@@ -19,7 +19,8 @@ pub fn request(
 ) -> ProduceRequest {
     let data =
         |(index, batch)| PartitionProduceData { index, records: Some(batch), ..Default::default() };
-    let (name, partition_data) = (topic.into(), batches.into_iter().map(data).collect());
+    let name = topic.into();
+    let partition_data = batches.into_iter().map(data).collect();
     let topic = TopicProduceData { name, topic_id, partition_data, ..Default::default() };
     ProduceRequest { acks: -1, timeout_ms, topic_data: [topic].into(), ..Default::default() }
 }

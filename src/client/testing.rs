@@ -81,7 +81,8 @@ pub fn metadata(brokers: &[(NodeId, i32)], topic: &str, leaders: &[NodeId]) -> M
     let partitions = leaders.iter().zip(0..).map(|(&leader_id, partition_index)| {
         MetadataResponsePartition { partition_index, leader_id, ..Default::default() }
     });
-    let (name, partitions) = (Some(topic.to_owned()), partitions.collect());
+    let name = Some(topic.to_owned());
+    let partitions = partitions.collect();
     let topics = vec![MetadataResponseTopic { name, partitions, ..Default::default() }];
     MetadataResponse { brokers: brokers.collect(), topics, ..Default::default() }
 }
@@ -109,7 +110,8 @@ pub async fn serve(
     let answer = Arc::new(Mutex::new(answer));
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (versions, answer) = (versions.clone(), Arc::clone(&answer));
+            let versions = versions.clone();
+            let answer = Arc::clone(&answer);
             tokio::spawn(converse(stream, move |asked| match asked.key {
                 ApiKey::ApiVersions => asked.answer::<ApiVersionsRequest>(&versions),
                 _ => (answer.lock())(asked),
@@ -135,7 +137,8 @@ async fn converse(mut stream: TcpStream, mut answer: impl FnMut(&Asked) -> Optio
             return;
         }
         let number = |at: usize| i16::from_be_bytes([frame[at], frame[at + 1]]);
-        let (key, version) = (ApiKey::from_code(number(0)).expect("an API"), number(2));
+        let key = ApiKey::from_code(number(0)).expect("an API");
+        let version = number(2);
         let mut body = Reader::new(Bytes::from(frame));
         let header = RequestHeader::decode(&mut body, key.request_header_version(version));
         let correlation_id = header.expect("a header").correlation_id;

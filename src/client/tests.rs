@@ -261,7 +261,8 @@ fn offsets_are_asked_for_again_when_the_coordinator_moves() {
         let versions = [(ApiKey::FindCoordinator, 3), (ApiKey::OffsetFetch, 7)];
         let address = testing::serve(&versions, move |asked| match asked.key {
             ApiKey::FindCoordinator => {
-                let (host, port) = ("127.0.0.1".to_owned(), asked.port);
+                let host = "127.0.0.1".to_owned();
+                let port = asked.port;
                 let answer =
                     FindCoordinatorResponse { node_id: 1, host, port, ..Default::default() };
                 asked.answer::<FindCoordinatorRequest>(&answer)

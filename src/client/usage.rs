@@ -50,7 +50,8 @@ impl Rates {
         self.thread_percent += rate(|it| it.busy_ns) / 1e7;
         self.throttled_ms += rate(|it| it.throttled_ms);
         self.sent_on = self.sent_on.max(now.sent_on);
-        (self.wrote, self.read) = (self.wrote.max(now.wrote), self.read.max(now.read));
+        self.wrote = self.wrote.max(now.wrote);
+        self.read = self.read.max(now.read);
     }
 }
 
@@ -91,7 +92,9 @@ pub async fn watch(
     topic: Option<String>,
     time: Duration,
 ) -> Result<Usage, ClientError> {
-    let (mut usage, mut brokers, question) = (Usage::default(), Vec::new(), Question { topic });
+    let mut usage = Usage::default();
+    let mut brokers = Vec::new();
+    let question = Question { topic };
     for broker in cluster.registered().await?.brokers {
         match broker.is_fenced {
             true => drop(usage.unknown.insert(broker.broker_id, "it is down".to_owned())),

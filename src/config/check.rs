@@ -49,7 +49,8 @@ fn check_groups(config: &Config) -> Checked {
     }
     for (kind, relations) in [("consumer", CONSUMER), ("share", SHARE), ("streams", STREAMS)] {
         for &(left, relation, right) in [INTERVALS, relations, ASSIGNMENT].concat().iter() {
-            let (left, right) = (format!("group.{kind}.{left}"), format!("group.{kind}.{right}"));
+            let left = format!("group.{kind}.{left}");
+            let right = format!("group.{kind}.{right}");
             let read = |name: &str| config.value(name).and_then(|value| value.as_i64());
             // Not every kind of group has every key.
             let (Some(first), Some(second)) = (read(&left), read(&right)) else { continue };
@@ -183,7 +184,8 @@ fn check_inter_broker(config: &Config) -> Checked {
 }
 
 fn check_roles(config: &Config) -> Checked {
-    let (broker, controller) = (config.is_broker(), config.is_controller());
+    let broker = config.is_broker();
+    let controller = config.is_controller();
     require(
         controller || !config.controller_quorum_auto_join_enable(),
         "controller.quorum.auto.join.enable is for controllers, and this node is not one.",

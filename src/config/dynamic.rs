@@ -241,7 +241,8 @@ fn check_advertised(before: &Config, after: &Config) -> Result<(), String> {
         let names = names.iter().map(|name| format!("ListenerName({name})"));
         format!("'Set({})'", names.collect::<Vec<_>>().join(", "))
     };
-    let (advertised, listeners) = (set(&advertised), set(&listeners));
+    let advertised = set(&advertised);
+    let listeners = set(&listeners);
     Err(format!("The listeners {listeners} lack one of the advertised {advertised}"))
 }
 
@@ -282,7 +283,8 @@ fn check_reconfiguration(before: &Config, after: &Config) -> Result<(), String> 
         check_threads(name, number(before, name), number(after, name))?;
     }
     // The log cleaner's threads may also at most double or halve.
-    let (old, new) = (before.log_cleaner_threads(), after.log_cleaner_threads());
+    let old = before.log_cleaner_threads();
+    let new = after.log_cleaner_threads();
     if new < old / 2 {
         return Err(format!("One change can at most halve log.cleaner.threads, which is {old}"));
     }
@@ -397,7 +399,8 @@ fn check_group_heartbeats(config: &Config, settings: &Settings) -> Result<(), Ap
                 config.value(&format!("group.{kind}.{name}")).and_then(|value| value.as_i64())
             })
         };
-        let (session, heartbeat) = (number("session.timeout.ms"), number("heartbeat.interval.ms"));
+        let session = number("session.timeout.ms");
+        let heartbeat = number("heartbeat.interval.ms");
         if session <= heartbeat {
             return Err(invalid_config(format!(
                 "{kind}.session.timeout.ms must be greater than {kind}.heartbeat.interval.ms"

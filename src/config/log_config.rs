@@ -133,7 +133,8 @@ impl LogConfig {
     pub fn new(broker: &Config, overrides: &BTreeMap<String, String>) -> Result<Self, String> {
         validate_topic_values(overrides)?;
         let config = Self::from_values(&resolve(broker, overrides))?;
-        let (min, max) = (config.min_compaction_lag_ms, config.max_compaction_lag_ms);
+        let min = config.min_compaction_lag_ms;
+        let max = config.max_compaction_lag_ms;
         if min > max {
             return Err(format!(
                 "conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max})"

@@ -46,7 +46,8 @@ pub enum PatternPart {
 }
 
 fn pattern(text: &str) -> Vec<PatternPart> {
-    let (mut characters, mut parts) = (text.chars(), Vec::new());
+    let mut characters = text.chars();
+    let mut parts = Vec::new();
     while let Some(character) = characters.next() {
         parts.push(match character {
             '%' => PatternPart::AnyText,
@@ -71,14 +72,17 @@ fn is_like(mut text: &str, mut pattern: &[PatternPart]) -> bool {
             ([part, after @ ..], Some(next))
                 if [PatternPart::AnyCharacter, PatternPart::Character(next)].contains(part) =>
             {
-                (pattern, text) = (after, rest.as_str());
+                pattern = after;
+                text = rest.as_str();
             }
             (_, None) => return false,
             _ => {
                 let Some((after, from)) = retry else { return false };
                 let mut rest = from.chars();
                 rest.next();
-                (pattern, text, retry) = (after, rest.as_str(), Some((after, rest.as_str())));
+                pattern = after;
+                text = rest.as_str();
+                retry = Some((after, rest.as_str()));
             }
         }
     }
@@ -197,9 +201,11 @@ enum Token {
 /// Splits a filter into tokens with their positions. The last token marks the end.
 fn tokens(text: &str) -> Result<Vec<(usize, Token)>, FilterSyntaxError> {
     let characters: Vec<char> = text.chars().collect();
-    let (mut tokens, mut at) = (Vec::new(), 0);
+    let mut tokens = Vec::new();
+    let mut at = 0;
     while let Some(first) = characters.get(at).copied() {
-        let (begin, second) = (at, characters.get(at + 1).copied());
+        let begin = at;
+        let second = characters.get(at + 1).copied();
         let two = |comparison| (Token::Comparison(comparison), 2);
         let one = |token| (token, 1);
         let (token, length) = match (first, second) {
@@ -228,7 +234,9 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>, FilterSyntaxError> {
 
 /// Parses a quoted string, and returns it with its length in the source. A doubled quote is an escaped quote.
 fn quoted(characters: &[char], begin: usize) -> Result<(Token, usize), FilterSyntaxError> {
-    let (quote, mut text, mut at) = (characters[begin], String::new(), begin + 1);
+    let quote = characters[begin];
+    let mut text = String::new();
+    let mut at = begin + 1;
     while let Some(next) = characters.get(at).copied() {
         if next == quote && characters.get(at + 1) != Some(&quote) {
             let token =

@@ -219,7 +219,8 @@ pub fn beside_controller(
     (id, is_broker): (NodeId, bool),
     theirs: &Settings,
 ) -> Vec<Ineffective> {
-    let (ours, controller) = (in_file(config), format!("controller {id}"));
+    let ours = in_file(config);
+    let controller = format!("controller {id}");
     let deciding = format!("{controller} decides while it is active, and");
     let mut found = overruled(&ours, "the node's file", |key| {
         let is_theirs = is_of_controllers(key) && of_cluster(config, key).is_none();

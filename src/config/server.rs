@@ -200,7 +200,9 @@ impl Config {
         if let Ok(whole) = self.try_with_overlay(wanted.clone()) {
             return (whole, Vec::new());
         }
-        let (mut config, mut warnings, mut refusals) = (self.clone(), Vec::new(), Vec::new());
+        let mut config = self.clone();
+        let mut warnings = Vec::new();
+        let mut refusals = Vec::new();
         for is_default in [true, false] {
             let wanted = wanted.level(is_default);
             let held = config.overlay.level(is_default).clone();
@@ -228,7 +230,8 @@ impl Config {
             }
         }
         warnings.extend_from_slice(&refusals);
-        (config.given, config.warnings) = (wanted, warnings);
+        config.given = wanted;
+        config.warnings = warnings;
         (config, refusals)
     }
 

@@ -69,7 +69,9 @@ impl Limits {
     }
 
     fn check_lag(self, prefix: &str) -> Result<(), String> {
-        let (unit, lag, local) = (self.unit, self.lag, self.local());
+        let unit = self.unit;
+        let lag = self.lag;
+        let local = self.local();
         if local < 0 || lag <= local {
             return Ok(());
         }
@@ -93,12 +95,14 @@ impl Limits {
 
 impl LogConfig {
     const fn in_ms(&self) -> Limits {
-        let (local, lag) = (self.remote.local_retention_ms, self.remote.copy_lag_ms);
+        let local = self.remote.local_retention_ms;
+        let lag = self.remote.copy_lag_ms;
         Limits { unit: "ms", total: self.retention_ms, local, lag }
     }
 
     const fn in_bytes(&self) -> Limits {
-        let (local, lag) = (self.remote.local_retention_bytes, self.remote.copy_lag_bytes);
+        let local = self.remote.local_retention_bytes;
+        let lag = self.remote.copy_lag_bytes;
         Limits { unit: "bytes", total: self.retention_bytes, local, lag }
     }
 
@@ -268,7 +272,8 @@ mod tests {
 
     #[test]
     fn switching_off_needs_the_permission_to_delete() {
-        let (node, before) = (Config::combined(ON), settings("remote.storage.enable=true"));
+        let node = Config::combined(ON);
+        let before = settings("remote.storage.enable=true");
         let is_valid = |after| validate_topic_change(&node, &before, &settings(after)).is_ok();
         assert!(!is_valid("") && !is_valid("remote.storage.enable=false"));
         assert!(is_valid("remote.log.delete.on.disable=true"));

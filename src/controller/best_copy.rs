@@ -113,7 +113,8 @@ impl Machine {
 
     /// Keeps the report in a registered broker's heartbeat, as far as it concerns its partitions without a leader.
     pub(crate) fn keep_answers(&mut self, request: &BrokerHeartbeatRequest, now: Millis) {
-        let (node, broker_epoch) = (request.broker_id, request.broker_epoch);
+        let node = request.broker_id;
+        let broker_epoch = request.broker_epoch;
         let report = log_ends::reported(&request.unknown_tags).filter(|(id, _)| {
             self.partition(*id).is_some_and(|(_, it)| it.leader == NO_LEADER && it.is_replica(node))
         });

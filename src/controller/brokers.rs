@@ -69,7 +69,8 @@ impl Machine {
         request: &BrokerHeartbeatRequest,
         now: Millis,
     ) -> Decision<BrokerHeartbeatResponse> {
-        let (id, epoch) = (request.broker_id, request.broker_epoch);
+        let id = request.broker_id;
+        let epoch = request.broker_epoch;
         let Some(registered_at) =
             self.check_broker_epoch(id, epoch).ok().and_then(|()| self.registered_at(id))
         else {
@@ -135,7 +136,8 @@ impl Machine {
         request: &BrokerHeartbeatRequest,
         records: &mut Vec<VersionedRecord>,
     ) {
-        let (id, broker_epoch) = (request.broker_id, request.broker_epoch);
+        let id = request.broker_id;
+        let broker_epoch = request.broker_epoch;
         let Some(broker) = self.broker(id) else { return };
         let version = self.image().features.metadata_version();
         // Only directories that the broker has registered: an unknown directory holds no replica.

@@ -38,7 +38,8 @@ pub(super) fn with_copies(
     if !records.iter().any(matters) {
         return records;
     }
-    let (mut all, mut created) = (Vec::with_capacity(records.len()), HashMap::new());
+    let mut all = Vec::with_capacity(records.len());
+    let mut created = HashMap::new();
     for record in records {
         let changes = match &record.0 {
             MetadataRecord::Topic(topic) => {
@@ -74,7 +75,9 @@ fn changes_by(
     config: &ConfigRecord,
     deletes_by_name: bool,
 ) -> Vec<Change> {
-    let (resource, key, value) = (&*config.resource_name, &*config.name, &config.value);
+    let resource = &*config.resource_name;
+    let key = &*config.name;
+    let value = &config.value;
     match ResourceType(config.resource_type) {
         ResourceType::GROUP if is_own(ResourceType::GROUP, key) => {
             of_group(key, resource).map(|name| (name, value.clone())).into_iter().collect()
@@ -134,7 +137,8 @@ mod tests {
     const DELAY: &str = "share.delivery.delay.ms";
 
     fn topic(id: u8) -> VersionedRecord {
-        let (name, topic_id) = ("t".to_owned(), Uuid::from_bytes([id; 16]));
+        let name = "t".to_owned();
+        let topic_id = Uuid::from_bytes([id; 16]);
         (MetadataRecord::Topic(TopicRecord { name, topic_id, ..Default::default() }), 0)
     }
 

@@ -81,7 +81,8 @@ impl Machine {
         let mut last = Vec::new();
         // If a name appears twice, neither topic is created: it is unclear which one the client wants.
         let duplicates = duplicates(request);
-        let (mut shown, mut room) = (DefaultConfigsCache::default(), Room::of(self.image()));
+        let mut shown = DefaultConfigsCache::default();
+        let mut room = Room::of(self.image());
         for topic in &request.topics {
             if duplicates.contains(topic.name.as_str()) {
                 continue;

@@ -182,7 +182,8 @@ impl<'a> Change<'a> {
         let stay = |list: &[NodeId]| -> Vec<NodeId> {
             list.iter().copied().filter(|replica| !self.removing.contains(replica)).collect()
         };
-        let (isr, replicas) = (stay(&self.isr), stay(&self.replicas));
+        let isr = stay(&self.isr);
+        let replicas = stay(&self.replicas);
         // Unless the replica count shrinks, only added replicas must be in sync: a dead one must not block the move.
         let needed = if self.adding.len() < self.removing.len() { &replicas } else { &self.adding };
         if isr.is_empty() || replicas.is_empty() || !contains_all(&isr, needed) {

@@ -104,7 +104,8 @@ impl Machine {
         version: i16,
         proposed: &BTreeMap<&str, i16>,
     ) -> Result<Option<VersionedRecord>, ApiError> {
-        let (name, level) = (update.feature.as_str(), update.max_version_level);
+        let name = update.feature.as_str();
+        let level = update.max_version_level;
         let invalid = |why: &str| {
             let text = format!("Invalid update version {level} for feature {name}. {why}");
             Err(ApiError::new(ErrorCode::InvalidUpdateVersion, text))
@@ -199,7 +200,8 @@ impl Machine {
         let current = self.image().features.metadata_version();
         let refuse = |text: String| Err(ApiError::new(ErrorCode::InvalidUpdateVersion, text));
         let Some(wanted) = MetadataVersion::from_level(level) else {
-            let (min, max) = (MetadataVersion::MINIMUM.level(), MetadataVersion::LATEST.level());
+            let min = MetadataVersion::MINIMUM.level();
+            let max = MetadataVersion::LATEST.level();
             return refuse(format!(
                 "Invalid metadata.version {level}. Valid versions are from {min} to {max}."
             ));

@@ -245,7 +245,8 @@ impl Machine {
         now: Millis,
     ) -> Decision<ControllerReply> {
         use {ControllerReply as Reply, ControllerRequest as Request};
-        let (version, asker) = (context.version, configs::Asker::of(context));
+        let version = context.version;
+        let asker = configs::Asker::of(context);
         let permits = Permits::new(context.mutations.as_deref(), now);
         match request {
             Request::CreateTopics(request) => {

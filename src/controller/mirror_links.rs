@@ -108,8 +108,8 @@ pub(super) fn note_copies(image: &Image, resource: &AlterConfigsResource) -> Dec
 
 /// Stores the fingerprint of a secret for pseudonyms, unless it has one.
 pub(super) fn note_secret(image: &Image, resource: &AlterConfigsResource) -> Decided {
-    let (key, fingerprint) =
-        (mirrors::secret_key(&resource.resource_name), number::<u64>(resource, "fingerprint")?);
+    let key = mirrors::secret_key(&resource.resource_name);
+    let fingerprint = number::<u64>(resource, "fingerprint")?;
     match image.configs.copies().contains_key(&key) {
         true => Ok(Vec::new()),
         false if key.len() > COPY_BYTES_MAX => {

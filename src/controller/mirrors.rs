@@ -158,7 +158,8 @@ fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) ->
     let topic = image.topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let before = mirrors::mirror_of(image, topic.id);
     let before = before.ok_or_else(|| invalid(format!("Topic '{name}' is not mirrored.")))?;
-    let (mut after, mut records) = (before.clone(), Vec::new());
+    let mut after = before.clone();
+    let mut records = Vec::new();
     let switch = switches::arriving(image, &before.link);
     match (action, before.phase) {
         ("pause" | "stop", Mirroring) if switch.is_some() => {
@@ -274,8 +275,11 @@ impl Machine {
         let are = |kind: i8, max: usize| {
             all.len() <= max && all.iter().all(|one| one.resource_type == kind)
         };
-        let (are_reports, are_topics) = (are(REPORT, REPORTS_MAX), are(TOPIC, TOPICS_MAX));
-        let (mut records, mut responses, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let are_reports = are(REPORT, REPORTS_MAX);
+        let are_topics = are(TOPIC, TOPICS_MAX);
+        let mut records = Vec::new();
+        let mut responses = Vec::new();
+        let mut seen = BTreeSet::new();
         let mut room = Room::of(self.image());
         for resource in all {
             let fits = all.len() == 1 || are_reports || are_topics && records.len() < RECORDS_MAX;
@@ -372,7 +376,8 @@ impl Machine {
                 };
             }
             Some(known) if known.phase != Phase::Stopped => {
-                let (link, phase) = (&known.link, known.phase.name());
+                let link = &known.link;
+                let phase = known.phase.name();
                 return Err(refused(format!(
                     "Topic '{name}' already belongs to the cluster mirror '{link}': it is {phase}."
                 )));
@@ -481,7 +486,8 @@ impl Machine {
         let name = resource.resource_name.as_str();
         let (id, partition) = name.split_once(':').unwrap_or((name, ""));
         let topic = id.parse().ok().and_then(|id| self.topic_by_id(id)).map(Arc::clone);
-        let (topic, image) = (topic.ok_or(ErrorCode::UnknownTopicId)?, self.image());
+        let topic = topic.ok_or(ErrorCode::UnknownTopicId)?;
+        let image = self.image();
         let mirror = mirrors::mirror_of(image, topic.id).ok_or(ErrorCode::UnknownTopicId)?;
         if let Ok(partition) = partition.parse() {
             return decide_partition(image, (topic.id, partition), mirror, resource);
@@ -498,7 +504,8 @@ impl Machine {
         let stops: Option<Vec<_>> = stored.into_iter().map(|(_, stored)| stored.stop).collect();
         match (action, mirror.phase, stops) {
             ("grow", Phase::Mirroring | Phase::Draining, _) => {
-                let (name, count) = (topic.name.to_string(), number(resource, "partitions")?);
+                let name = topic.name.to_string();
+                let count = number(resource, "partitions")?;
                 let more =
                     CreatePartitionsTopic { name, count, assignments: None, ..Default::default() };
                 match count <= 100_000 {

@@ -23,7 +23,8 @@ impl Machine {
     /// The record that gives a linked cluster a range of its own; none if it has one.
     pub(crate) fn own_producer_ids(&mut self) -> Option<VersionedRecord> {
         (self.image().next_producer_id < LINKED_PRODUCER_IDS).then(|| {
-            let (first, end) = (LINKED_PRODUCER_IDS / LINKED.0 + 1, LINKED.1 / LINKED.0);
+            let first = LINKED_PRODUCER_IDS / LINKED.0 + 1;
+            let end = LINKED.1 / LINKED.0;
             let next_producer_id =
                 (first + self.random.below((end - first) as usize) as i64) * LINKED.0;
             let record = ProducerIdsRecord {
@@ -41,7 +42,8 @@ impl Machine {
         &self,
         request: &AllocateProducerIdsRequest,
     ) -> Decision<AllocateProducerIdsResponse> {
-        let (broker_id, broker_epoch) = (request.broker_id, request.broker_epoch);
+        let broker_id = request.broker_id;
+        let broker_epoch = request.broker_epoch;
         let refuse = |code: ErrorCode| {
             Decision::reply(AllocateProducerIdsResponse {
                 error_code: code.code(),

@@ -185,7 +185,8 @@ impl Machine {
         for feature in features {
             let level = self.image().features.level(&feature.name);
             if !(feature.min_supported_version..=feature.max_supported_version).contains(&level) {
-                let (min, max) = (feature.min_supported_version, feature.max_supported_version);
+                let min = feature.min_supported_version;
+                let max = feature.max_supported_version;
                 return Err(unsupported(&feature.name, level, min, max));
             }
         }
@@ -318,7 +319,8 @@ fn broker_endpoint(listener: &broker_registration::Listener) -> BrokerEndpoint {
 fn broker_features(request: &BrokerRegistrationRequest) -> Vec<BrokerFeature> {
     let mut features: Vec<_> = request.features.iter().map(broker_feature).collect();
     if identity::is_marked(&request.unknown_tags) && features.iter().all(|one| one.name != NODE) {
-        let (name, max_supported_version) = (NODE.to_owned(), support::LEVELS.max);
+        let name = NODE.to_owned();
+        let max_supported_version = support::LEVELS.max;
         features.push(BrokerFeature { name, max_supported_version, ..Default::default() });
     }
     features

@@ -136,7 +136,8 @@ impl Machine {
 
     /// Moves the switch with the cluster that `resource` names to its next stage.
     pub(super) fn decide_switch(&self, resource: &AlterConfigsResource) -> Decided {
-        let (image, peer) = (self.image(), resource.resource_name.as_str());
+        let image = self.image();
+        let peer = resource.resource_name.as_str();
         let next: Switch = entry(resource, "state")?;
         let known = switches::with(image, peer);
         if peer.len() > TEXT_BYTES_MAX || is_unreadable(image, &switch_key(peer)) {
@@ -202,7 +203,8 @@ impl Machine {
 
     /// Fences a topic, or opens its mirror.
     pub(super) fn decide_writes(&self, resource: &AlterConfigsResource, action: &str) -> Decided {
-        let (image, name) = (self.image(), resource.resource_name.as_str());
+        let image = self.image();
+        let name = resource.resource_name.as_str();
         let topic = self.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let id: SwitchId = entry(resource, SWITCH)?;
         if action == "open" {

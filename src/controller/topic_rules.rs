@@ -51,7 +51,8 @@ fn stored(image: &Image, kind: ResourceType, name: &str) -> Settings {
 /// The topic as rules see it: once for each number of replicas that its partitions have.
 fn views<'a>(topic: &'a TopicImage, settings: &'a Settings) -> impl Iterator<Item = Topic<'a>> {
     let counts: BTreeSet<_> = topic.partitions.iter().map(|(_, one)| replicas_of(one)).collect();
-    let (name, partitions) = (&*topic.name, topic.partitions.len());
+    let name = &*topic.name;
+    let partitions = topic.partitions.len();
     counts.into_iter().map(move |replicas| Topic { name, partitions, replicas, settings })
 }
 
@@ -194,7 +195,8 @@ fn check_brokers(
     if rules.inherits_like(&former) {
         return Ok(());
     }
-    let (broker, none) = (name.parse::<NodeId>().ok(), Settings::new());
+    let broker = name.parse::<NodeId>().ok();
+    let none = Settings::new();
     for topic in image.topics.iter().filter(|topic| !is_internal(config, &topic.name)) {
         if broker.is_some_and(|id| !topic.partitions.iter().any(|(_, one)| one.is_replica(id))) {
             continue;

@@ -109,7 +109,8 @@ impl Machine {
         let duplicate = ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
         let mut results: Vec<CreatePartitionsTopicResult> =
             duplicates.iter().map(|name| grown(name, &Err(duplicate.clone()))).collect();
-        let (mut records, mut room) = (Vec::new(), Room::of(self.image()));
+        let mut records = Vec::new();
+        let mut room = Room::of(self.image());
         for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str()))
         {
             let allowed = crate::mirrors::check_growth(self.image(), &topic.name).and_then(|()| {

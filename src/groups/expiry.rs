@@ -123,7 +123,8 @@ impl GroupMachine {
     pub(super) fn find_deleted_topics(&mut self, before: &Image) {
         let topics = &self.image.topics;
         let gone = self.offsets.topics().filter_map(|topic| {
-            let (id_before, id_now) = (before.topics.id(topic), topics.id(topic));
+            let id_before = before.topics.id(topic);
+            let id_now = topics.id(topic);
             let is_gone = id_before.is_some() && id_now != id_before;
             is_gone.then(|| (topic.clone(), DeletedTopic { id_now, id_before, is_noted: false }))
         });

@@ -159,7 +159,11 @@ impl GroupMachine {
         bytes[8] = bytes[8] & 0x3f | 0x80;
         let hex = hex(&bytes);
         let prefix = request.group_instance_id.as_deref().unwrap_or(&context.client_id);
-        let (a, b, c, d, e) = (&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]);
+        let a = &hex[..8];
+        let b = &hex[8..12];
+        let c = &hex[12..16];
+        let d = &hex[16..20];
+        let e = &hex[20..];
         format!("{prefix}-{a}-{b}-{c}-{d}-{e}").into()
     }
 }

@@ -109,7 +109,8 @@ impl GroupMachine {
         }
         let mut all = Vec::new();
         for (group, (_, positions)) in groups.into_iter().filter(|(_, (counts, _))| *counts) {
-            let (who, partitions) = (sender.who.clone(), positions.len());
+            let who = sender.who.clone();
+            let partitions = positions.len();
             let records: Offset = positions
                 .iter()
                 .filter_map(|it| Some(it.after?.saturating_sub(it.offset)))

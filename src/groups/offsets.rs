@@ -169,7 +169,8 @@ impl Offsets {
         partition: PartitionId,
         committed: Committed,
     ) {
-        let (group, topic): (Arc<str>, Arc<str>) = (group.into(), topic.into());
+        let group: Arc<str> = group.into();
+        let topic: Arc<str> = topic.into();
         let pending = self.pending.entry(producer).or_default().entry(group.clone()).or_default();
         pending.entry(topic.clone()).or_default().insert(partition, committed);
         let open = self.open.entry(group).or_default().entry(topic).or_default();

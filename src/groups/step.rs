@@ -68,8 +68,8 @@ impl Step {
 
     /// Whether the batch still fits with one more record.
     pub(super) fn has_room_for(&self, record: &StoredRecord) -> bool {
-        let (records, most) =
-            (self.out.records.iter().chain([record]), self.settings.batch_bytes_max);
+        let records = self.out.records.iter().chain([record]);
+        let most = self.settings.batch_bytes_max;
         let bytes: usize = records.clone().map(StoredRecord::bytes).sum();
         bytes + BATCH_HEADER_BYTES <= most
             || bytes <= UNPACKED_BYTES_MAX

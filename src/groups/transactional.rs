@@ -30,7 +30,8 @@ impl GroupMachine {
             Ok(()) => write_offsets(&request.group_id, request, None, step),
             Err(code) => request.refused(code),
         };
-        let (producer_id, producer_epoch) = (request.producer_id, request.producer_epoch);
+        let producer_id = request.producer_id;
+        let producer_epoch = request.producer_epoch;
         step.out.transaction =
             Some(Transaction { producer_id, producer_epoch, verification_guard });
         step.reply(ticket, GroupReply::CommitInTransaction(response));

@@ -52,20 +52,26 @@ fn active_epoch(context: &Context) -> Option<LeaderEpoch> {
 
 /// The work of the healer's actor. It ends only if the state machine panics.
 pub async fn run(context: Arc<Context>) {
-    let (mut healer, mut epoch, mut is_busy) = (Healer::default(), None, false);
+    let mut healer = Healer::default();
+    let mut epoch = None;
+    let mut is_busy = false;
     let shared = context.healer.clone();
     loop {
         let interval_ms = settings_of(&context).interval_ms;
         let is_soon = is_busy || epoch.is_some() && shared.status.lock().is_none();
         let pause_ms = if is_soon { interval_ms.min(BUSY_MS) } else { interval_ms };
         tokio::time::sleep(Duration::from_millis(pause_ms.unsigned_abs())).await;
-        let (settings, now) = (settings_of(&context), context.clock.monotonic());
-        let (active, image) = (active_epoch(&context), context.image.load_full());
+        let settings = settings_of(&context);
+        let now = context.clock.monotonic();
+        let active = active_epoch(&context);
+        let image = context.image.load_full();
         let oldest = now - 3 * settings.interval_ms - REPORT_SLACK_MS;
         let reports =
             shared.reports_since(oldest, |id| image.cluster.broker(id).map(|known| known.epoch));
         if active != epoch {
-            (healer, epoch, is_busy) = (Healer::default(), active, false);
+            healer = Healer::default();
+            epoch = active;
+            is_busy = false;
             *shared.status.lock() = None;
             // Wait one interval, so that the metadata image has all that the previous controller wrote.
             continue;
@@ -128,10 +134,12 @@ async fn carry_out(
     let is_unchanged =
         |place: &TopicPartition| epoch_of(&context.image.load(), place) == epoch_of(before, place);
     // Somebody may have begun a move while the healer was deciding.
-    let (mut changed, mut topics) = (Vec::new(), BTreeMap::<&str, Vec<_>>::new());
+    let mut changed = Vec::new();
+    let mut topics = BTreeMap::<&str, Vec<_>>::new();
     for (place, replicas) in &step.reassign {
         if is_unchanged(place) {
-            let (partition_index, replicas) = (place.partition, replicas.clone());
+            let partition_index = place.partition;
+            let replicas = replicas.clone();
             let wanted = ReassignablePartition { partition_index, replicas, ..Default::default() };
             topics.entry(&place.topic).or_default().push(wanted);
             changed.push(place);

@@ -12,7 +12,8 @@ use vltava_protocol::types::{NodeId, TopicPartition};
 pub fn large_cluster(brokers: NodeId, partitions: i32, is_first_down: bool) -> View {
     let mut view = View::default();
     for id in 1..=brokers {
-        let (rack, serves) = (Some(format!("rack{}", id % 3)), id != 1 || !is_first_down);
+        let rack = Some(format!("rack{}", id % 3));
+        let serves = id != 1 || !is_first_down;
         view.layout.brokers.insert(id, Broker { host: String::new(), rack, serves });
         view.loads.insert(id, Load { total: 4 << 40, used: 1 << 40, ..Load::default() });
     }

@@ -57,7 +57,8 @@ impl Load {
     pub(super) fn decode(text: &str) -> Option<Self> {
         let mut lines = text.lines();
         let mut disk = lines.next()?.split(' ');
-        let (total, used) = (number(disk.next(), 56)?, number(disk.next(), 56)?);
+        let total = number(disk.next(), 56)?;
+        let used = number(disk.next(), 56)?;
         let replicas = lines.take(REPLICAS_MAX).map(replica).collect::<Option<_>>()?;
         Some(Self { total, used, replicas })
     }

@@ -35,7 +35,8 @@ pub async fn run(context: Arc<Context>) {
     loop {
         let pause_ms = settings_of(&context).interval_ms.unsigned_abs();
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-        let (settings, image) = (settings_of(&context), context.image.load_full());
+        let settings = settings_of(&context);
+        let image = context.image.load_full();
         let is_wanted = settings.level != Level::Off || !journal_of(&image).is_empty();
         if !is_wanted || image.cluster.brokers.len() < 2 {
             known.clear();
@@ -53,9 +54,11 @@ pub async fn run(context: Arc<Context>) {
 
 /// Stores a load report for the next heartbeat, and returns the measurements behind it.
 fn report(context: &Context, logs: &LogManager, before: &Known, window_ms: Millis) -> Known {
-    let (now, fullest) = (context.clock.monotonic(), fullest(context, logs));
+    let now = context.clock.monotonic();
+    let fullest = fullest(context, logs);
     let (_, total, used) = fullest.unwrap_or_default();
-    let (mut load, mut known) = (Load { total, used, ..Load::default() }, Known::new());
+    let mut load = Load { total, used, ..Load::default() };
+    let mut known = Known::new();
     for replica in context.partitions.all().iter().filter(|replica| !replica.is_offline()) {
         let mut readings = before.get(&replica.id).copied().unwrap_or_default();
         let size = match replica.open_view() {
@@ -95,7 +98,8 @@ fn fullest(context: &Context, logs: &LogManager) -> Option<(usize, u64, u64)> {
     if matches!(context.clock, Clock::Simulated(_)) {
         return None;
     }
-    let (own, mut volumes) = (context.config.load().log_dirs(), Vec::new());
+    let own = context.config.load().log_dirs();
+    let mut volumes = Vec::new();
     for (index, dir) in logs.dirs().iter().enumerate() {
         if dir.is_offline() || dir.device().is_stuck() || own.iter().all(|one| one != dir.path()) {
             continue;

@@ -126,7 +126,8 @@ impl Model {
             self.handovers += 1;
             return;
         }
-        let (from, to) = (removing[0], adding[0]);
+        let from = removing[0];
+        let to = adding[0];
         assert!(self.view.layout.serves(to) && !self.view.layout.cordoned.contains(&to));
         assert!(
             self.view.journal.moves.iter().any(|one| one.place == *place),
@@ -177,7 +178,8 @@ impl Model {
 #[test]
 fn an_hour_of_noisy_load_with_restarts_causes_no_move() {
     for seed in 0..5 {
-        let (mut model, mut random) = (Model::new(&[""; 4], 3), Random::new(seed));
+        let mut model = Model::new(&[""; 4], 3);
+        let mut random = Random::new(seed);
         for step in 0..120 {
             for (place, partition) in &mut model.view.layout.partitions {
                 // Now and then a partition has a burst of twenty times its traffic.
@@ -364,7 +366,8 @@ fn only_the_replicas_of_a_failed_log_directory_are_replaced() {
 #[test]
 fn no_move_begins_that_cannot_complete_under_its_throttle() {
     let mut model = Model::new(&[""; 4], 3);
-    (model.is_slow, model.settings.imbalance_percent) = (true, 0);
+    model.is_slow = true;
+    model.settings.imbalance_percent = 0;
     // The throttle is 20 MiB/s: a broker can take one partition at a time, and none can take partition 1.
     for number in 0..24 {
         let rate = if number == 1 { 30 * MB } else { 8 * MB };
@@ -406,7 +409,8 @@ fn a_broker_that_is_not_registered_is_replaced_before_one_that_is() {
 
 #[test]
 fn plans_for_a_cluster_of_forty_brokers_are_complete() {
-    let (well, hurt) = (large_cluster(40, 2_000, false), large_cluster(40, 2_000, true));
+    let well = large_cluster(40, 2_000, false);
+    let hurt = large_cluster(40, 2_000, true);
     let emptied = plan(&hurt.layout, &Goal { off: [1].into(), ..Goal::default() });
     assert_eq!(emptied.targets.len(), hurt.layout.hosted(1).count());
     let filled = plan(&well.layout, &Goal { onto: [40].into(), ..Goal::default() });
@@ -484,7 +488,8 @@ fn a_broker_with_a_few_replicas_is_filled_unless_somebody_has_emptied_it() {
     let goal = Goal { off: [4].into(), ..Goal::default() };
     for (place, replicas) in plan(&model.view.layout, &goal).targets.into_iter().skip(1) {
         let partition = model.view.layout.partitions.get_mut(&place).expect("it exists");
-        (partition.in_sync, partition.replicas) = (replicas.clone(), replicas);
+        partition.in_sync = replicas.clone();
+        partition.replicas = replicas;
     }
     model.run(10);
     assert_eq!(model.held(4), 1);

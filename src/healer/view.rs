@@ -36,7 +36,8 @@ impl View {
     pub(crate) fn of(image: &Image, reports: &[(NodeId, Arc<str>)]) -> Self {
         let mut view = Self { journal: Journal::parse(journal_of(image)), ..Self::default() };
         for broker in image.cluster.brokers.values() {
-            let (rack, serves) = (broker.rack.clone(), broker.is_active());
+            let rack = broker.rack.clone();
+            let serves = broker.is_active();
             view.layout.brokers.insert(broker.id, Broker { host: String::new(), rack, serves });
             let cordoned = broker.cordoned_log_dirs.as_deref().unwrap_or_default();
             if !cordoned.is_empty() && broker.log_dirs.iter().all(|dir| cordoned.contains(dir)) {

@@ -103,7 +103,8 @@ fn line(key: ApiKey, offered: Option<&RangeInclusive<i16>>) -> String {
 }
 
 fn shown(versions: &RangeInclusive<i16>) -> String {
-    let (min, max) = (versions.start(), versions.end());
+    let min = versions.start();
+    let max = versions.end();
     if min == max { min.to_string() } else { format!("{min} to {max}") }
 }
 

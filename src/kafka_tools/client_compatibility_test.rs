@@ -148,7 +148,8 @@ async fn administer(expected: &Expected) -> Result<(), Exception> {
     let node = loop {
         let nodes = cluster.node_ids().await?;
         if nodes.len() > expected.nodes {
-            let (wanted, seen) = (expected.nodes, nodes.len());
+            let wanted = expected.nodes;
+            let seen = nodes.len();
             let why = format!("Expected to see {wanted} nodes, but saw {seen}");
             return Err(Exception::plain(why));
         }

@@ -119,7 +119,8 @@ fn table(nodes: &[DescribeClusterBroker], controllers: bool) -> String {
     };
     let mut text = row(["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"]);
     for node in nodes {
-        let (id, port) = (node.broker_id.to_string(), node.port.to_string());
+        let id = node.broker_id.to_string();
+        let port = node.port.to_string();
         let state = if node.is_fenced { "fenced" } else { "unfenced" };
         let kind = if controllers { "controller" } else { "broker" };
         let rack = node.rack.as_deref().unwrap_or("null");

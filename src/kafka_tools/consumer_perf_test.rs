@@ -130,12 +130,16 @@ async fn consume(options: Options) -> Result<(), Exception> {
         say(if options.detailed { DETAILED_HEADER } else { HEADER });
     }
     let mut consumer = Consumer::new(options.consumer);
-    let (start, started) = (Instant::now(), Clock::System.now());
+    let start = Instant::now();
+    let started = Clock::System.now();
     let mut joining = Some(start);
     // The time spent in rebalances: in total, and since the last progress line.
-    let (mut rebalanced, mut lately) = (Duration::ZERO, Duration::ZERO);
-    let (mut all, mut told) = (Consumed::default(), Consumed::default());
-    let (mut last_record, mut last_line) = (start, start);
+    let mut rebalanced = Duration::ZERO;
+    let mut lately = Duration::ZERO;
+    let mut all = Consumed::default();
+    let mut told = Consumed::default();
+    let mut last_record = start;
+    let mut last_line = start;
     let mut progress = Progress::new("records", options.records);
     while all.records < options.records && last_record.elapsed() <= options.timeout {
         let end = last_record + options.timeout;
@@ -161,7 +165,8 @@ async fn consume(options: Options) -> Result<(), Exception> {
                 let figures = figures(all, told, last_line.elapsed(), lately);
                 say(&format!("{now}, 0, {figures}\n"));
             }
-            (told, lately) = (all, Duration::ZERO);
+            told = all;
+            lately = Duration::ZERO;
             last_line = Instant::now();
         }
     }
@@ -197,8 +202,8 @@ fn figures(all: Consumed, before: Consumed, elapsed: Duration, rebalanced: Durat
         true => 0.0,
         false => amount / time.as_secs_f64().max(0.001),
     };
-    let (records, bytes) =
-        ((all.records - before.records) as f64, megabytes(all.bytes - before.bytes));
+    let records = (all.records - before.records) as f64;
+    let bytes = megabytes(all.bytes - before.bytes);
     format!(
         "{:.4}, {:.4}, {}, {:.4}, {}, {}, {:.4}, {:.4}",
         megabytes(all.bytes),

@@ -172,7 +172,8 @@ async fn next_chunk(consumer: &mut Consumer) -> Result<Option<Chunk>, Exception>
 
 /// Checks that the chunk holds the record that was sent, and nothing else.
 fn check(chunk: &Chunk, sent: &Record<'_>) -> Result<(), Exception> {
-    let (mut count, mut same) = (0, true);
+    let mut count = 0;
+    let mut same = true;
     chunk.records(|_, record| {
         count += 1;
         same &= record.value == sent.value && record.key == sent.key;

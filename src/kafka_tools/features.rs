@@ -91,7 +91,8 @@ fn name_and_level(text: &str) -> Result<(String, i16), Exception> {
     let Some((name, level)) = text.split_once('=') else {
         return refuse("equals sign not found.".to_owned());
     };
-    let (name, level) = (name.trim(), level.trim());
+    let name = name.trim();
+    let level = level.trim();
     match java::parse_integer(level) {
         Some(level) => Ok((name.to_owned(), level)),
         None => refuse(format!("unable to parse {level} as a short.")),
@@ -144,7 +145,8 @@ fn table(answer: &ApiVersionsResponse) -> String {
     let mut supported: Vec<_> = answer.supported_features.iter().collect();
     supported.sort_by_key(|feature| feature.name.as_str());
     let line = |name: &str, min, max| {
-        let (min, max) = (shown(name, min), shown(name, max));
+        let min = shown(name, min);
+        let max = shown(name, max);
         let level = shown(name, finalized(name));
         format!(
             "Feature: {name:<41} SupportedMinVersion: {min:<16} SupportedMaxVersion: {max:<16} \
@@ -214,7 +216,8 @@ fn report(
     if failures.is_empty() {
         return Ok(());
     }
-    let (failed, all) = (failures.len(), levels.len());
+    let failed = failures.len();
+    let all = levels.len();
     Err(Exception::plain(format!("{failed} out of {all} operation(s) failed.")))
 }
 

@@ -59,7 +59,8 @@ impl Rule {
 fn options(args: &[String]) -> Result<Options, Stop> {
     let given = USAGE.parse_some(args)?;
     given.require(&["bootstrap-server"])?;
-    let (topic, partitions) = (given.value("topic")?, given.value("partitions")?);
+    let topic = given.value("topic")?;
+    let partitions = given.value("partitions")?;
     let rules = match given.value("topic-partitions")? {
         Some(_) if topic.is_some() || partitions.is_some() => {
             return Err(

@@ -109,7 +109,9 @@ async fn elect(
         Some(_) => Exception::plain(error.to_string()),
         None => error.into(),
     })?;
-    let (mut elected, mut valid, mut failures) = (Vec::new(), Vec::new(), Vec::new());
+    let mut elected = Vec::new();
+    let mut valid = Vec::new();
+    let mut failures = Vec::new();
     for (partition, outcome) in outcomes {
         match outcome {
             Ok(()) => elected.push(partition),

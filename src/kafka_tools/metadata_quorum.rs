@@ -329,7 +329,8 @@ fn controller_listeners(properties: &Properties) -> Result<Vec<Listener>, Except
         let Address { host, port, .. } =
             listed.find(|it| it.protocol.eq_ignore_ascii_case(name))?;
         let host = if host.is_empty() { host_name() } else { host };
-        let (name, host) = (name.to_owned(), host.to_owned());
+        let name = name.to_owned();
+        let host = host.to_owned();
         Some(Listener { name, host, port, ..Default::default() })
     };
     let endpoint = |name: &str| {

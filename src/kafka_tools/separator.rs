@@ -30,7 +30,8 @@ impl Separator {
             })?,
             None => self.find_text(bytes),
         };
-        let (mut parts, mut start) = (Vec::with_capacity(places.len() + 1), 0);
+        let mut parts = Vec::with_capacity(places.len() + 1);
+        let mut start = 0;
         for place in places {
             parts.push(&bytes[start..place.start]);
             start = place.end;
@@ -40,7 +41,9 @@ impl Separator {
     }
 
     fn find_text(&self, bytes: &[u8]) -> Vec<Range<usize>> {
-        let (text, mut places, mut at) = (self.text.as_bytes(), Vec::new(), 0);
+        let text = self.text.as_bytes();
+        let mut places = Vec::new();
+        let mut at = 0;
         while at < bytes.len() && !text.is_empty() {
             if bytes[at..].starts_with(text) {
                 places.push(at..at + text.len());

@@ -103,7 +103,8 @@ async fn consume(settings: Vec<Settings>, options: Rc<Options>) -> Result<(), Ex
     let all = Rc::new(Cell::new(0));
     let start = Clock::System.now();
     let members = (1..).zip(settings).map(|(number, settings)| {
-        let (all, options) = (Rc::clone(&all), Rc::clone(&options));
+        let all = Rc::clone(&all);
+        let options = Rc::clone(&options);
         tokio::task::spawn_local(consume_one(settings, number, all, options))
     });
     let mut parts = Vec::new();
@@ -117,8 +118,8 @@ async fn consume(settings: Vec<Settings>, options: Rc<Options>) -> Result<(), Ex
         sum.records += part.consumed.records;
         sum.bytes += part.consumed.bytes;
         if options.by_consumer {
-            let (id, figures) =
-                (&part.client_id, figures(part.consumed, Consumed::default(), start, end));
+            let id = &part.client_id;
+            let figures = figures(part.consumed, Consumed::default(), start, end);
             say(&format!(
                 "Share consumer {number} having client id {id} consumption metrics- {figures}\n"
             ));
@@ -146,8 +147,10 @@ async fn consume_one(
 ) -> Result<Part, Exception> {
     let client_id = settings.client_id.clone();
     let mut consumer = ShareConsumer::new(settings);
-    let (mut consumed, mut told) = (Consumed::default(), Consumed::default());
-    let (mut last_record, mut last_line) = (Instant::now(), Clock::System.now());
+    let mut consumed = Consumed::default();
+    let mut told = Consumed::default();
+    let mut last_record = Instant::now();
+    let mut last_line = Clock::System.now();
     while all.get() < options.records && last_record.elapsed() <= options.timeout {
         let batches = consumer.poll(Some(Instant::now() + POLL)).await?;
         while consumer.outcome().is_some() {}
@@ -169,7 +172,8 @@ async fn consume_one(
                 let figures = figures(consumed, told, last_line, now);
                 say(&format!("{figures} for share consumer {number}\n"));
             }
-            (told, last_line) = (consumed, now);
+            told = consumed;
+            last_line = now;
         }
     }
     Ok(Part { client_id, consumed, consumer })

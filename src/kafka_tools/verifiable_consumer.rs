@@ -101,7 +101,8 @@ async fn consume(options: Options) -> i32 {
     event("startup_complete", &json!({}));
     let auto_commit = options.consumer.auto_commit;
     let mut consumer = Consumer::new(options.consumer);
-    let (mut left, mut code) = (options.max, 0);
+    let mut left = options.max;
+    let mut code = 0;
     let mut interrupt = std::pin::pin!(tool::told_to_end());
     while left > 0 {
         let polled = tokio::select! {
@@ -142,8 +143,11 @@ fn take(
     verbose: bool,
     left: &mut u64,
 ) -> Result<(), Exception> {
-    let (topic, partition) = (chunk.place.topic.as_str(), chunk.place.partition);
-    let (mut count, mut first, mut last) = (0_u64, None::<Offset>, 0);
+    let topic = chunk.place.topic.as_str();
+    let partition = chunk.place.partition;
+    let mut count = 0_u64;
+    let mut first = None::<Offset>;
+    let mut last = 0;
     let next = chunk.records(|_, record| {
         if verbose {
             say(&record_data(&chunk.place, record));

@@ -55,7 +55,8 @@ fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     let max = int("max-messages")?.unwrap_or(-1);
     let create_time = long("message-create-time")?.filter(|time| *time >= 0);
     let throughput = int("throughput")?.unwrap_or(-1);
-    let (prefix, repeating_keys) = (int("value-prefix")?, int("repeating-keys")?);
+    let prefix = int("value-prefix")?;
+    let repeating_keys = int("repeating-keys")?;
     Ok(properties(parsed, acks).and_then(|properties| {
         Ok(Options {
             topic: parsed.value("topic").unwrap_or_default().to_owned(),
@@ -102,7 +103,9 @@ async fn produce(options: Options) -> Result<i32, Exception> {
     event("startup_complete", &json!({}));
     let pace = Pace::new((options.throughput >= 0).then_some(options.throughput as f64));
     let mut producer: Producer<Sent> = options.producer.producer(&options.topic);
-    let (mut sent, mut acked, mut code) = (0_u64, 0_u64, 0);
+    let mut sent = 0_u64;
+    let mut acked = 0_u64;
+    let mut code = 0;
     let mut interrupt = std::pin::pin!(tool::told_to_end());
     'sending: while sent < options.max {
         while let Some(due) = pace.next(sent) {

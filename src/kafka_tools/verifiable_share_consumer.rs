@@ -126,7 +126,8 @@ async fn consume(settings: Settings, options: Options) -> i32 {
     }
     let mut consumer = ShareConsumer::new(settings);
     let mut renewed = BTreeMap::new();
-    let (mut acknowledged, mut code) = (0, 0);
+    let mut acknowledged = 0;
+    let mut code = 0;
     let mut interrupt = std::pin::pin!(tool::told_to_end());
     while acknowledged < options.max {
         let polled = tokio::select! {
@@ -197,10 +198,13 @@ fn take(
     options: &Options,
     renewed: &mut BTreeMap<(PartitionId, Offset), usize>,
 ) -> Result<(), Exception> {
-    let (mut count, mut partitions) = (0, Vec::new());
-    let (mut told, mut answers) = (String::new(), Vec::new());
+    let mut count = 0;
+    let mut partitions = Vec::new();
+    let mut told = String::new();
+    let mut answers = Vec::new();
     for acquired in all {
-        let (topic, partition) = (acquired.place.topic.as_str(), acquired.place.partition);
+        let topic = acquired.place.topic.as_str();
+        let partition = acquired.place.partition;
         let mut offsets = Vec::new();
         acquired.records(|_, record, _| {
             offsets.push(record.offset);
@@ -268,7 +272,8 @@ fn tell_outcomes(consumer: &mut ShareConsumer, options: &Options) -> u64 {
 fn told(outcome: &Outcome, with_types: bool) -> (u64, Value) {
     let offsets = |range: &Range| range.first..=range.last;
     let offsets: Vec<Offset> = outcome.ranges.iter().flat_map(offsets).collect();
-    let (topic, partition) = (outcome.place.topic.as_str(), outcome.place.partition);
+    let topic = outcome.place.topic.as_str();
+    let partition = outcome.place.partition;
     let mut told = json!({
         "count": offsets.len(),
         "partitions": [of_partition(topic, partition, &offsets)],

@@ -219,7 +219,8 @@ impl Log {
         self.buffer.parsed.clear();
         let mut size =
             Size { bytes: records.len() as u64, max_timestamp: NO_TIMESTAMP, offsets: 0 };
-        let (mut batches, mut elsewhere) = (split(records), 0);
+        let mut batches = split(records);
+        let mut elsewhere = 0;
         for batch in &mut batches {
             let batch = batch.map_err(|error| ApiError::new(error.code(), error.to_string()))?;
             let header = *batch.header();
@@ -272,7 +273,8 @@ impl Log {
         }
         // Staged only after the batches have their offsets, because the producers' state includes offsets.
         let duplicate = self.stage_all(append, &parsed);
-        let (base_offset, log_start_offset) = (self.buffer.next_offset, self.log_start_offset());
+        let base_offset = self.buffer.next_offset;
+        let log_start_offset = self.log_start_offset();
         if matches!(duplicate, Ok(None)) {
             let mut at = 0;
             for header in &parsed {

@@ -155,7 +155,8 @@ impl Cache {
 
     /// Registers that a segment keeps its newest records in memory.
     pub(super) fn keeps_recent(&self, segment: &Arc<Segment>) {
-        let (cost, limit) = (RECENT_BYTES, RECENT_BYTES_MAX);
+        let cost = RECENT_BYTES;
+        let limit = RECENT_BYTES_MAX;
         self.recent.lock().admit(segment, cost, limit, |_| false, Segment::forget_recent);
     }
 
@@ -179,7 +180,8 @@ mod tests {
     fn the_segments_of_deleted_logs_do_not_pile_up() {
         let options = OpenOptions::default();
         for _ in 0..500 {
-            let (files, name) = (Arc::new(MemoryFiles::new()), TopicPartition::new("t", 0));
+            let files = Arc::new(MemoryFiles::new());
+            let name = TopicPartition::new("t", 0);
             drop(Log::open(files, Path::new("/t-0"), name, Arc::default(), &options).unwrap());
         }
         assert!((1..=16).contains(&options.cache.files.lock().segments.len()));

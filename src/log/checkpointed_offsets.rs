@@ -239,8 +239,8 @@ impl CheckpointedOffsets {
 
     /// Ends the write that [`CheckpointedOffsets::take_text`] has begun. `is_done` is false if it has failed.
     pub(super) fn written(&mut self, name: &str, is_done: bool) {
-        let (mut left_out, mut lowering) =
-            (std::mem::take(&mut self.leaving), std::mem::take(&mut self.lowering));
+        let mut left_out = std::mem::take(&mut self.leaving);
+        let mut lowering = std::mem::take(&mut self.lowering);
         if let Some(file) = FILES.iter().position(|one| *one == name).filter(|_| !is_done) {
             self.same[file] = false;
             self.gone[file].append(&mut left_out);

@@ -60,7 +60,8 @@ impl Log {
     /// each: on a full disk all logs release their preallocated space, and at a file size limit a new segment is
     /// rolled.
     fn write_records(&mut self, now: Millis) -> Result<u64, Error> {
-        let (mut may_release, mut may_roll) = (true, true);
+        let mut may_release = true;
+        let mut may_roll = true;
         loop {
             let position = self.active.segment.size();
             let Err(error) = self.write_at(position)? else { return Ok(position) };
@@ -124,7 +125,8 @@ impl Log {
         if !self.settings.preallocate || self.active.reserve.is_some() {
             return;
         }
-        let (size, up_to) = (self.active.segment.size(), u64::from(self.settings.segment_bytes));
+        let size = self.active.segment.size();
+        let up_to = u64::from(self.settings.segment_bytes);
         // If preallocation fails, the write goes ahead and reports any lack of space itself. Truncate then, because
         // ext4 keeps the part of the allocation that fitted.
         let is_reserved = size < up_to

@@ -18,7 +18,9 @@ use vltava_protocol::wire::records::{Batch, BatchHeader, PartialRecord, split};
 /// compared with it: an index has no checksum.
 pub fn entry_before(index: &[u8], offset: u32) -> Option<OffsetEntry> {
     let entry = |at: usize| OffsetEntry::decode(&index[at * OffsetEntry::SIZE..]);
-    let (mut low, mut high, mut found) = (0, index.len() / OffsetEntry::SIZE, None);
+    let mut low = 0;
+    let mut high = index.len() / OffsetEntry::SIZE;
+    let mut found = None;
     while low < high {
         let middle = low.midpoint(high);
         match entry(middle).filter(|entry| entry.offset < offset) {
@@ -75,7 +77,9 @@ pub struct Checked {
 /// A batch that does not continue the one before it counts only when the next header or the segment's end confirms its
 /// offsets. So `bytes` should have one header more than the wanted batches.
 pub fn check_batches(bytes: &[u8], offsets: Range<Offset>, is_end: bool) -> Checked {
-    let (mut len, mut position, mut next) = (0, 0, offsets.start);
+    let mut len = 0;
+    let mut position = 0;
+    let mut next = offsets.start;
     let damage = loop {
         let rest = &bytes[position..];
         let header = match BatchHeader::parse(rest) {
@@ -90,7 +94,8 @@ pub fn check_batches(bytes: &[u8], offsets: Range<Offset>, is_end: bool) -> Chec
                 break Some(error.to_string());
             }
         };
-        let (base, delta) = (header.base_offset, Offset::from(header.last_offset_delta));
+        let base = header.base_offset;
+        let delta = Offset::from(header.last_offset_delta);
         if base < next {
             break Some(format!("the batch at offset {base} is out of order"));
         }

@@ -115,7 +115,8 @@ impl Digest {
         let was_cold = is_cold(&*file, first.position, stop);
         let mut scanner =
             Scanner::batches(&*file, first.position, size, segment.base_offset()).stopping_at(stop);
-        let (mut answer, mut buffer) = (Answer::Pending, Vec::new());
+        let mut answer = Answer::Pending;
+        let mut buffer = Vec::new();
         while answer == Answer::Pending && self.next < end && scanner.position() < stop {
             let position = scanner.position();
             let corrupt = |bad: Bad| segment.corrupt(position, &bad);
@@ -133,7 +134,8 @@ impl Digest {
     }
 
     fn add(&mut self, batch: &Batch<'_>) -> Result<Answer, Error> {
-        let (header, reference) = (batch.header(), Reference::of(batch)?);
+        let header = batch.header();
+        let reference = Reference::of(batch)?;
         let is_aborted = self.is_aborted(header);
         let Some(keys) = self.scope.keys else {
             let crc = reference.map_or(header.crc, |real| real.crc);
@@ -183,7 +185,8 @@ impl Digest {
     }
 
     fn is_aborted(&self, header: &BatchHeader) -> bool {
-        let (id, offset) = (header.producer_id, header.base_offset);
+        let id = header.producer_id;
+        let offset = header.base_offset;
         let next = self.aborted.range((id, offset)..=(id, Offset::MAX)).next();
         // A marker is left out: a replica that lacks the records of its transaction has no entry for it.
         header.is_transactional()

@@ -134,7 +134,8 @@ impl Log {
 
     /// Finds out how the active segment is encrypted.
     pub(super) fn load_encryption(&mut self) -> Result<(), Error> {
-        let (segment, keys) = (&self.active.segment, &self.place.data_keys);
+        let segment = &self.active.segment;
+        let keys = &self.place.data_keys;
         let id = segment.data_key_id()?;
         if id.is_some() && !keys.in_use() && segment.has_valid_first_batch()? {
             // The file of data keys is lost.

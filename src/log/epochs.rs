@@ -248,7 +248,8 @@ mod tests {
 
     #[test]
     fn a_file_that_was_cut_anywhere_is_damaged() {
-        let (files, dir) = (MemoryFiles::new(), Path::new("/d"));
+        let files = MemoryFiles::new();
+        let dir = Path::new("/d");
         files.create_dir(dir).unwrap();
         let list = epochs(&[(1, 0), (3, 4711)]);
         write(&files, dir, &list).unwrap();

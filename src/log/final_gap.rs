@@ -11,7 +11,8 @@ use vltava_protocol::types::{Millis, Offset};
 impl Log {
     /// Tells the log's shared view whether the log ends in offsets without records.
     pub(super) fn find_final_gap(&self) {
-        let (segments, end) = (self.view.segments(), self.log_end_offset());
+        let segments = self.view.segments();
+        let end = self.log_end_offset();
         let first = match segments.iter().rfind(|segment| segment.size() > 0) {
             // If the last segment cannot be read, assume that its records reach the log end.
             Some(last) => last.read_next_offset().inspect(|_| last.close_file()).unwrap_or(end),

@@ -368,7 +368,8 @@ impl Log {
         if !self.epochs_stored {
             self.store_epochs()?;
         }
-        let (end, synced) = (self.log_end_offset(), self.recovery_point());
+        let end = self.log_end_offset();
+        let synced = self.recovery_point();
         // Even without new records there may be a new snapshot, and the next start takes the producers from that alone.
         if end > synced || self.unsynced.has_content() {
             self.rewrite_unsynced()?;

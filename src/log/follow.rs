@@ -60,7 +60,8 @@ impl Log {
         }
         let Some(base_offset) = first? else { return Ok(None) };
         self.followed_epoch = leader_epoch_max;
-        let (append_time, log_start_offset) = (NO_TIMESTAMP, self.log_start_offset());
+        let append_time = NO_TIMESTAMP;
+        let log_start_offset = self.log_start_offset();
         Ok(Some(Appended {
             base_offset,
             last_offset,
@@ -161,7 +162,8 @@ impl Log {
             if first.is_none() && (0..self.latest_epoch).contains(&header.partition_leader_epoch) {
                 // A mirror's leader has a higher epoch than its batches, and may have recorded that epoch without any
                 // records.
-                let (before, end) = (self.view.epochs(), self.log_end_offset());
+                let before = self.view.epochs();
+                let end = self.log_end_offset();
                 if self.change_epochs(|epochs| epochs.truncate_from_end(end)) {
                     self.store_epochs().inspect_err(|_| self.change_epochs(|it| *it = before))?;
                 }

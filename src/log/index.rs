@@ -286,7 +286,10 @@ impl<E: IndexEntry> Index<E> {
     /// Removes all entries.
     pub(crate) fn clear(&self) {
         let mut state = self.0.write();
-        (state.stored, state.loaded, state.last, state.cut) = (Some(0), true, None, true);
+        state.stored = Some(0);
+        state.loaded = true;
+        state.last = None;
+        state.cut = true;
         state.entries = Vec::new();
     }
 

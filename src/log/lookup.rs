@@ -127,7 +127,8 @@ fn find(
         let batch = segment.place().plain(batch, &mut buffer)?;
         let leader_epoch = found.header.partition_leader_epoch;
         if is_reference(batch.header()) {
-            let (timestamp, offset) = (found.header.max_timestamp, found.header.base_offset);
+            let timestamp = found.header.max_timestamp;
+            let offset = found.header.base_offset;
             return Ok(Some(TimedOffset { timestamp, offset, leader_epoch }));
         }
         if let Some(record) = first_record(&batch, &wanted)? {

@@ -128,7 +128,8 @@ pub struct Subscription {
 impl Subscription {
     /// Lists the changes of the partition with these `waiters` in `news`, as `slot`. Growth of `watch` is urgent.
     pub fn new(waiters: &Arc<Waiters>, watch: Watch, news: &Arc<News>, slot: Slot) -> Self {
-        let (seen, level) = (AtomicI64::new(Offset::MIN), AtomicU8::new(0));
+        let seen = AtomicI64::new(Offset::MIN);
+        let level = AtomicU8::new(0);
         let signal = Arc::new(Signal { news: news.clone(), slot, watch, seen, level });
         Self { waiters: waiters.clone(), ticket: waiters.subscribe(signal.clone()), signal }
     }
@@ -177,7 +178,8 @@ mod tests {
 
     #[test]
     fn a_partition_is_listed_once_until_it_is_read_again() {
-        let (waiters, news) = (Arc::<Waiters>::default(), Arc::<News>::default());
+        let waiters = Arc::<Waiters>::default();
+        let news = Arc::<News>::default();
         let subscription = Subscription::new(&waiters, Watch::HighWatermark, &news, 7);
         subscription.end_read(5);
         waiters.moved(Watch::LogEnd, 9);
@@ -199,7 +201,8 @@ mod tests {
 
     #[test]
     fn a_follower_is_woken_by_records_and_not_by_the_high_watermark() {
-        let (waiters, news) = (Arc::<Waiters>::default(), Arc::<News>::default());
+        let waiters = Arc::<Waiters>::default();
+        let news = Arc::<News>::default();
         let subscription = Subscription::new(&waiters, Watch::LogEnd, &news, 0);
         subscription.end_read(5);
         waiters.moved(Watch::HighWatermark, 5);

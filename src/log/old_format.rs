@@ -28,7 +28,8 @@ pub fn is_record(file: &dyn File, position: u64, end: u64) -> io::Result<bool> {
     read_exact_at(file, &mut head, position)?;
     let field =
         |at: usize| u32::from_be_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
-    let (size, sum) = (field(8), field(12));
+    let size = field(8);
+    let sum = field(12);
     if !(0..2).contains(&head[16]) || size < 5 || position + 12 + u64::from(size) > end {
         return Ok(false);
     }

@@ -113,7 +113,8 @@ impl Segment {
             Some(_) => None,
             None => Some(self.first_producers()?.unwrap_or_default()),
         };
-        let (file, size) = (self.file()?, self.size());
+        let file = self.file()?;
+        let size = self.size();
         let mut indexing = self.check_whole(&*file, (size, end), interval, replayed.as_mut())?;
         indexing.add_newest();
         indexing.runs.push((indexing.size, size));
@@ -122,7 +123,8 @@ impl Segment {
             self.suspect_no_file();
         }
         epochs.truncate_from_end(end);
-        let (place, runs) = (self.place().clone(), indexing.runs);
+        let place = self.place().clone();
+        let runs = indexing.runs;
         let references = indexing.has_references.then(|| References {
             file: file.clone(),
             place: place.clone(),
@@ -163,12 +165,13 @@ impl Segment {
         mut producers: Option<&mut Producers>,
     ) -> Result<Indexing, Error> {
         let mut scanner = Scanner::batches(file, 0, size, self.base_offset());
-        let (mut indexing, mut buffer) = (Indexing::default(), Vec::new());
+        let mut indexing = Indexing::default();
+        let mut buffer = Vec::new();
         while let Some(found) =
             scanner.next_header().map_err(|bad| self.corrupt(scanner.position(), &bad))?
         {
-            let (corrupt, last) =
-                (|bad: Bad| self.corrupt(found.position, &bad), found.header.last_offset());
+            let corrupt = |bad: Bad| self.corrupt(found.position, &bad);
+            let last = found.header.last_offset();
             // Check the offset's range separately: the batch's crc does not cover its base offset.
             let offset = u32::try_from(last - self.base_offset()).ok().filter(|_| last < end);
             let offset = offset.ok_or_else(|| corrupt(Bad::Order(last)))?;
@@ -206,7 +209,8 @@ impl References {
         let Some((from, to)) = self.runs.get(first).zip(self.runs.get(behind)) else {
             return Err(Error::Corrupt(format!("the segment ends before byte {}", range.end)));
         };
-        let (mut stored, mut plain) = (vec![0; (to.1 - from.1) as usize], Vec::new());
+        let mut stored = vec![0; (to.1 - from.1) as usize];
+        let mut plain = Vec::new();
         read_exact_at(&*self.file, &mut stored, from.1)?;
         self.place.decrypt(&stored, &mut plain)?;
         Ok((plain, (range.start - from.0) as usize))
@@ -225,7 +229,8 @@ struct Decrypting {
 impl File for Decrypting {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let first = self.runs.partition_point(|(plain, _)| *plain <= position).saturating_sub(1);
-        let (mut done, mut plain) = (0, Vec::new());
+        let mut done = 0;
+        let mut plain = Vec::new();
         for run in self.runs[first..].windows(2) {
             if done == buffer.len() {
                 break;

@@ -109,7 +109,8 @@ pub(super) fn load(
         // A clean stop writes a snapshot if there are producers.
         None if options.clean_shutdown && snapshots.is_empty() => Producers::default(),
         None => {
-            let (expiration_ms, now) = (settings.producer_id_expiration_ms, options.now);
+            let expiration_ms = settings.producer_id_expiration_ms;
+            let now = options.now;
             rebuild_producers(place, &segments, &mut snapshots, log_end_offset, expiration_ms, now)?
         }
     };
@@ -232,7 +233,8 @@ impl Loading<'_> {
         if first == offset || self.snapshots.contains(&offset) {
             return Ok(());
         }
-        let (place, snapshots) = (self.place, &mut self.snapshots);
+        let place = self.place;
+        let snapshots = &mut self.snapshots;
         let now = self.options.now;
         let producers =
             match rebuild_producers(place, &self.segments, snapshots, offset, Millis::MAX, now) {
@@ -276,7 +278,8 @@ impl Loading<'_> {
             self.complete_indexes(at - 1, recovery_point)?;
         }
         let (position, offset) = trusted_start(&first, recovery_point)?;
-        let (expiration_ms, now) = (self.settings.producer_id_expiration_ms, self.options.now);
+        let expiration_ms = self.settings.producer_id_expiration_ms;
+        let now = self.options.now;
         // Up to `offset` the producers come from the snapshots and the batches, and after that from the check.
         let mut producers = rebuild_producers(
             self.place,
@@ -309,7 +312,8 @@ impl Loading<'_> {
         offset: Offset,
     ) -> Result<(), Error> {
         let size = segment.size();
-        let (mut producers, mut epochs) = (Producers::default(), Epochs::default());
+        let mut producers = Producers::default();
+        let mut epochs = Epochs::default();
         let checked = self.check(segment, position, offset, &mut producers, &mut epochs, false)?;
         if let Some(why) = checked.bad {
             tracing::error!(path = %segment.path(names::LOG).display(), %why, "a closed segment is damaged");
@@ -365,7 +369,8 @@ impl Loading<'_> {
             if at + 1 < self.segments.len() {
                 or_later(segment.store_indexes())?;
             }
-            (position, offset) = (0, checked.next_offset);
+            position = 0;
+            offset = checked.next_offset;
             self.was_compacted |= checked.has_skips && self.gap.is_none();
             // No checksum covers a batch's offset: only what follows it shows that no bit has flipped.
             let next = self.segments.get(at + 1).filter(|_| checked.bad.is_none());
@@ -411,7 +416,8 @@ impl Loading<'_> {
             // The quorum repairs its own log, and the copy of a move has its original.
             _ => return Ok(()),
         };
-        let (damaged, later) = (&self.segments[at], &self.segments[at + 1..]);
+        let damaged = &self.segments[at];
+        let later = &self.segments[at + 1..];
         let rescued = rescue(self.place, damaged, offset, later, kind, self.options.now);
         if let Some(folder) = rescued.map_err(Error::io(damaged.path(names::LOG).display()))? {
             tracing::error!(folder = %folder.display(), offset,
@@ -445,8 +451,10 @@ impl Loading<'_> {
         let mut since_index = 0;
         let mut scanner = Scanner::batches(&*file, position, segment.size(), next_offset);
         let mut end = position;
-        let (mut last_epoch, mut aborted) = (NONE, Vec::new());
-        let (mut has_skips, mut last_skip) = (false, None);
+        let mut last_epoch = NONE;
+        let mut aborted = Vec::new();
+        let mut has_skips = false;
+        let mut last_skip = None;
         let bad = loop {
             let (found, marker) = match self.next_valid_batch(&mut scanner, segment.base_offset()) {
                 Ok(Some(found)) => found,
@@ -491,7 +499,8 @@ impl Loading<'_> {
                 since_index = 0;
             }
             since_index += header.size_in_bytes() as u64;
-            (next_offset, end) = (header.next_offset(), found.end());
+            next_offset = header.next_offset();
+            end = found.end();
         };
         segment.set_newest(newest);
         segment.set_size(end);
@@ -526,7 +535,8 @@ impl Loading<'_> {
     /// Applies the log start offset. If all records are below it, the log becomes empty, without producers. Takes and
     /// returns the result of [`Loading::recover`].
     fn settle_start(&mut self, mut found: Recovered) -> Result<Recovered, Error> {
-        let (log_end_offset, start) = (found.0, self.options.log_start_offset);
+        let log_end_offset = found.0;
+        let start = self.options.log_start_offset;
         if log_end_offset < start {
             tracing::warn!(
                 log_end_offset,

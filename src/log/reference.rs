@@ -68,7 +68,8 @@ impl ObjectId {
 
     /// Reads an id from `bytes`, which the caller has checked to have 28 bytes.
     fn take(bytes: &mut &[u8]) -> Self {
-        let (node, run) = (bytes.get_i32(), Uuid::from_bytes(bytes.get_u128().to_be_bytes()));
+        let node = bytes.get_i32();
+        let run = Uuid::from_bytes(bytes.get_u128().to_be_bytes());
         Self { node, run, number: bytes.get_u64() }
     }
 }

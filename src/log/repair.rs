@@ -158,7 +158,8 @@ impl Copying {
                 continue;
             }
             if is_encrypted(header) || !self.wanted.take(header, start, epochs) {
-                let (offset, epoch) = (header.base_offset, header.partition_leader_epoch);
+                let offset = header.base_offset;
+                let epoch = header.partition_leader_epoch;
                 return Ok(Some(format!(
                     "its batch at offset {offset}, of epoch {epoch}, does not match the local log"
                 )));
@@ -173,7 +174,8 @@ impl Copying {
         let Self { old, wanted, output } = self;
         // A damaged header may block the search for the next batch. The leader's records then fill the gap.
         let Ok(Some(first)) = old.locate(wanted.next(start), old.size()) else { return Ok(()) };
-        let (file, mut buffer) = (old.file()?, Vec::new());
+        let file = old.file()?;
+        let mut buffer = Vec::new();
         let mut scanner = Scanner::batches(&*file, first.position, old.size(), old.base_offset());
         while scanner.position() - first.position < STEP
             && let Ok(Some(found)) = scanner.next_header()
@@ -218,7 +220,8 @@ impl Log {
             self.repairs.damaged.extend(damaged);
         }
         self.copy_own_records(now)?;
-        let (next, (asked, before)) = (self.repair_offset(), self.repairs.asked);
+        let next = self.repair_offset();
+        let (asked, before) = self.repairs.asked;
         let before = if next == asked { before.min(errors) } else { errors };
         self.repairs.asked = (next, before);
         Ok(next.is_none() || errors - before < ERRORS_MAX)
@@ -280,7 +283,8 @@ impl Log {
     ) -> Result<(), Error> {
         self.check_usable()?;
         let before = self.repair_offset();
-        let (start, epochs) = (self.local_start_offset(), self.view.epochs());
+        let start = self.local_start_offset();
+        let epochs = self.view.epochs();
         let Some(copying) = &mut self.repairs.copying else { return Ok(()) };
         let mismatch = copying.copy_theirs(records, start, &epochs)?;
         self.copy_own_records(now)?;
@@ -310,7 +314,8 @@ impl Log {
     fn copy_own_records(&mut self, now: Millis) -> Result<(), Error> {
         loop {
             self.begin_copying(now)?;
-            let (start, epochs) = (self.local_start_offset(), self.view.epochs());
+            let start = self.local_start_offset();
+            let epochs = self.view.epochs();
             let Some(copying) = &mut self.repairs.copying else { return Ok(()) };
             copying.copy_own(start, &epochs)?;
             if !copying.wanted.is_done(start) {
@@ -362,7 +367,8 @@ impl Log {
     /// Replaces the damaged segment by complete files. False if it is gone.
     fn swap_in(&mut self, copying: Copying, now: Millis) -> Result<bool, Error> {
         let Copying { old, output, .. } = copying;
-        let (path, replacement) = (old.path(names::LOG), output.replace(vec![old]).into_repair());
+        let path = old.path(names::LOG);
+        let replacement = output.replace(vec![old]).into_repair();
         // Satisfy the truncation check of `begin_replacing`: the caller knows that the log was not truncated.
         self.truncations_before_cleaning = self.truncations;
         if !self.begin_replacing(&replacement)? {
@@ -401,7 +407,8 @@ mod tests {
         let mut epochs = Epochs::default();
         epochs.assign(3, 12);
         epochs.assign(4, 20);
-        let (mut wanted, start) = (Wanted { copied: 10, end: 30 }, 12);
+        let mut wanted = Wanted { copied: 10, end: 30 };
+        let start = 12;
         let mut takes = |base_offset: Offset, last_offset: Offset, partition_leader_epoch| {
             let last_offset_delta = (last_offset - base_offset) as i32;
             let header = BatchHeader {

@@ -31,7 +31,8 @@ impl Log {
         self.check_usable()?;
         // A repair's files would have the same names as the cleaner's.
         self.stop_repair();
-        (self.was_compacted, self.replacing) = (true, false);
+        self.was_compacted = true;
+        self.replacing = false;
         self.truncations_before_cleaning = self.truncations;
         Ok(Basis {
             place: self.place.clone(),

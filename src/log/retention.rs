@@ -184,7 +184,8 @@ impl Log {
     /// Removes the segments whose records are all deleted, without waiting for the next round of retention.
     pub fn drop_deleted(&mut self, now: Millis) -> Result<(), Error> {
         self.check_usable()?;
-        let (start, end) = (self.view.removals().explained_start, self.log_end_offset());
+        let start = self.view.removals().explained_start;
+        let end = self.log_end_offset();
         if self.replacing {
             return Ok(());
         }
@@ -257,8 +258,8 @@ impl Log {
             }
             count += 1;
         }
-        let (is_copying, is_active_due) =
-            (self.copying().is_some(), count > 0 && count == segments.len());
+        let is_copying = self.copying().is_some();
+        let is_active_due = count > 0 && count == segments.len();
         if is_copying {
             let start = self.log_start_offset();
             let ends = segments.iter().skip(1).take(count).map(|next| next.base_offset());

@@ -103,7 +103,8 @@ impl Log {
         let created = Segment::create(&self.place, base)
             .and_then(|segment| self.take_snapshot(base).map(|()| segment));
         if created.is_err() {
-            let (dir, files) = (self.dir(), &self.place.files);
+            let dir = self.dir();
+            let files = &self.place.files;
             // An older snapshot at this offset, from the last stop, is still valid and stays.
             let snapshot = (!self.snapshots.contains(&base)).then_some(names::SNAPSHOT);
             let left = [Some(names::LOG), snapshot];

@@ -15,7 +15,9 @@ pub fn intact_batches(
     mut see: impl FnMut(&Batch<'_>),
 ) -> io::Result<()> {
     let end = file.len()?;
-    let (mut window, mut begin, mut at) = (Vec::new(), 0, 0);
+    let mut window = Vec::new();
+    let mut begin = 0;
+    let mut at = 0;
     while end - at >= BatchHeader::SIZE as u64 {
         let left = usize::try_from(end - at).unwrap_or(usize::MAX);
         let rest = window.get(usize::try_from(at - begin).unwrap_or(usize::MAX)..);

@@ -82,7 +82,8 @@ pub struct Scanner<'a> {
 impl<'a> Scanner<'a> {
     /// Reads headers only, from `position` to `end`; offsets must not be below `first_offset`.
     pub fn headers(file: &'a dyn File, position: u64, end: u64, first_offset: Offset) -> Self {
-        let (window, buffer) = (HEADER_WINDOW, Vec::new());
+        let window = HEADER_WINDOW;
+        let buffer = Vec::new();
         Self {
             file,
             position,
@@ -163,7 +164,8 @@ impl<'a> Scanner<'a> {
             // The next header comes with the same read.
             Some(from) if self.keeps_all => (from, len + BatchHeader::SIZE),
             _ => {
-                (self.buffer_at, self.filled) = (at, 0);
+                self.buffer_at = at;
+                self.filled = 0;
                 (0, len)
             }
         };

@@ -55,7 +55,8 @@ impl Log {
     /// Puts the epochs of a remote segment before the known ones. Epochs that were rebuilt from the batches, after
     /// their file was lost, only begin at the local start.
     pub fn restore_epochs(&mut self, older: &Epochs) -> Result<(), Error> {
-        let (known, mut all) = (self.view.epochs(), older.clone());
+        let known = self.view.epochs();
+        let mut all = older.clone();
         let local = self.local_start_offset();
         all.truncate_from_end(
             known.earliest().map_or(local, |first| first.start_offset.min(local)),
@@ -93,7 +94,8 @@ impl Log {
 
     /// Removes all records, and continues at the local start of `source`, which this log is to replace.
     pub fn begin_like(&mut self, source: &PartitionView, now: Millis) -> Result<(), Error> {
-        let (log_start, segments) = (source.log_start_offset(), source.segments());
+        let log_start = source.log_start_offset();
+        let segments = source.segments();
         let first = segments.first().filter(|_| source.is_tiered());
         let Some(first) = first.filter(|first| first.base_offset() > log_start) else {
             return self.truncate_fully_and_start_at(log_start, now);

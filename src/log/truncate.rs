@@ -119,7 +119,8 @@ impl Log {
         now: Millis,
     ) -> Result<Producers, Error> {
         let expiration_ms = self.settings.producer_id_expiration_ms;
-        let (place, snapshots) = (&self.place, &mut self.snapshots);
+        let place = &self.place;
+        let snapshots = &mut self.snapshots;
         rebuild_producers(place, segments, snapshots, end, expiration_ms, now)
     }
 

@@ -139,7 +139,8 @@ impl State {
             self.has_rest = true;
             file.write_at(&encode(&self.entries[self.stored..]), position)?;
         }
-        (self.stored, self.has_rest) = (self.entries.len(), false);
+        self.stored = self.entries.len();
+        self.has_rest = false;
         Ok(())
     }
 
@@ -280,7 +281,8 @@ impl TxnIndex {
         }
         let entries = state.corrected(evidence);
         state.splice(0, &entries);
-        (state.unchecked, state.is_assumed) = (None, false);
+        state.unchecked = None;
+        state.is_assumed = false;
         let Some(path) = path.filter(|_| !state.is_stored()) else { return };
         tracing::info!(path = %path.display(), "rebuilding the index of aborted transactions from the batches");
         match replace(files, path, &encode(&entries), Durability::All) {
@@ -370,7 +372,8 @@ mod tests {
 
     /// An index whose file has these bytes.
     fn loaded(bytes: &[u8]) -> (MemoryFiles, &'static Path, TxnIndex) {
-        let (files, path) = (MemoryFiles::new(), Path::new("/d/0.txnindex"));
+        let files = MemoryFiles::new();
+        let path = Path::new("/d/0.txnindex");
         files.create_dir(Path::new("/d")).unwrap();
         files.create(path).unwrap().write_at(bytes, 0).unwrap();
         let index = TxnIndex::default();

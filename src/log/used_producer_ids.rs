@@ -43,7 +43,8 @@ impl LogManager {
         let _writing = dir.writing.lock();
         let is_outdated = |known| known < next || are_of_different_recoveries(known, next);
         if self.used_producer_ids_in(log_dir).is_none_or(|(known, _)| is_outdated(known)) {
-            let (path, text) = (dir.path().join(FILE), format!("{next}\n"));
+            let path = dir.path().join(FILE);
+            let text = format!("{next}\n");
             let files = &**self.files();
             let unreadable = files.read(&path).ok().filter(|bytes| decode(bytes).is_none());
             let spared = unreadable.map_or(Ok(()), |bytes| spare_unreadable(files, &path, &bytes));

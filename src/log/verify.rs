@@ -141,7 +141,8 @@ impl Segment {
         if to - from > SERVING_BYTES_MAX {
             page_cache::may_wait()?;
         }
-        let (file, mut buffer) = (self.file()?, Vec::new());
+        let file = self.file()?;
+        let mut buffer = Vec::new();
         let mut check = Check { segment: self, file: &*file, to, offsets, sound: None };
         while from < to {
             let piece = check.piece(from, PIECE_BYTES, &mut buffer, None);
@@ -181,16 +182,19 @@ impl Check<'_> {
         loan: Option<&mut dyn Loan>,
     ) -> io::Result<(u64, Option<Bad>)> {
         // A truncation lowers the size before it publishes the new end, and cuts the file after that.
-        let (size, stop) = (self.segment.size().max(self.to), self.to.min(from + room as u64));
+        let size = self.segment.size().max(self.to);
+        let stop = self.to.min(from + room as u64);
         let scanner = Scanner::batches(self.file, from, size, self.segment.base_offset());
         let mut scanner =
             scanner.stopping_at(stop).keeping_in(std::mem::take(buffer), loan.map(|it| it as _));
-        let (mut end, mut candidate) = (from, None::<ValidEnd>);
+        let mut end = from;
+        let mut candidate = None::<ValidEnd>;
         let bad = loop {
             let next = scanner.next_header();
             if let (Some(believed), false) = (candidate.take(), matches!(next, Err(Bad::Order(_))))
             {
-                (end, self.sound) = (believed.end, Some(believed));
+                end = believed.end;
+                self.sound = Some(believed);
             }
             match next {
                 Err(Bad::Io(error)) => return Err(error),

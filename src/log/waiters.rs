@@ -298,7 +298,8 @@ mod tests {
             };
             waiters.park(watch, beyond, Wake::Call(Box::new(call)))
         };
-        let (ends, committed) = (Watch::LogEnd, Watch::HighWatermark);
+        let ends = Watch::LogEnd;
+        let committed = Watch::HighWatermark;
         let guards =
             [(ends, 7), (ends, 3), (committed, 3), (ends, 8), (ends, 3)].map(|(w, at)| park(w, at));
         waiters.moved(ends, 8);

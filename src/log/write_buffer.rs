@@ -70,7 +70,8 @@ impl WriteBuffer {
     /// `stamped`, another timestamp, which needs a new crc.
     pub(super) fn push(&mut self, header: &BatchHeader, records: &Bytes, at: usize, stamped: bool) {
         debug_assert!(header.base_offset >= self.next_offset, "offsets only grow");
-        let (body, end) = (at + BatchHeader::SIZE, at + header.size_in_bytes());
+        let body = at + BatchHeader::SIZE;
+        let end = at + header.size_in_bytes();
         self.elsewhere += bytes_elsewhere(header, &records[at..end]);
         if self.encryption.is_some() {
             return self.push_encrypted(*header, &records[body..end], stamped);
@@ -163,7 +164,8 @@ impl WriteBuffer {
 
 /// Writes the timestamp and its type into the batch that consists of `copied` and `rest`, and updates its crc.
 fn stamp(header: &BatchHeader, copied: &mut [u8], rest: &[u8]) {
-    let (attributes, time) = (BatchHeader::ATTRIBUTES_AT, BatchHeader::MAX_TIMESTAMP_AT);
+    let attributes = BatchHeader::ATTRIBUTES_AT;
+    let time = BatchHeader::MAX_TIMESTAMP_AT;
     copied[attributes..attributes + 2].copy_from_slice(&header.attributes.to_be_bytes());
     copied[time..time + 8].copy_from_slice(&header.max_timestamp.to_be_bytes());
     let crc = checksum_of([&copied[attributes..], rest]);

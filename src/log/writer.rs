@@ -433,7 +433,8 @@ impl Log {
 
     /// Checks the invariants of a log between two calls; all of them in debug builds.
     pub(super) fn assert_invariants(&self) {
-        let (start, end) = (self.local_start_offset(), self.log_end_offset());
+        let start = self.local_start_offset();
+        let end = self.log_end_offset();
         assert!(
             start <= end,
             "{}: the local start offset {start} is beyond the end offset {end}",
@@ -441,7 +442,8 @@ impl Log {
         );
         if cfg!(debug_assertions) && !self.failed {
             let view = &self.view;
-            let (committed, stable) = (view.high_watermark(), view.last_stable_offset());
+            let committed = view.high_watermark();
+            let stable = view.last_stable_offset();
             assert!(stable <= committed && committed <= end, "{stable} <= {committed} <= {end}");
             assert!(self.log_start_offset() <= start, "the local start is before the log start");
             assert!(

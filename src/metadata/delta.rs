@@ -291,7 +291,8 @@ impl Delta {
     fn partition_change(&mut self, record: &PartitionChangeRecord) -> Result<(), Error> {
         let topic = self.topic_to_change(record.topic_id, "PartitionChangeRecord")?;
         let Some(partition) = topic.partitions.get_mut(record.partition_id) else {
-            let (name, id) = (&topic.name, record.partition_id);
+            let name = &topic.name;
+            let id = record.partition_id;
             return Err(mismatch(format_args!(
                 "PartitionChangeRecord for the unknown partition {name}-{id}"
             )));
@@ -352,7 +353,8 @@ impl Delta {
     }
 
     fn feature_level(&mut self, record: &FeatureLevelRecord) -> Result<(), Error> {
-        let (name, level) = (&record.name, record.feature_level);
+        let name = &record.name;
+        let level = record.feature_level;
         if name == METADATA_VERSION {
             let Some(version) = MetadataVersion::from_level(level) else {
                 return Err(mismatch(format_args!(

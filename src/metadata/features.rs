@@ -27,7 +27,8 @@ pub const STREAMS_VERSION: &str = "streams.version";
 
 /// The levels of each feature that this build supports. Nodes register with them, and administrators may set them.
 pub fn supported() -> impl Iterator<Item = (&'static str, VersionRange)> {
-    let (min, max) = (MetadataVersion::MINIMUM.0, MetadataVersion::LATEST.0);
+    let min = MetadataVersion::MINIMUM.0;
+    let max = MetadataVersion::LATEST.0;
     let others = FEATURES.iter().map(|f| (f.name, VersionRange { min: 0, max: f.latest() }));
     std::iter::once((METADATA_VERSION, VersionRange { min, max })).chain(others)
 }

@@ -23,7 +23,8 @@ pub fn moves_to(entries: &[String], place: &TopicPartition, broker: NodeId) -> b
 
 /// Whether two configurations differ in the journal and in no other dynamic setting.
 pub fn is_only_change(before: &Config, after: &Config) -> bool {
-    let (old, new) = (before.overlay_given(), after.overlay_given());
+    let old = before.overlay_given();
+    let new = after.overlay_given();
     let is_other = |(key, _): &(&String, &String)| key.as_str() != KEY;
     old.default.get(KEY) != new.default.get(KEY)
         && old.broker == new.broker

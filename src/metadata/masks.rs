@@ -41,7 +41,8 @@ pub fn changes_pseudonyms(before: &ConfigMap, after: &ConfigMap) -> bool {
 
 /// The tags whose readers a change of settings may show more than before.
 pub fn lifted<'a>(before: &'a ConfigMap, after: &ConfigMap) -> Vec<&'a str> {
-    let (shown, key_tag) = (listed(before, EXCEPT), listed(before, KEY_TAG));
+    let shown = listed(before, EXCEPT);
+    let key_tag = listed(before, KEY_TAG);
     let is_new = |item: &&str| *item != "none" && !shown.contains(item);
     // Other subjects may lack the tags.
     let lifts_all = strategies(before) != strategies(after)

@@ -151,7 +151,8 @@ impl Image {
                     entity_name: name.clone(),
                     ..Default::default()
                 });
-                let (entity, key) = (parts.collect(), key.clone());
+                let entity = parts.collect();
+                let key = key.clone();
                 write(MetadataRecord::ClientQuota(ClientQuotaRecord {
                     entity,
                     key,

@@ -200,7 +200,8 @@ pub fn decode(
     mut each: impl FnMut(MetadataRecord) -> Result<(), Error>,
 ) -> Result<Contents, Error> {
     let mut contents = Contents::default();
-    let (mut began, mut ended) = (false, false);
+    let mut began = false;
+    let mut ended = false;
     let mut place = None;
     let mut batches = split(bytes);
     for batch in &mut batches {

@@ -252,7 +252,8 @@ impl Parts {
         let tree = db.open_tree("image")?;
         let Some(entry) = tree.get("id")? else { return Ok(None) };
         let Some((format, id, pieces, crc)) = parse_entry(&entry) else { return Ok(None) };
-        let (mut rest, mut acls) = (Vec::new(), Vec::new());
+        let mut rest = Vec::new();
+        let mut acls = Vec::new();
         for piece in 0..pieces {
             let Some(piece) = tree.get(piece_key(id.offset, piece))? else { return Ok(None) };
             rest.extend_from_slice(&piece);

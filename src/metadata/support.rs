@@ -392,7 +392,8 @@ impl Ability {
 /// A line for each ability that is in use although a registered broker lacks it.
 pub fn warnings(image: &Image, config: &Config) -> Vec<String> {
     let line = |ability: &&Ability| {
-        let (id, user) = (ability.broker_without(image)?, ability.user(image, config)?);
+        let id = ability.broker_without(image)?;
+        let user = ability.user(image, config)?;
         let Ability { lacked_by, harm, .. } = ability;
         Some(format!("{user} may be unsafe on broker {id}, which runs {lacked_by}: Kafka {harm}"))
     };

@@ -381,7 +381,8 @@ impl TopicsImage {
 
     /// Adds `topic`, and removes an older one with the same id or name.
     pub fn insert(&mut self, topic: TopicImage) {
-        let (name, id) = (topic.name.clone(), topic.id);
+        let name = topic.name.clone();
+        let id = topic.id;
         if let Some(old) = self.by_id.insert(id, Arc::new(topic))
             && old.name != name
         {
@@ -447,7 +448,8 @@ mod tests {
         let mut before = TopicsImage::default();
         (1..=5_000).for_each(|n| before.insert(TopicImage::new(format!("t{n}"), id(n))));
         for n in 1..=5_000 {
-            let (mut changed, mut without) = (before.clone(), before.clone());
+            let mut changed = before.clone();
+            let mut without = before.clone();
             changed.get_mut(id(n));
             without.remove(id(n));
             for other in [changed, without] {

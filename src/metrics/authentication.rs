@@ -72,7 +72,8 @@ impl AuthenticationMetrics {
     }
 
     pub(super) fn families(&self) -> [Family; 4] {
-        let (handshakes, failures) = (&self.handshakes, &self.failed_handshakes);
+        let handshakes = &self.handshakes;
+        let failures = &self.failed_handshakes;
         [self.succeeded.family(), self.failed.family(), handshakes.family(), failures.family()]
     }
 }

@@ -40,7 +40,8 @@ impl CleanerMetrics {
     /// Records a scan of all logs: the highest dirty ratio, and the longest delay of an overdue compaction.
     pub fn looked(&self, now: Millis, max_dirty_ratio: f64, max_delay_ms: Millis) {
         let mut state = self.0.lock();
-        (state.last_look, state.max_dirty_ratio) = (Some(now), max_dirty_ratio);
+        state.last_look = Some(now);
+        state.max_dirty_ratio = max_dirty_ratio;
         state.max_delay_ms = max_delay_ms;
     }
 
@@ -90,7 +91,8 @@ impl State {
         };
         let since = self.last_look.map_or(0, |last| now.saturating_sub(last)) as f64;
         let secs = |ms: Millis| (ms / 1_000) as f64;
-        let (dirty, fill) = (percent(self.max_dirty_ratio), percent(self.last.map_utilization));
+        let dirty = percent(self.max_dirty_ratio);
+        let fill = percent(self.last.map_utilization);
         let told = [
             (
                 "cleaner_recopy_percent",

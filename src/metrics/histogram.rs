@@ -35,7 +35,8 @@ fn middle(bucket: usize) -> f64 {
     if bucket < 4 {
         return bucket as f64;
     }
-    let (doublings, quarter) = (bucket / 4 + 1, bucket % 4);
+    let doublings = bucket / 4 + 1;
+    let quarter = bucket % 4;
     let width = (1u64 << (doublings - 2)) as f64;
     (4.5 + quarter as f64) * width
 }

@@ -26,7 +26,8 @@ impl Recent {
         if passed_ms >= WINDOW_MS {
             let is_next = passed_ms < 2 * WINDOW_MS;
             self.before = if is_next { self.times } else { Times::default() };
-            (self.began, self.times) = (now, Times::default());
+            self.began = now;
+            self.times = Times::default();
         }
         self
     }

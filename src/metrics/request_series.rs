@@ -27,7 +27,8 @@ struct Shown<'a> {
 
 impl Shown<'_> {
     fn stage(&self, stage: Stage) -> (Counts, f64) {
-        let (mut all, mut sum_ms) = ([0; histogram::BUCKETS], 0.0);
+        let mut all = [0; histogram::BUCKETS];
+        let mut sum_ms = 0.0;
         for (counts, ms) in self.parts.iter().map(|part| stage(part)) {
             all.iter_mut().zip(counts).for_each(|(count, more)| *count += more);
             sum_ms += ms;
@@ -101,7 +102,8 @@ impl RequestMetrics {
         ];
         let mut lately = Lately::new();
         for (name, stage, help) in STAGES {
-            let (mut numbers, mut sums) = (Vec::new(), Vec::new());
+            let mut numbers = Vec::new();
+            let mut sums = Vec::new();
             for api in &shown {
                 let (counts, sum_ms) = api.stage(stage);
                 numbers.push(api.sample(histogram::count(&counts) as f64));

@@ -123,7 +123,8 @@ pub(super) const STAGES: [(&str, Stage, &str); 6] = [
 impl ApiCounts {
     /// The histogram `waited`, merged with that of the requests that did not wait.
     fn with_at_once(&self, waited: &Histogram) -> (Counts, f64) {
-        let (mut counts, at_once) = (waited.counts(), self.at_once.counts());
+        let mut counts = waited.counts();
+        let at_once = self.at_once.counts();
         counts.iter_mut().zip(at_once).for_each(|(count, more)| *count += more);
         (counts, waited.sum_ms() + self.at_once.sum_ms())
     }

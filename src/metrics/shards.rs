@@ -121,12 +121,16 @@ impl ShardMetrics {
     /// All series, under Kafka's group of metrics, such as `group_coordinator_metrics`.
     pub fn families(&self, group: &str, now: Millis) -> Vec<Family> {
         let name = |what: &str| format!("kafka_server_{group}_{what}");
-        let (mut sum, mut max, mut number) = (0, 0, 0);
+        let mut sum = 0;
+        let mut max = 0;
+        let mut number = 0;
         {
             let mut loads = self.loads.lock();
             loads.retain(|load| now.saturating_sub(load.ended) < WINDOW_MS);
             for load in loads.iter() {
-                (sum, max, number) = (sum + load.took_ms, max.max(load.took_ms), number + 1);
+                sum = sum + load.took_ms;
+                max = max.max(load.took_ms);
+                number = number + 1;
             }
         }
         let average = if number > 0 { sum as f64 / f64::from(number) } else { 0.0 };

@@ -85,7 +85,8 @@ impl Exposition {
 
     /// The whole scrape response as one string.
     pub(crate) fn into_text(mut self) -> String {
-        let (mut text, mut piece) = (String::new(), String::new());
+        let mut text = String::new();
+        let mut piece = String::new();
         loop {
             piece.clear();
             self.write(&mut piece);
@@ -123,7 +124,8 @@ fn metric(sample: Sample) -> Metric {
         pair
     };
     let mut metric = Metric::from_label(sample.labels.into_iter().map(pair).collect());
-    let (mut counter, mut gauge) = (Counter::default(), Gauge::default());
+    let mut counter = Counter::default();
+    let mut gauge = Gauge::default();
     counter.set_value(sample.value);
     gauge.set_value(sample.value);
     metric.set_counter(counter);
@@ -169,7 +171,8 @@ fn write_value(text: &mut String, value: f64) {
 /// Ends a line with a whole number, in a third of the time that `write!` takes.
 fn write_whole(text: &mut String, value: i64) {
     // A buffer for the 20 digits of the largest number, and the newline.
-    let (mut line, mut at) = ([b'\n'; 21], 20);
+    let mut line = [b'\n'; 21];
+    let mut at = 20;
     let mut rest = value.unsigned_abs();
     loop {
         at -= 1;
@@ -248,7 +251,8 @@ mod tests {
         }
         let page = Page { families: vec![Family::gauge("g", "G.", 3.0)], tables: vec![table] };
         let mut exposition = Exposition::new(page.clone());
-        let (mut pieces, mut piece) = (Vec::new(), String::new());
+        let mut pieces = Vec::new();
+        let mut piece = String::new();
         loop {
             exposition.write(&mut piece);
             if piece.is_empty() {

@@ -140,7 +140,8 @@ impl TieringMetrics {
     fn gauges(&self, now: Millis, readers: i32, tasks: i32) -> Vec<Family> {
         let idle = |busy: &AtomicU64, all: i32| (1.0 - read(busy) / f64::from(all.max(1))).max(0.0);
         let recent = |times: &Mutex<Recent>| times.lock().average_and_max(now).unwrap_or_default();
-        let (fetch, copy) = (recent(&self.fetch_throttle), recent(&self.copy_throttle));
+        let fetch = recent(&self.fetch_throttle);
+let copy = recent(&self.copy_throttle);
         let rows = [
             ("kafka_log_remote_remotelogmanager_remotelogmanagertasksavgidlepercent", "The idle share of the slots for upload and expiration tasks.", idle(&self.tasks_busy, tasks)),
             ("kafka_log_remote_remotestoragethreadpool_remotelogreaderavgidlepercent", "The share of `remote.log.reader.threads` that is free.", idle(&self.readers_busy, readers)),

@@ -178,8 +178,8 @@ impl TopicMetrics {
     /// The series, each as a total and by topic.
     pub(super) fn page(&self) -> Page {
         let (by_topic, mut table) = (self.by_topic.read(), Table::of_counters(COLUMNS));
-        let (mut sums, cells) =
-            (self.gone.values(), |values: [u64; 9]| values.map(|one| Some(one as f64)));
+        let mut sums = self.gone.values();
+        let cells = |values: [u64; 9]| values.map(|one| Some(one as f64));
         let rows: Vec<_> =
             by_topic.iter().map(|(topic, counts)| (topic, counts.values())).collect();
         for (_, values) in &rows {

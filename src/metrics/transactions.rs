@@ -144,8 +144,8 @@ mod tests {
         let metrics = TransactionMetrics::default();
         metrics.verified(2_000, true);
         metrics.verified(2_000, false);
-        let (nothing, some) =
-            (Waiting::default(), Waiting { under_way: 3, retried: 1, without_leader: 2 });
+        let nothing = Waiting::default();
+        let some = Waiting { under_way: 3, retried: 1, without_leader: 2 };
         metrics.wait_for(nothing, some);
         let value = |name: &str| {
             let families = metrics.families(0);

@@ -22,7 +22,8 @@ pub(super) async fn watch_over(tasks: &mut JoinSet<()>) {
 
 /// The work of the actor: runs the tasks of all links on this broker.
 pub async fn run(context: Arc<Context>) {
-    let (mut shown, mut tasks) = (context.shown.subscribe(), JoinSet::new());
+    let mut shown = context.shown.subscribe();
+    let mut tasks = JoinSet::new();
     let mut running: BTreeMap<String, (Link, Vec<AbortHandle>)> = BTreeMap::new();
     tasks.spawn_local(relayed(settling::run(context.clone())));
     loop {

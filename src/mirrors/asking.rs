@@ -93,7 +93,8 @@ pub(super) async fn batches(
     while !open.is_empty() {
         let request = request(open.values().map(|at: &usize| &wanted[*at]));
         let version = connection.version_up_to::<FetchRequest>(NAMED_VERSION_MAX)?;
-        let (response, before) = (connection.send(&request, version).await?, open.len());
+        let response = connection.send(&request, version).await?;
+        let before = open.len();
         ClientError::check(response.error_code, None)?;
         for topic in response.responses {
             for data in topic.partitions {

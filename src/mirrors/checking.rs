@@ -33,7 +33,8 @@ pub(super) fn valid_prefix(
     mut at: Point,
     source_end: Offset,
 ) -> Result<Option<(BatchHeader, usize)>, Flaw> {
-    let (mut first, mut size) = (None, 0);
+    let mut first = None;
+    let mut size = 0;
     for batch in split(records) {
         let header = batch.map(|batch| *batch.header()).map_err(|it| unreadable(&it, at.offset));
         match header.and_then(|header| check(&header, at, source_end).map(|()| header)) {
@@ -62,7 +63,8 @@ fn unreadable(error: &RecordsError, end: Offset) -> Flaw {
 }
 
 fn check(header: &BatchHeader, at: Point, source_end: Offset) -> Result<(), Flaw> {
-    let (base, epoch) = (header.base_offset, header.partition_leader_epoch);
+    let base = header.base_offset;
+    let epoch = header.partition_leader_epoch;
     if !OFFSETS.contains(&base) || header.last_offset_delta < 0 || header.records_count < 0 {
         let text = format!("A batch after offset {} has invalid offsets.", at.offset);
         return Err(Flaw::Permanent(text));
@@ -109,7 +111,8 @@ pub(super) fn is_copy(ours: &BatchHeader, theirs: &BatchHeader) -> bool {
 /// Compares two batches. Each cluster compacts by itself, which keeps a batch's offsets and producer, but not its crc.
 /// A masked record is the same as its original. `has_masks`: whether the topic has masked tags.
 pub(super) fn likeness(ours: &Batch<'_>, theirs: &Batch<'_>, has_masks: bool) -> BatchComparison {
-    let (one, other) = (ours.header(), theirs.header());
+    let one = ours.header();
+    let other = theirs.header();
     if is_copy(one, other) {
         return BatchComparison::Same;
     }
@@ -160,9 +163,11 @@ impl Digest {
 
 /// The hashes of each record, by its offset.
 fn digests(batch: &Batch<'_>) -> Result<BTreeMap<Offset, Digest>, RecordsError> {
-    let (payload, mut all) = (batch.payload(UNPACKED_MAX)?, BTreeMap::new());
+    let payload = batch.payload(UNPACKED_MAX)?;
+    let mut all = BTreeMap::new();
     for record in payload.records() {
-        let (record, mut hasher) = (record?, DefaultHasher::new());
+        let record = record?;
+        let mut hasher = DefaultHasher::new();
         record.key.hash(&mut hasher);
         let headers = record.headers.filter(|header| header.key != MASKED.as_bytes());
         headers.for_each(|header| (header.key, header.value).hash(&mut hasher));

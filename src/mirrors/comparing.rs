@@ -56,7 +56,9 @@ struct Pending {
 impl Pending {
     async fn of(job: Job, cluster: Option<&str>, now: Millis) -> Result<Self, Halt> {
         let at = locate(&job, cluster).await?;
-        let (led, mut header, mut last) = (&job.led, None, Last::Same);
+        let led = &job.led;
+        let mut header = None;
+        let mut last = Last::Same;
         if led.replica.view().await?.local_start_offset() < at.offset {
             let bytes = led.replica.read_bytes(at.offset - 1, 0).await?;
             header = first(&bytes).map(|batch| *batch.header());
@@ -67,7 +69,8 @@ impl Pending {
             last = if header.is_some() { Last::Silent } else { Last::Other };
         }
         if is_planted("mirror-trusts-epochs") {
-            (header, last) = (None, Last::Same);
+            header = None;
+            last = Last::Same;
         }
         Ok(Self { job, at, header, last })
     }
@@ -80,7 +83,8 @@ pub(super) async fn compare(
     cluster: Option<&str>,
     jobs: Vec<Job>,
 ) -> Result<Vec<(TopicIdPartition, Result<Offset, Halt>)>, ClientError> {
-    let (mut results, mut all) = (Vec::new(), Vec::new());
+    let mut results = Vec::new();
+    let mut all = Vec::new();
     for job in jobs {
         let id = job.led.replica.id;
         match Pending::of(job, cluster, context.clock.now()).await {
@@ -104,7 +108,8 @@ async fn epoch_ends(
     connection: &Connection,
     all: &[Pending],
 ) -> Result<BTreeMap<(String, PartitionId), EpochEndOffset>, ClientError> {
-    let (mut topics, mut ends) = (Vec::<OffsetForLeaderTopic>::new(), BTreeMap::new());
+    let mut topics = Vec::<OffsetForLeaderTopic>::new();
+    let mut ends = BTreeMap::new();
     for Pending { job, at, .. } in all.iter().filter(|one| one.at.epoch != NONE) {
         let name = job.led.source_name();
         if topics.last().is_none_or(|last| last.topic != name) {
@@ -130,7 +135,8 @@ async fn epoch_ends(
 }
 
 async fn ask_last_batches(connection: &Connection, all: &mut [Pending]) -> Result<(), ClientError> {
-    let (mut wanted, mut asked) = (Vec::new(), Vec::new());
+    let mut wanted = Vec::new();
+    let mut asked = Vec::new();
     for Pending { job, at, header, last } in all {
         let Some(header) = *header else { continue };
         wanted.push(Wanted { job, offset: at.offset - 1, size: header.size_in_bytes() });
@@ -221,7 +227,8 @@ async fn shared_by_epochs(
 
 /// Whether the source's leader has an epoch below `epoch`, and is still assumed to be a stale leader.
 fn is_former_leader(context: &Context, job: &Job, epoch: LeaderEpoch) -> bool {
-    let (now, mut progress) = (context.clock.monotonic(), job.led.progress.lock());
+    let now = context.clock.monotonic();
+    let mut progress = job.led.progress.lock();
     let known = progress.older_leader.take().filter(|seen| now - seen.end <= BREAK_MS);
     let since = known.map_or(now, |seen| seen.start);
     progress.older_leader = (job.source_epoch < epoch).then_some(since..now);
@@ -246,12 +253,15 @@ async fn first_difference(
     }
     let mut high = end.min(asking::offset(connection, job, LATEST).await?);
     let has_masks = masks::settings_of(&context.image(), &job.led.replica.name.topic).is_some();
-    let (mut shared, mut differs, mut offset) = (low, false, high - 1);
+    let mut shared = low;
+    let mut differs = false;
+    let mut offset = high - 1;
     while low < high {
         let bytes = asking::batch(connection, job, offset).await?;
         let theirs = first(&bytes).filter(|batch| behind(batch.header()) > offset);
         let theirs = theirs.ok_or_else(|| asking::no_batch(offset))?;
-        let (base, next) = (theirs.header().base_offset, behind(theirs.header()));
+        let base = theirs.header().base_offset;
+        let next = behind(theirs.header());
         if base >= high {
             // Compaction at the source has removed all records in the range from `offset` on.
             high = offset;

@@ -30,7 +30,8 @@ impl Cut {
     /// The truncation that keeps only the part `keep` of `log`, from the offset `keep_from` on. `is_alone`: see
     /// [`is_alone`].
     pub(super) fn of(log: &Log, keep: Point, keep_from: Option<Offset>, is_alone: bool) -> Self {
-        let (start, end) = (log.log_start_offset(), log.log_end_offset());
+        let start = log.log_start_offset();
+        let end = log.log_end_offset();
         let mut tail = machine::cut_point(&log.view().epochs(), end, keep);
         // If a removed record is in a closed segment, the cleaner may have dropped an earlier value of its key, which
         // is still the latest at the source. Other replicas roll their segments at other offsets.
@@ -43,7 +44,8 @@ impl Cut {
 
     /// The truncation that keeps the offsets from `head` to `tail`.
     pub(super) fn at(log: &Log, head: Offset, tail: Offset) -> Self {
-        let (start, end) = (log.log_start_offset(), log.log_end_offset());
+        let start = log.log_start_offset();
+        let end = log.log_end_offset();
         // The first records of a tiered log may be only in the object store, of which there is no backup.
         let head = if log.view().is_tiered() { start } else { head.min(tail).max(start) };
         let is_whole = tail <= start && start < end;
@@ -93,7 +95,8 @@ pub(super) async fn begin(context: &Context, led: &Led, cut: Cut) -> Result<(), 
     if cut.loss.total() == 0 || led.progress.lock().begun == Some(cut) {
         return Ok(());
     }
-    let (broker, now) = (context.node_id, context.partitions.deletions().stamp(&context.clock));
+    let broker = context.node_id;
+    let now = context.partitions.deletions().stamp(&context.clock);
     let logs = context.logs.clone();
     let cutting = led.with_log_blocking(move |led, log| {
         if cut.head > log.view().high_watermark() {
@@ -142,7 +145,8 @@ mod tests {
         keep_from: Option<Offset>,
         is_alone: bool,
     ) -> (i64, i64, bool) {
-        let (files, name) = (Arc::new(MemoryFiles::new()), TopicPartition::new("t", 0));
+        let files = Arc::new(MemoryFiles::new());
+        let name = TopicPartition::new("t", 0);
         let settings = Arc::new(LogSettings { compact, segment_bytes: 150, ..Default::default() });
         let options = OpenOptions::default();
         let mut log = Log::open(files, Path::new("/t-0"), name, settings, &options).unwrap();

@@ -104,7 +104,8 @@ impl View {
         let names: BTreeSet<_> = topics.iter().map(|(name, _)| name.clone()).collect();
         let names: Vec<_> = names.into_iter().collect();
         if names.is_empty() {
-            (self.topics, self.due_at) = (topics, Instant::now() + interval);
+            self.topics = topics;
+            self.due_at = Instant::now() + interval;
             return;
         }
         let answer = self.source.metadata(Some(&names), false).await;
@@ -116,7 +117,8 @@ impl View {
                 for topic in &mut metadata.topics {
                     topic.partitions.sort_by_key(|partition| partition.partition_index);
                 }
-                (self.metadata, self.failure) = (metadata, None);
+                self.metadata = metadata;
+                self.failure = None;
             }
             Err(error) => {
                 let error = self.source.with_cause(error);
@@ -141,7 +143,8 @@ impl View {
     fn place(&self, led: &Led) -> Result<(String, Job), Halt> {
         // If the last refresh failed, that error is the real cause, not the stale metadata.
         let problem = |why: String| Halt::Problem(self.failure.clone().unwrap_or(why));
-        let (metadata, name) = (&self.metadata, led.source_name());
+        let metadata = &self.metadata;
+        let name = led.source_name();
         let at = metadata.topics.binary_search_by(|it| it.name.as_deref().cmp(&Some(name)));
         let topic = at.ok().and_then(|at| metadata.topics.get(at));
         let topic = match source::identify(metadata, topic, name, &led.mirror) {
@@ -157,7 +160,8 @@ impl View {
         let partition = partition.filter(|it| it.leader_epoch >= 0).ok_or_else(leaderless)?;
         let broker = metadata.brokers.iter().find(|broker| broker.node_id == partition.leader_id);
         let broker = broker.ok_or_else(leaderless)?;
-        let (source_topic, source_epoch) = (topic.topic_id, partition.leader_epoch);
+        let source_topic = topic.topic_id;
+        let source_epoch = partition.leader_epoch;
         let job = Job { led: led.clone(), source_topic, source_epoch };
         Ok((host_port(&broker.host, broker.port), job))
     }
@@ -176,9 +180,12 @@ pub(super) async fn run(context: Arc<Context>, link: Link) {
 }
 
 async fn dispatch(context: Arc<Context>, link: &Link, settings: vltava_client::Settings) {
-    let (mut shown, interval) = (context.shown.subscribe(), refresh_interval(link));
-    let (source, now) = (source::cluster(link, settings.clone()), Instant::now());
-    let (metadata, topics) = (MetadataResponse::default(), BTreeSet::new());
+    let mut shown = context.shown.subscribe();
+    let interval = refresh_interval(link);
+    let source = source::cluster(link, settings.clone());
+    let now = Instant::now();
+    let metadata = MetadataResponse::default();
+    let topics = BTreeSet::new();
     let mut view = View { source, metadata, failure: None, topics, asked_at: now, due_at: now };
     let shared = Arc::new(Shared {
         context: context.clone(),
@@ -189,11 +196,13 @@ async fn dispatch(context: Arc<Context>, link: &Link, settings: vltava_client::S
         rate: link.number(THROTTLE),
         copies_tags: link.filter("topic.properties").matches(MASKED_TAGS),
     });
-    let (mut fetchers, mut tasks) = (Fetchers::new(), JoinSet::new());
+    let mut fetchers = Fetchers::new();
+    let mut tasks = JoinSet::new();
     loop {
         let all = wanted(&context, link);
         view.refresh(&all, interval).await;
-        let (mut jobs, mut reports) = (BTreeMap::<String, Vec<Job>>::new(), Vec::new());
+        let mut jobs = BTreeMap::<String, Vec<Job>>::new();
+        let mut reports = Vec::new();
         for led in &all {
             match view.place(led) {
                 Ok((address, job)) => jobs.entry(address).or_default().push(job),

@@ -163,7 +163,8 @@ pub(super) async fn run(shared: Arc<Shared>, address: String, mut jobs: watch::R
 
 impl Fetcher {
     fn adopt(&mut self, jobs: &mut watch::Receiver<Vec<Job>>) {
-        let (mut before, now) = (std::mem::take(&mut self.slots), Instant::now());
+        let mut before = std::mem::take(&mut self.slots);
+        let now = Instant::now();
         for job in jobs.borrow_and_update().iter() {
             let id = job.led.replica.id;
             let slot = match before.remove(&id) {
@@ -196,7 +197,9 @@ impl Fetcher {
         if matches!(halt, Halt::Problem(_)) {
             self.shared.doubt.notify_one();
         }
-        (slot.end, slot.source_end, slot.retry_at) = (None, None, Instant::now() + PAUSE);
+        slot.end = None;
+        slot.source_end = None;
+        slot.retry_at = Instant::now() + PAUSE;
         self.changed.insert(id);
         slot.job.led.note(halt, &mut self.reports);
     }
@@ -213,7 +216,9 @@ impl Fetcher {
         self.session.failed(None);
         // Forces a new log comparison: the source broker may have restarted with other records in the same epoch.
         for slot in self.slots.values_mut() {
-            (slot.end, slot.source_end, slot.start) = (None, None, Start::default());
+            slot.end = None;
+            slot.source_end = None;
+            slot.start = Start::default();
         }
         loop {
             if jobs.has_changed().unwrap_or(false) {
@@ -292,7 +297,8 @@ impl Fetcher {
         if self.session.is_full() {
             self.changed.extend(self.slots.keys());
         }
-        let (mut wanted, mut before) = (Vec::new(), BTreeMap::new());
+        let mut wanted = Vec::new();
+        let mut before = BTreeMap::new();
         for id in std::mem::take(&mut self.changed) {
             before.extend(self.asked.remove_entry(&id));
             let fetched = self.slots.get(&id).and_then(|slot| Some((&slot.job, slot.end?)));
@@ -329,7 +335,8 @@ impl Fetcher {
             return ClientError::check(response.error_code, None);
         }
         self.session.answered(response.session_id);
-        let (mut bytes, mut received) = (0, Vec::new());
+        let mut bytes = 0;
+        let mut received = Vec::new();
         for topic in response.responses {
             let ours = match self.version >= 13 {
                 true => self.by_id.get(&topic.topic_id),
@@ -373,7 +380,8 @@ impl Fetcher {
             return Err(halt.unwrap_or_else(|it| it));
         }
         check(data.error_code)?;
-        let (records, start) = (data.records.unwrap_or_default(), data.log_start_offset);
+        let records = data.records.unwrap_or_default();
+        let start = data.log_start_offset;
         let source_end = data.high_watermark;
         if !OFFSETS.contains(&source_end) || start > source_end {
             return Err(Halt::Problem(format!(
@@ -399,10 +407,12 @@ impl Fetcher {
 
     /// Has the partitions append their records, many at once. True if a log has grown.
     async fn append_all(&mut self, received: &[Received]) -> bool {
-        let (now, mut has_moved) = (self.shared.context.clock.now(), false);
+        let now = self.shared.context.clock.now();
+        let mut has_moved = false;
         for some in received.chunks(APPENDS_MAX) {
             let appends = some.iter().map(async |one| {
-                let (offsets, records) = (one.offsets, one.records.clone());
+                let offsets = one.offsets;
+                let records = one.records.clone();
                 let work = move |led: &Led, log: &mut Log| append(led, log, offsets, &records, now);
                 let appended = one.led.replica.device().unless_stuck(one.led.appending(work)).await;
                 appended.unwrap_or_else(|_| {
@@ -416,7 +426,8 @@ impl Fetcher {
                 match (appended, slot) {
                     (Ok(end), Some(slot)) => {
                         has_moved |= end != one.offsets.0;
-                        (slot.end, slot.source_end) = (Some(end), Some(one.offsets.1));
+                        slot.end = Some(end);
+                        slot.source_end = Some(one.offsets.1);
                         self.changed.insert(id);
                     }
                     (Ok(_), None) => {}
@@ -440,7 +451,8 @@ impl Fetcher {
         if self.shared.context.partitions.deletions().is_paused() {
             return;
         }
-        let (mut policies, mut halts) = (Policies::default(), Vec::new());
+        let mut policies = Policies::default();
+        let mut halts = Vec::new();
         for (id, slot) in self.slots.iter_mut().filter(|it| it.1.start.is_due(&it.1.job.led)) {
             let context = &self.shared.context;
             let adopted = slot.start.adopt(context, connection, &slot.job.led, &mut policies).await;
@@ -452,7 +464,8 @@ impl Fetcher {
     /// Records that the source has answered a fetch sent at `asked_at`, also for the unchanged partitions, and reports
     /// the idle ones as ready to stop.
     async fn note_contact(&mut self, connection: &Connection, asked_at: Millis) {
-        let (now, mut halts) = (self.shared.context.clock.now(), Vec::new());
+        let now = self.shared.context.clock.now();
+        let mut halts = Vec::new();
         let switch =
             switches::all(&self.shared.context.image()).map(|(_, switch)| switch).find(|it| {
                 it.link == self.shared.link
@@ -463,7 +476,8 @@ impl Fetcher {
             let led = &slot.job.led;
             {
                 let mut progress = led.progress.lock();
-                (progress.contact_at, progress.problem) = (Some(now), None);
+                progress.contact_at = Some(now);
+                progress.problem = None;
                 if end >= source_end {
                     progress.last_caught_up_at = now;
                 }

@@ -193,7 +193,8 @@ impl Led {
     /// Moves the log's end to `offset`. If that is beyond its end, the log restarts there, empty. The work continues in
     /// the next leader epoch.
     pub(super) async fn move_end(&self, context: &Context, offset: Offset) -> Halt {
-        let (logs, now) = (context.logs.clone(), context.clock.now());
+        let logs = context.logs.clone();
+        let now = context.clock.now();
         let moving = self.with_log_blocking(move |led, log| {
             led.progress.lock().cut_in = Some(led.leader_epoch);
             move_end(log, offset, now)?;

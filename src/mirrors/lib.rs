@@ -181,7 +181,8 @@ pub fn described(context: &Context) -> Vec<Described> {
 }
 
 fn describe(context: &Context, image: &Image, topic: &TopicImage, mirror: Mirror) -> Described {
-    let (now, mut partitions) = (context.clock.now(), Vec::new());
+    let now = context.clock.now();
+    let mut partitions = Vec::new();
     for (partition, mut stored) in mirrors::all_stored(image, topic) {
         stored.aside.take_if(|aside| aside.until < now);
         let id = TopicIdPartition { topic_id: topic.id, partition };
@@ -211,7 +212,9 @@ fn add_progress(status: &mut Status, progress: &Progress, epoch: LeaderEpoch, no
     status.contact_at = progress.contact_at;
     status.problem.clone_from(&progress.problem);
     status.is_fencing = progress.source_epoch.is_some_and(|source| source >= epoch);
-    (status.bytes, status.cut, status.missed) = (progress.bytes, progress.cut, progress.missed);
+    status.bytes = progress.bytes;
+    status.cut = progress.cut;
+    status.missed = progress.missed;
     status.stored.masked_from = status.stored.masked_from.or(progress.masked_from);
     let aside = progress.aside.clone().filter(|aside| aside.until >= now);
     status.stored.aside = aside.or(status.stored.aside.take());

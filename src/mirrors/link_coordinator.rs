@@ -131,7 +131,8 @@ async fn finish_stops(context: &Context, link: &Link, link_sync: &LinkSync<'_>) 
 }
 
 async fn follow_source(context: &Context, link: &Link, link_sync: &LinkSync<'_>) {
-    let (mut shown, mut source) = (context.shown.subscribe(), None);
+    let mut shown = context.shown.subscribe();
+    let mut source = None;
     let mut due_at = Instant::now();
     loop {
         let mut all = topics(context, &context.image(), link);
@@ -165,7 +166,9 @@ async fn look(
 ) -> Result<(), String> {
     let names: Vec<_> = topics.iter().map(|topic| topic.source_name().to_owned()).collect();
     let metadata = source.metadata(Some(&names), false).await.map_err(|it| it.to_string())?;
-    let (mut reports, mut level, mut outcome) = (Vec::new(), Vec::new(), Ok(()));
+    let mut reports = Vec::new();
+    let mut level = Vec::new();
+    let mut outcome = Ok(());
     let ends = source_ends(source, topics.iter()).await;
     for topic in topics {
         match next_step(&metadata, &ends, topic) {

@@ -46,7 +46,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// At the destination: takes over the connection of `call` for a link.
 pub(super) fn accept(call: &Call, name: &str, address: String) -> Result<(), ApiError> {
-    let (context, principal) = (&call.context, call.session.principal().as_str());
+    let context = &call.context;
+    let principal = call.session.principal().as_str();
     let link = mirrors::link(&context.image(), name);
     let Some(link) = link.filter(|it| it.get(OPENED_BY).map(str::trim) == Some(principal)) else {
         let why =
@@ -98,7 +99,8 @@ pub(super) async fn run(context: Arc<Context>, link: Link) {
         settings,
         results: Mutex::default(),
     });
-    let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<String, Vec<AbortHandle>>::new());
+    let mut tasks = JoinSet::new();
+    let mut running = BTreeMap::<String, Vec<AbortHandle>>::new();
     loop {
         let brokers = brokers_of(&mut destination).await;
         if let Ok(brokers) = &brokers {
@@ -120,7 +122,8 @@ pub(super) async fn run(context: Arc<Context>, link: Link) {
         let problem =
             brokers.as_ref().err().map(|error| format!("The destination does not answer: {error}"));
         let problem = problem.or_else(|| results.values().find_map(|result| result.clone().err()));
-        let (seen, copied) = (running.len() as u64, results.values().flatten().count() as u64);
+        let seen = running.len() as u64;
+        let copied = results.values().flatten().count() as u64;
         status.note(Part::Offers, Outcome { seen, copied, problem, ..Outcome::default() });
         while tasks.try_join_next().is_some() {}
         // Certificates may have been renewed. The next connection reports any error.
@@ -145,7 +148,8 @@ impl Opener {
     /// The listener whose client the destination becomes, and its advertised address.
     fn listener(&self) -> Result<(ListenerSpec, String), String> {
         let name = self.link.get(OFFER_LISTENER).unwrap_or_default().trim().to_ascii_uppercase();
-        let (context, image) = (&self.context, self.context.image());
+        let context = &self.context;
+        let image = self.context.image();
         let endpoint = image.cluster.broker(context.node_id).and_then(|it| it.endpoint(&name));
         let spec = context
             .serving

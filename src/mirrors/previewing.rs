@@ -21,7 +21,8 @@ pub(super) async fn all(
     let (link, names) = link
         .zip(names)
         .ok_or_else(|| invalid("The resource name must have the form link:topic."))?;
-    let (image, is_recovery) = (context.image(), link.is_empty());
+    let image = context.image();
+    let is_recovery = link.is_empty();
     let topic = |name: &&str| {
         image.topics.by_name(name).filter(|_| mirrors::is_mirrored(&image, name) == is_recovery)
     };
@@ -53,8 +54,8 @@ async fn one(
         Some(source) => source.plan(context, image, &topic.name).await?.keep,
         None => mirrors::all_stored(image, topic).into_iter().map(recovered).collect(),
     };
-    let (ids, mut entries): (Vec<_>, _) =
-        (topic.registrations().map(|(id, _)| id).collect(), Entries::new());
+    let ids: Vec<_> = topic.registrations().map(|(id, _)| id).collect();
+    let mut entries = Entries::new();
     for (id, Stored { keep, keep_from, .. }) in ids.into_iter().zip(kept) {
         let Some(keep) = keep else { continue };
         let is_alone = cutting::is_alone(image, id);
@@ -64,7 +65,8 @@ async fn one(
             }
             None => None,
         };
-        let (number, total) = (id.partition, loss.map(|loss| loss.total().to_string()));
+        let number = id.partition;
+        let total = loss.map(|loss| loss.total().to_string());
         entries.push((number.to_string(), Some(total.unwrap_or_default())));
         entries.extend(loss.map(|loss| (format!("{number}:parts"), Some(loss.encode()))));
     }

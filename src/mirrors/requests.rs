@@ -146,7 +146,8 @@ async fn all_planned(
     starts: &[AlterConfigsResource],
     refused: &mut Vec<AlterConfigsResourceResponse>,
 ) -> Result<Vec<AlterConfigsResource>, ApiError> {
-    let (image, mut all) = (context.image(), Vec::new());
+    let image = context.image();
+    let mut all = Vec::new();
     check_nodes(context, &image).await?;
     let link = starts.first().and_then(|start| entry_of(start, "link")).unwrap_or_default();
     let names: Vec<_> =
@@ -198,8 +199,8 @@ fn planned(
 /// Refuses while the cluster has Apache Kafka nodes: they would accept writes to a mirrored topic.
 async fn check_nodes(context: &Context, image: &Image) -> Result<(), ApiError> {
     let config = context.config.load_full();
-    let (of_brokers, of_controllers) =
-        (config.inter_broker_listener_name(), config.controller_listener_name());
+    let of_brokers = config.inter_broker_listener_name();
+    let of_controllers = config.controller_listener_name();
     // Includes fenced brokers: one that still runs is unfenced without registering again, so the controller cannot
     // refuse it.
     let brokers = image.cluster.brokers.values().map(|node| {
@@ -250,7 +251,8 @@ pub(super) async fn describe(
         [resource] => Ok(vec![entries(call, resource).await]),
         _ => Err(invalid(ASK_ALONE)),
     };
-    let (found, mut results) = (found.unwrap_or_else(|it| vec![Err(it); all.len()]), Vec::new());
+    let found = found.unwrap_or_else(|it| vec![Err(it); all.len()]);
+    let mut results = Vec::new();
     for (resource, found) in request.resources.into_iter().zip(found) {
         let config = |(name, value): (String, Option<String>)| DescribeConfigsResourceResult {
             name,
@@ -280,8 +282,10 @@ async fn previews(
 }
 
 async fn entries(call: &Call, resource: &DescribeConfigsResource) -> Result<Entries, ApiError> {
-    let (context, name) = (&*call.context, resource.resource_name.as_str());
-    let (image, mut entries) = (context.image(), Entries::new());
+    let context = &*call.context;
+    let name = resource.resource_name.as_str();
+    let image = context.image();
+    let mut entries = Entries::new();
     call.check_cluster(&permissions::DESCRIBE_CONFIGS).await?;
     let is_wanted = |other: &str| name.is_empty() || name == other;
     match resource.resource_type {

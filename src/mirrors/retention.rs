@@ -98,8 +98,8 @@ mod tests {
 
     #[test]
     fn any_lower_limit_retains_less() {
-        let (for_ever, small) =
-            (Retention { ms: -1, ..WEEK }, Retention { ms: 9, bytes: 5, ..WEEK });
+        let for_ever = Retention { ms: -1, ..WEEK };
+        let small = Retention { ms: 9, bytes: 5, ..WEEK };
         assert!(WEEK.keeps_less(for_ever) && !for_ever.keeps_less(WEEK) && !WEEK.keeps_less(WEEK));
         assert!(small.keeps_less(WEEK) && WEEK.keeps_less(small));
         assert!(WEEK.keeps_less(Retention { deletes: false, ..WEEK }));

@@ -30,9 +30,11 @@ const MARKERS_MAX: usize = 10_000;
 const STEPS_MAX: usize = 64;
 
 pub(super) async fn run(context: Arc<Context>) {
-    let (mut shown, mut longer) = (context.shown.subscribe(), Duration::ZERO);
+    let mut shown = context.shown.subscribe();
+    let mut longer = Duration::ZERO;
     loop {
-        let (mut reports, mut is_busy) = (Vec::new(), false);
+        let mut reports = Vec::new();
+        let mut is_busy = false;
         // Includes paused partitions, so that a new leader starts to measure their lag.
         let all = leading::led(&context, &context.image(), |_| true);
         for some in all.chunks(STEPS_MAX) {
@@ -69,10 +71,11 @@ async fn step(context: &Context, led: &Led) -> Option<Halt> {
 
 /// Truncates the records that the source does not share, and waits until all followers have done so.
 async fn align(context: &Context, led: &Led, keep: Point) -> Result<Halt, Halt> {
-    let (keep_from, is_alone) =
-        (led.stored.keep_from, cutting::is_alone(&context.image(), led.replica.id));
+    let keep_from = led.stored.keep_from;
+    let is_alone = cutting::is_alone(&context.image(), led.replica.id);
     let cut = led.with_log(move |_, log| Ok(Cut::of(log, keep, keep_from, is_alone))).await?;
-    let (lost, end) = (cut.loss.total(), cut.end);
+    let lost = cut.loss.total();
+    let end = cut.end;
     let unmatched = led.replica.unmatched_followers(led.leader_epoch, end);
     cutting::check_uploads(context, led, cut.tail)?;
     if lost > 0 && !led.mirror.may_cut && !led.stored.may_cut {
@@ -128,7 +131,8 @@ async fn seal(context: &Context, led: &Led) -> Result<Halt, Halt> {
 
 /// Writes the abort markers that end mirroring. Returns the stop position once all are written and committed.
 fn write_markers(led: &Led, log: &mut Log, now: Millis) -> Result<Stop, Halt> {
-    let (epochs, end) = (log.view().epochs(), log.log_end_offset());
+    let epochs = log.view().epochs();
+    let end = log.log_end_offset();
     // Checks the stored stop offset: this leader may have more records than the leader that reported it.
     let is_true =
         |stop: &&Stop| machine::mirrored_end(&epochs, end, stop.own_epoch).offset == stop.at.offset;

@@ -39,7 +39,8 @@ fn security(link: &Link, config: &Config, aws: Identity) -> Result<Security, Str
         sasl::ALLOWED_URLS => config.of_listener("", None, key),
         _ => link.get(key).map(str::to_owned),
     };
-    let (protocol, mut protection) = (link.protocol(), Protection::default());
+    let protocol = link.protocol();
+    let mut protection = Protection::default();
     // A connection that the source has opened has its TLS already.
     if protocol.ends_with("SSL") && link.get(OPENED_BY).is_none() {
         let user = format!("the link {}", link.name);
@@ -81,7 +82,9 @@ pub(super) async fn settings(
     link: &Link,
 ) -> Result<vltava_client::Settings, String> {
     let mirrors = Mirrors::of(context);
-    let (owned, config, aws) = (link.clone(), context.config.load_full(), mirrors.aws.clone());
+    let owned = link.clone();
+    let config = context.config.load_full();
+    let aws = mirrors.aws.clone();
     let transport = match link.get(OPENED_BY) {
         Some(_) => Transport::Offered(mirrors.offers(&link.name)),
         None => mirrors.transport.clone(),
@@ -158,13 +161,15 @@ pub(super) fn identify<'a>(
     name: &str,
     mirror: &Mirror,
 ) -> Result<&'a MetadataResponseTopic, Missing> {
-    let (cluster, wanted) = (metadata.cluster_id.as_deref(), &mirror.source_cluster);
+    let cluster = metadata.cluster_id.as_deref();
+    let wanted = &mirror.source_cluster;
     if let Some(cluster) = cluster.filter(|cluster| *cluster != wanted.as_str()) {
         return Err(Missing::Permanent(format!("The source is cluster {cluster}, not {wanted}.")));
     }
     let topic =
         answered(topic, name).map_err(|error| Missing::Transient(error.text().to_owned()))?;
-    let (id, wanted) = (topic.topic_id, mirror.source_topic);
+    let id = topic.topic_id;
+    let wanted = mirror.source_topic;
     if !id.is_zero() && !wanted.is_zero() && id != wanted {
         let way = match mirror.source_name {
             Some(_) => format!(
@@ -357,7 +362,8 @@ async fn relate(
     let own_generation = own.as_ref().map_or(-1, |own| own.generation);
     plan.mirror.generation = own_generation.max(their_generation).saturating_add(1);
     // Without an id, the source's topic may be another one of the same name.
-    let (cluster, id) = (plan.mirror.source_cluster.as_str(), plan.mirror.source_topic);
+    let cluster = plan.mirror.source_cluster.as_str();
+    let id = plan.mirror.source_topic;
     let is_again = own.is_some_and(|own| is_from(&own, cluster, id) && !id.is_zero());
     let stops: Vec<Stored> = match theirs {
         // An earlier mirror's stop offsets count only if the other cluster's topic has not been mirrored into since.

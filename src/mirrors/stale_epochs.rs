@@ -54,7 +54,8 @@ async fn raise(leader: &Connection, epochs: &mut Epochs) -> Result<(), ClientErr
     let mut doubtful: BTreeSet<String> = epochs.keys().cloned().collect();
     for _ in 0..STEPS_MAX {
         let partition = |(&partition, &epoch): (&PartitionId, &LeaderEpoch)| {
-            let (current_leader_epoch, leader_epoch) = (epoch, epoch);
+            let current_leader_epoch = epoch;
+            let leader_epoch = epoch;
             let none = OffsetForLeaderPartition::default();
             OffsetForLeaderPartition { partition, current_leader_epoch, leader_epoch, ..none }
         };
@@ -101,8 +102,8 @@ mod tests {
     fn answer(request: &OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
         let is_old = request.topics[0].partitions[0].current_leader_epoch < 5;
         let error_code = if is_old { ErrorCode::FencedLeaderEpoch.code() } else { 0 };
-        let (topic, partitions) =
-            ("t".to_owned(), vec![EpochEndOffset { error_code, ..Default::default() }]);
+        let topic = "t".to_owned();
+        let partitions = vec![EpochEndOffset { error_code, ..Default::default() }];
         let topics = vec![OffsetForLeaderTopicResult { topic, partitions, ..Default::default() }];
         OffsetForLeaderEpochResponse { topics, ..Default::default() }
     }

@@ -33,7 +33,8 @@ pub(super) async fn plan_all(
     // Best effort: if the source denies listing its own mirrors, a later failback may copy more than needed.
     let mirrored = opened.mirrored().await.cloned().unwrap_or_default();
     let key_of_all = encryption_key(&mut opened.source).await.unwrap_or_default();
-    let (config, mut plans) = (context.config.load_full(), Vec::new());
+    let config = context.config.load_full();
+    let mut plans = Vec::new();
     let rules = Rules::new(&config, &opened.link);
     let live = live_names(image, link);
     let has_masks = answer.topics.values().flatten().any(|it| rules.copies_masks(it));

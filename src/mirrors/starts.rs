@@ -129,7 +129,8 @@ impl Start {
         if start <= end {
             return Err(ErrorCode::OffsetOutOfRange.into());
         }
-        let (led, now) = (&job.led, context.clock.now());
+        let led = &job.led;
+        let now = context.clock.now();
         let as_of = context.partitions.deletions().expiry_time(&context.clock);
         let looking = led.with_log(move |_, log| {
             // Applies local retention first: after a long mirror pause, it often leaves no records to keep.
@@ -176,7 +177,8 @@ impl Start {
         connection: &Connection,
         job: &Job,
     ) -> Result<Option<i64>, Halt> {
-        let (led, view) = (&job.led, job.led.replica.view().await?);
+        let led = &job.led;
+        let view = job.led.replica.view().await?;
         let start = view.log_start_offset();
         if !(0..start).contains(&self.seen) {
             return Ok(None);

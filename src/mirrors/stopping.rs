@@ -17,7 +17,8 @@ pub(super) async fn check_for_switch(
     (job, start): (&Job, &Start),
     switch: &Switch,
 ) -> Result<(), Halt> {
-    let (led, checked) = (&job.led, Some((switch.serial, job.led.leader_epoch)));
+    let led = &job.led;
+    let checked = Some((switch.serial, job.led.leader_epoch));
     if switch.stage == Stage::Awaiting && masked::needs_consent(context, led) {
         return Err(Halt::Problem(masked::NEEDS_CONSENT.to_owned()));
     }
@@ -76,8 +77,10 @@ mod tests {
 
     #[test]
     fn a_graceful_stop_waits_until_the_records_are_committed() {
-        let (files, name) = (Arc::new(MemoryFiles::new()), TopicPartition::new("t", 0));
-        let (settings, options) = (Arc::new(LogSettings::default()), OpenOptions::default());
+        let files = Arc::new(MemoryFiles::new());
+        let name = TopicPartition::new("t", 0);
+        let settings = Arc::new(LogSettings::default());
+        let options = OpenOptions::default();
         let mut log = Log::open(files, Path::new("/t-0"), name, settings, &options).unwrap();
         let mut batch = BatchBuilder::new().base_offset(0).partition_leader_epoch(4);
         batch.append(0, None, Some(b"a"));

@@ -78,7 +78,8 @@ impl Guard {
         let is_first_copy = is_empty(led);
         if is_first_copy {
             let caught_up = &mut led.progress.lock().caught_up;
-            (caught_up.at, caught_up.goal) = (Some(now), None);
+            caught_up.at = Some(now);
+            caught_up.goal = None;
         }
         Self { is_first_copy, theirs: None }
     }
@@ -167,7 +168,8 @@ mod tests {
 
     #[test]
     fn a_report_that_is_not_stored_is_not_repeated_at_once() {
-        let (mut it, day) = (CaughtUp::default(), 86_400_000);
+        let mut it = CaughtUp::default();
+        let day = 86_400_000;
         it.begin(0);
         assert!(it.is_report_due(None, day) && !it.is_report_due(Some(0), day));
         it.report();

@@ -124,7 +124,8 @@ pub(crate) async fn first<'a, A: Display + Copy, T>(
         addresses.sort_by_cached_key(|address| rank(&address.to_string()));
     }
     let mut waiting = addresses.into_iter();
-    let (mut running, mut errors) = (Vec::<(A, Attempt, Exchange<'a, T>)>::new(), Vec::new());
+    let mut running = Vec::<(A, Attempt, Exchange<'a, T>)>::new();
+    let mut errors = Vec::new();
     loop {
         if let Some(address) = waiting.next() {
             let attempt = Attempt(has_choice.then(|| address.to_string()));
@@ -133,7 +134,8 @@ pub(crate) async fn first<'a, A: Display + Copy, T>(
         if running.is_empty() {
             return Err(errors);
         }
-        let (mut turn, has_more) = (pin!(sleep(lead)), waiting.len() > 0);
+        let mut turn = pin!(sleep(lead));
+        let has_more = waiting.len() > 0;
         let ended = poll_fn(|cx| {
             for (at, (_, _, exchange)) in running.iter_mut().enumerate() {
                 if let Poll::Ready(outcome) = exchange.as_mut().poll(cx) {

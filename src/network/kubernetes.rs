@@ -177,8 +177,9 @@ impl Api {
     }
 
     async fn get_with_retries(&self, object: &Object<'_>) -> Result<Value, String> {
-        let (path, deadline, mut backoff) =
-            (object.path()?, Instant::now() + self.retry_time, BACKOFF);
+        let path = object.path()?;
+        let deadline = Instant::now() + self.retry_time;
+        let mut backoff = BACKOFF;
         // Waiting does not bring a token that is not mounted.
         self.authorization()?;
         loop {

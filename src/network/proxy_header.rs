@@ -21,7 +21,8 @@ pub async fn client(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<
     let mut start = [0; SIGNATURE.len()];
     stream.read_exact(&mut start).await?;
     let found = if &start == SIGNATURE {
-        let (command, family) = (stream.read_u8().await?, stream.read_u8().await?);
+        let command = stream.read_u8().await?;
+        let family = stream.read_u8().await?;
         let mut rest = vec![0; stream.read_u16().await?.into()];
         stream.read_exact(&mut rest).await?;
         binary(command, family, &rest)

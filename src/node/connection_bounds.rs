@@ -31,7 +31,8 @@ impl ConnectionBoundsUpdater {
         };
         let is_name = |(host, _): (String, _)| host.parse::<IpAddr>().is_err();
         if config.max_connections_per_ip_overrides().into_iter().any(is_name) {
-            let (updater, config) = (self.clone(), config.clone());
+            let updater = self.clone();
+            let config = config.clone();
             drop(vltava_runtime::blocking::spawn_blocking(move || updater.apply(number, &config)));
         } else {
             self.apply(number, config);

@@ -56,7 +56,8 @@ impl Controls {
 
     /// Ends the sessions and transactions that this node coordinates. In a saved cluster their clients do not exist.
     pub async fn expire_clients(&self) -> Outcome {
-        let (groups, transactions) = (&self.0.context.groups, &self.0.context.transactions);
+        let groups = &self.0.context.groups;
+        let transactions = &self.0.context.transactions;
         if groups.led().len() != self.led_count(OFFSETS_TOPIC)
             || transactions.led().len() != self.led_count(TRANSACTION_TOPIC)
         {
@@ -125,8 +126,8 @@ impl Controls {
         if self.0.features.broker.lifecycle.try_send(BeginShutdown).is_err() {
             return Ok(false);
         }
-        let (mut standing, mut shown) =
-            (self.0.standing.subscribe(), self.0.context.shown.subscribe());
+        let mut standing = self.0.standing.subscribe();
+        let mut shown = self.0.context.shown.subscribe();
         // The waits cannot fail: the node's parts own the senders.
         let _ = standing.wait_for(|(state, _)| *state == State::ShuttingDown).await;
         let me = self.0.config.node_id();

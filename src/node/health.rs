@@ -28,7 +28,8 @@ const NAMED_MAX: usize = 3;
 
 /// The health and readiness checks of this node.
 pub(super) fn checks(parts: &Arc<NodeParts>) -> Checks {
-    let (threads, parts) = (parts.vital_threads(), parts.clone());
+    let threads = parts.vital_threads();
+    let parts = parts.clone();
     Checks {
         works: Arc::new(move || Box::pin(stuck(threads.clone()))),
         is_ready: Arc::new(move || {
@@ -50,7 +51,8 @@ pub(super) async fn stuck(threads: Arc<[ArbiterHandle]>) -> Vec<String> {
         (thread.spawn_fn(move || drop(answer)), answered)
     };
     let asked: Vec<_> = threads.iter().map(ask).collect();
-    let (deadline, mut causes) = (Instant::now() + ANSWER_MAX, Vec::new());
+    let deadline = Instant::now() + ANSWER_MAX;
+    let mut causes = Vec::new();
     for (number, (is_alive, answered)) in asked.into_iter().enumerate() {
         if !is_alive {
             causes.push(format!("thread {number} has ended"));
@@ -68,7 +70,8 @@ pub(super) async fn stuck(threads: Arc<[ArbiterHandle]>) -> Vec<String> {
 pub(super) fn unready(parts: &NodeParts) -> Vec<String> {
     let mut causes = Vec::new();
     if parts.config.is_broker() {
-        let (node_id, image) = (parts.config.node_id(), parts.image.load());
+        let node_id = parts.config.node_id();
+        let image = parts.image.load();
         let state = parts.standing.borrow().0;
         causes.extend(match state {
             State::PendingControlledShutdown | State::ShuttingDown => {
@@ -106,7 +109,8 @@ pub(super) fn lagging(
     node_id: NodeId,
     lacks_key: impl Fn(TopicIdPartition) -> bool,
 ) -> Option<String> {
-    let (mut count, mut names) = (0, Vec::new());
+    let mut count = 0;
+    let mut names = Vec::new();
     for topic in image.topics.iter() {
         for (partition, state) in topic.partitions.iter() {
             let lags = state.is_replica(node_id)

@@ -110,7 +110,8 @@ impl Threads {
             return given.clone();
         }
         let arbiter = Arbiter::new();
-        let (handle, name) = (arbiter.handle(), name.to_owned());
+        let handle = arbiter.handle();
+        let name = name.to_owned();
         handle.spawn_fn(move || vltava_runtime::system::system().name_thread(&name));
         self.own.push(arbiter);
         handle

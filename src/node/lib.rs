@@ -186,7 +186,8 @@ async fn live(
     let quit = quit_signal();
     vltava_network::dependency::remember_refusals(config.originals());
     wiring::listeners::look_up_host_name(&config);
-    let (environment, mut signals) = (Environment::default(), StopSignals::default());
+    let environment = Environment::default();
+    let mut signals = StopSignals::default();
     recover::order::carry_out(&config, &environment).await?;
     if config.controller_quorum_auto_format_enable() {
         tokio::select! {
@@ -197,7 +198,8 @@ async fn live(
         }
     }
     let parts = Arc::new(NodeParts::prepare(config, environment)?);
-    let (version, node_id) = (env!("CARGO_PKG_VERSION"), parts.config.node_id());
+    let version = env!("CARGO_PKG_VERSION");
+    let node_id = parts.config.node_id();
     let log_dirs = in_brackets(parts.config.log_dirs().iter().map(|dir| dir.display()));
     tracing::info!(version, cluster_id = parts.cluster_id, node_id, %log_dirs, "starting");
     warn_of_factors(&parts.config);

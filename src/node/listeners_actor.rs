@@ -58,7 +58,8 @@ impl Listeners {
         // Reloads only if a security setting has changed: reading key stores is expensive.
         let has_reloaded_security = protection != self.protection;
         self.protection = protection;
-        let (parts, rehearsal) = (self.parts.clone(), self.rehearsal.clone());
+        let parts = self.parts.clone();
+        let rehearsal = self.rehearsal.clone();
         ctx.wait(wrap_future(async move {
             if has_reloaded_security {
                 reload_security(&parts, &config, rehearsal).await;
@@ -113,7 +114,8 @@ async fn reload_security(parts: &Arc<NodeParts>, config: &Arc<Config>, rehearsal
         bound.iter().map(|one| (one.listener.name.clone(), one.security.clone())).collect()
     };
     for (name, current) in bound {
-        let (settings, listener) = (config.clone(), name.clone());
+        let settings = config.clone();
+        let listener = name.clone();
         let old = current.load_full();
         let read = spawn_blocking(move || {
             let newer = ListenerSecurity::load(&settings, &listener)?;
@@ -143,7 +145,8 @@ async fn reload_security(parts: &Arc<NodeParts>, config: &Arc<Config>, rehearsal
     if is_refused {
         return;
     }
-    let (routes, current) = (parts.routes.clone(), config.clone());
+    let routes = parts.routes.clone();
+    let current = config.clone();
     let renew = move || rehearsal.renew(&current).and_then(|()| routes.renew(&current));
     if let Ok(Err(why)) = spawn_blocking(renew).await {
         tracing::error!(
@@ -221,7 +224,8 @@ impl Actor for Listeners {
             });
         }
         ctx.run_interval(RELOAD_EVERY, |listeners, ctx| {
-            let (parts, rehearsal) = (listeners.parts.clone(), listeners.rehearsal.clone());
+            let parts = listeners.parts.clone();
+            let rehearsal = listeners.rehearsal.clone();
             ctx.wait(wrap_future(reload_certificates(parts, rehearsal)));
             // Runs in the background: the OAuth issuers' responses may be slow, and must not hold up this actor.
             ctx.spawn(wrap_future(refresh_logins(listeners.parts.clone())));

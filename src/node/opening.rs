@@ -94,8 +94,8 @@ fn identity(config: &Config, logs: &LogManager) -> Result<(String, Vec<Uuid>), E
                 "No `meta.properties` found in {path} (is its disk mounted? If it is new, run `vltava storage format`)"
             )));
         };
-        let (found, wanted) =
-            (properties.node_id.unwrap_or(vltava_protocol::types::NONE), config.node_id());
+        let found = properties.node_id.unwrap_or(vltava_protocol::types::NONE);
+        let wanted = config.node_id();
         if found != wanted {
             return Err(Error::Config(format!(
                 "{path} belongs to node {found}, and this is node {wanted}"

@@ -51,7 +51,8 @@ pub struct Environment {
 
 impl Default for Environment {
     fn default() -> Self {
-        let (files, transport) = (Arc::new(Disk), Transport::Tcp);
+        let files = Arc::new(Disk);
+        let transport = Transport::Tcp;
         Self { files, clock: Clock::System, transport, threads: None, store: None }
     }
 }
@@ -121,11 +122,12 @@ impl NodeParts {
             .transpose()?;
         let routes = Routes::of(outbound?, &transport);
         let bound = Arc::new(Mutex::new(bind(&config, listeners, &balancers?, &transport)?));
-        let (controller, stored) =
-            (Handle::default(), (cluster_id.as_str(), &logs, remote.as_ref()));
+        let controller = Handle::default();
+        let stored = (cluster_id.as_str(), &logs, remote.as_ref());
         let context =
             wiring::context::build(&config, stored, &controller, (&clock, &routes), policy?);
-        let (mut all_threads, dirs) = (io_threads::Threads::new(threads), (&*logs, directory_ids));
+        let mut all_threads = io_threads::Threads::new(threads);
+        let dirs = (&*logs, directory_ids);
         let features = Features::prepare(
             (&context, controller),
             dirs,

@@ -23,7 +23,8 @@ const CHECK: Duration = Duration::from_millis(20);
 
 /// Lets the listeners answer a little longer, if others lead all partitions of this broker.
 pub(super) async fn redirect_clients(parts: &NodeParts) {
-    let (me, end) = (parts.config.node_id(), Instant::now() + REDIRECTION);
+    let me = parts.config.node_id();
+    let end = Instant::now() + REDIRECTION;
     let has_served = *parts.admission.borrow() == Admission::Serve;
     if !has_served || !has_others(&parts.image.load(), me) {
         return;

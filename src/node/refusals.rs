@@ -30,7 +30,8 @@ pub(crate) async fn attend(parts: Arc<NodeParts>) {
         }
     });
     while let Some((question, reply)) = questions.recv().await {
-        let (parts, connections) = (parts.clone(), connections.clone());
+        let parts = parts.clone();
+        let connections = connections.clone();
         task::spawn(timeout(QUESTION_MAX, async move {
             if let Some(answer) = ask(&parts, &connections, &question).await {
                 drop(reply.send(answer));

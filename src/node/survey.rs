@@ -55,9 +55,11 @@ pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
 
 async fn run(parts: Arc<NodeParts>) {
     let routes = [&parts.routes.brokers, &parts.routes.controllers];
-    let (pools, deletions) =
-        (routes.map(|route| pool(&parts.config, route)), parts.table.deletions());
-    let (mut asked, mut answers, mut ask_at) = (BTreeMap::new(), Answers::new(), Instant::now());
+    let pools = routes.map(|route| pool(&parts.config, route));
+    let deletions = parts.table.deletions();
+    let mut asked = BTreeMap::new();
+    let mut answers = Answers::new();
+    let mut ask_at = Instant::now();
     let mut serves = false;
     loop {
         let peers = peers(&parts);
@@ -69,7 +71,8 @@ async fn run(parts: Arc<NodeParts>) {
             answers.extend(new);
             let clocks = answers.values().flatten().map(|heard| heard.ahead_ms).collect();
             deletions.compare_with((peers.is_empty() || !answers.is_empty()).then_some(clocks));
-            (asked, ask_at) = (peers, Instant::now() + ASK_EVERY);
+            asked = peers;
+            ask_at = Instant::now() + ASK_EVERY;
         }
         if serves {
             deletions.begin();
@@ -85,14 +88,19 @@ async fn run(parts: Arc<NodeParts>) {
 
 /// The voters, and the brokers that follow this one by their ids, live ones first.
 fn peers(parts: &NodeParts) -> BTreeMap<NodeId, Peer> {
-    let (config, image, me) = (&parts.config, parts.image.load(), parts.config.node_id());
+    let config = &parts.config;
+    let image = parts.image.load();
+    let me = parts.config.node_id();
     if !config.is_broker() {
         return BTreeMap::new();
     }
-    let (voters, listener) = (parts.quorum.voters(), config.controller_listener_name());
+    let voters = parts.quorum.voters();
+    let listener = config.controller_listener_name();
     let voting = voters.iter().filter(|voter| voter.key.id != me).filter_map(|voter| {
-        let (id, at) = (voter.key.id, voter.at(&listener)?);
-        let (address, is_alive) = (host_port(&at.host, at.port), image.cluster.is_alive(id));
+        let id = voter.key.id;
+        let at = voter.at(&listener)?;
+        let address = host_port(&at.host, at.port);
+        let is_alive = image.cluster.is_alive(id);
         Some((id, Peer { address, is_voter: true, is_alive }))
     });
     let mut peers = voting.collect_map();
@@ -102,7 +110,8 @@ fn peers(parts: &NodeParts) -> BTreeMap<NodeId, Peer> {
     let listener = config.inter_broker_listener_name();
     peers.extend(brokers.into_iter().take(BROKERS_MAX).filter_map(|id| {
         let at = image.cluster.endpoint(id, &listener)?;
-        let (address, is_alive) = (host_port(&at.host, at.port), image.cluster.is_alive(id));
+        let address = host_port(&at.host, at.port);
+        let is_alive = image.cluster.is_alive(id);
         Some((id, Peer { address, is_voter: false, is_alive }))
     }));
     peers
@@ -124,7 +133,8 @@ async fn ask(parts: &NodeParts, pools: &[Arc<Pool>; 2], peers: &BTreeMap<NodeId,
 
 /// Publishes the node's notices, and logs the new ones.
 fn report(parts: &NodeParts, answers: &Answers) {
-    let (config, image) = (parts.current.load(), parts.image.load());
+    let config = parts.current.load();
+    let image = parts.image.load();
     let mut found = safety::replaced(&config);
     for (id, heard) in answers {
         let Some(Heard { settings: Some(theirs), .. }) = heard else { continue };
@@ -163,8 +173,8 @@ fn of_clocks(parts: &NodeParts, answers: &Answers) -> Vec<String> {
         answers.iter().filter_map(|(id, it)| Some((*id, monotonic + it.as_ref()?.ahead_ms)));
     let clocks = others.chain([(parts.config.node_id(), own)]);
     let line = |(id, time): (NodeId, Millis)| {
-        let (skew_ms, side) =
-            ((time - agreed).abs(), if time > agreed { "ahead of" } else { "behind" });
+        let skew_ms = (time - agreed).abs();
+        let side = if time > agreed { "ahead of" } else { "behind" };
         let units = [(86_400_000, "days"), (3_600_000, "h")];
         let (unit_ms, unit) =
             units.into_iter().find(|(ms, _)| skew_ms > ms * 5 / 2).unwrap_or((60_000, "min"));

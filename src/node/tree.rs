@@ -243,7 +243,8 @@ fn branch(
     intensity: Intensity,
     children: fn(&Shape<'_>) -> Vec<Entry>,
 ) -> Child {
-    let (parts, own_name) = (parts.clone(), name.clone());
+    let parts = parts.clone();
+    let own_name = name.clone();
     Child::new(name, MAILBOX, &Handle::default(), move |watch| {
         let supervisor = Supervisor::new(own_name.as_str(), intensity, parts.clock.clone());
         with_children(supervisor.under(watch), children, &parts)

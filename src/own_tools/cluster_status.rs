@@ -54,7 +54,8 @@ async fn report(cluster: &mut Cluster, json: bool, clears: bool) -> i32 {
                 std::io::stdout(),
                 if clears { "\x1b[H\x1b[J" } else { "" },
             );
-            let (mut value, mut text) = (seen.json(), seen.text());
+            let mut value = seen.json();
+            let mut text = seen.text();
             let mirrors = mirror_problems(cluster, &seen).await;
             text.extend(mirrors.iter().map(|line| format!("mirror        {line}\n")));
             if !mirrors.is_empty() {

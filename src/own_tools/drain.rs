@@ -40,7 +40,8 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     if !layout.brokers.contains_key(&id) {
         return Err(Failure::new(format!("broker {id} is not registered")));
     }
-    let (undo, with_replicas) = (parsed.has("undo"), parsed.has("replicas"));
+    let undo = parsed.has("undo");
+    let with_replicas = parsed.has("replicas");
     if undo && !layout.serves(id) {
         return Err(Failure::new(format!("broker {id} does not serve: start it first")));
     }
@@ -115,7 +116,8 @@ fn apply(layout: &mut Layout, mut handover: Handover) {
 
 /// The plan that moves replicas away from a broker, or back to it.
 fn replicas(layout: &Layout, id: NodeId, parsed: &Parsed) -> Plan {
-    let (only, ignores_racks) = ([id].into(), parsed.has("ignore-racks"));
+    let only = [id].into();
+    let ignores_racks = parsed.has("ignore-racks");
     let goal = match parsed.has("undo") {
         true => Goal { onto: only, ..Goal::default() },
         false => Goal { off: only, ignores_racks, ..Goal::default() },
@@ -134,7 +136,8 @@ fn preview(layout: &Layout, id: NodeId, parsed: &Parsed) -> String {
     let mut text = format!("{count} {leads} broker {id}");
     if parsed.has("replicas") {
         let cost = Cost::of(layout, &replicas(layout, id, parsed).targets);
-        let (count, size) = (counted(cost.replicas, "replica"), units::size(cost.bytes));
+        let count = counted(cost.replicas, "replica");
+        let size = units::size(cost.bytes);
         text.push_str(&format!(", and {count} would move ({size})"));
     }
     text
@@ -167,7 +170,8 @@ fn conclude(
 ) -> i32 {
     let undo = parsed.has("undo");
     stopping::discount_failing(seen, &mut layout);
-    let (leads, replicas) = (layout.led(id), layout.hosted(id).count());
+    let leads = layout.led(id);
+    let replicas = layout.hosted(id).count();
     let mut harm = stopping::harm(seen, &layout, id);
     // A broker that is emptied for good need not return.
     let is_leaving = parsed.has("replicas") && !layout.voters.contains_key(&id);
@@ -185,7 +189,8 @@ fn conclude(
         say(&format!("{result}\n"));
         return code;
     }
-    let (led, held) = (counted(leads, "partition"), counted(replicas, "replica"));
+    let led = counted(leads, "partition");
+    let held = counted(replicas, "replica");
     say(&match &preview {
         Some(text) => format!("{text}\nthen it would lead {led} and have {held}\n"),
         None => format!("broker {id} leads {led} and has {held}\n"),

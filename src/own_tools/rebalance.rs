@@ -28,7 +28,8 @@ pub(crate) fn run(args: &[String]) -> i32 {
 }
 
 async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
-    let (onto, off) = (command::ids(parsed, "add")?, command::ids(parsed, "remove")?);
+    let onto = command::ids(parsed, "add")?;
+    let off = command::ids(parsed, "remove")?;
     let goal = Goal { onto, off, ignores_racks: parsed.has("ignore-racks") };
     let rate = command::number(parsed, "throttle")?;
     if parsed.has("cancel") && (parsed.has("execute") || parsed.has("wait")) {
@@ -138,10 +139,11 @@ fn text(layout: &Layout, plan: &Plan, rate: Option<i64>) -> String {
         return "nothing to do: the load is even\n".to_owned();
     }
     let cost = Cost::of(layout, &plan.targets);
-    let (changing, moving) =
-        (counted(plan.targets.len(), "partition"), counted(cost.replicas, "replica"));
+    let changing = counted(plan.targets.len(), "partition");
+    let moving = counted(cost.replicas, "replica");
     let time = rate.map(|rate| format!(", at least {}", units::span(cost.time_ms(rate))));
-    let (bytes, time) = (units::size(cost.bytes), time.unwrap_or_default());
+    let bytes = units::size(cost.bytes);
+    let time = time.unwrap_or_default();
     let _ = writeln!(text, "to change: {changing}; to move: {moving}, {bytes}{time}\n");
     let change = |before: String, after: String| match before == after {
         true => before,

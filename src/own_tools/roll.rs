@@ -48,7 +48,8 @@ async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     }
     let accepts_harm = parsed.has("accept-harm");
     harm.refuse_unless(accepts_harm)?;
-    let (mut watcher, mut done) = (Watcher { cluster, controllers: None, time_limit }, Vec::new());
+    let mut watcher = Watcher { cluster, controllers: None, time_limit };
+    let mut done = Vec::new();
     let surprise =
         restart_all(&mut watcher, template, accepts_harm, &mut left, &mut done).await.err();
     Ok(Outcome { verb: "restarted", done: &done, left: &left, surprise }.print(parsed.has("json")))

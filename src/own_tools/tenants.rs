@@ -15,7 +15,8 @@ use vltava_tools::{complain, say};
 /// Runs the command and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, async |parsed, cluster| {
-        let (ids, mut brokers) = (cluster.node_ids().await?, BTreeMap::new());
+        let ids = cluster.node_ids().await?;
+        let mut brokers = BTreeMap::new();
         for &id in &ids {
             match async { tenants::ask(&*cluster.node(id).await?).await }.await {
                 Ok(all) => drop(brokers.insert(id, all)),

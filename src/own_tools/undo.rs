@@ -71,10 +71,12 @@ fn list(survey: &Survey, as_json: bool) {
     if as_json {
         return say(&format!("{}\n", survey.to_json()));
     }
-    let ((now, window_ms), entries) = (survey.time_and_window(), survey.entries());
+    let (now, window_ms) = survey.time_and_window();
+    let entries = survey.entries();
     let width = entries.iter().map(|entry| entry.who.chars().count()).max().unwrap_or(0);
     for Entry { id, time, who, what, remark, .. } in &entries {
-        let (age, remark) = (units::span(now - time), remark.as_ref().map(|it| format!(" ({it})")));
+        let age = units::span(now - time);
+        let remark = remark.as_ref().map(|it| format!(" ({it})"));
         line(&format!("{id}  {age:>7} ago  {who:width$}  {what}{}", remark.unwrap_or_default()));
     }
     if window_ms == 0 {
@@ -141,7 +143,8 @@ async fn plan(
 
 async fn take_back(cluster: &mut Cluster, parsed: &Parsed) -> Result<i32, Failure> {
     let all = plan(cluster, parsed).await?;
-    let (count, mut plans) = (all.len(), Vec::new());
+    let count = all.len();
+    let mut plans = Vec::new();
     for (entry, plan) in all {
         match plan {
             Err(error) if count == 1 => return Err(failure(error)),

@@ -26,7 +26,8 @@ pub fn raised(
             let lacking = || format!("{place} needs a leader, and {factor} brokers with room");
             let (id, count, room) =
                 best.filter(|_| partition.leader.is_some()).ok_or_else(lacking)?;
-            (*count, *room) = (*count + 1, *room - partition.bytes);
+            *count = *count + 1;
+            *room = *room - partition.bytes;
             replicas.push(*id);
             targets.insert(place.clone(), replicas.clone());
         }

@@ -55,13 +55,16 @@ impl<'a> Placement<'a> {
     pub fn new(layout: &'a Layout, open: BTreeSet<NodeId>) -> Self {
         let racks = Racks::new(layout);
         // The partitions of a topic follow each other.
-        let (mut topic, mut latest) = (0, "");
+        let mut topic = 0;
+        let mut latest = "";
         let mut placed = Vec::with_capacity(layout.partitions.len());
         for (name, partition) in &layout.partitions {
             topic += usize::from(name.topic != latest);
             latest = &name.topic;
-            let (replicas, bytes) = (partition.replicas.clone(), partition.bytes);
-            let (lagging, limit) = (partition.lagging(), racks.limit(&replicas));
+            let replicas = partition.replicas.clone();
+            let bytes = partition.bytes;
+            let lagging = partition.lagging();
+            let limit = racks.limit(&replicas);
             placed.push(Placed { name, replicas, lagging, limit, bytes, topic });
         }
         let mut placement = Self {
@@ -265,7 +268,8 @@ impl<'a> Placement<'a> {
     ) -> Option<usize> {
         let bytes: u64 = self.open.iter().map(|id| self.bytes(*id)).sum();
         let average = bytes / self.open.len().max(1) as u64;
-        let (source, target) = (self.loads.get(&from)?, self.loads.get(&to)?);
+        let source = self.loads.get(&from)?;
+        let target = self.loads.get(&to)?;
         let mut best: Option<(u64, Reverse<usize>, u64, usize)> = None;
         for &index in &source.held {
             let Placed { bytes, topic, .. } = self.partitions[index];

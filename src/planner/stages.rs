@@ -9,7 +9,8 @@ use vltava_protocol::types::NodeId;
 
 /// The assignments that lead to `targets`, one after the other. Without racks there is only one.
 pub fn stages(layout: &Layout, targets: &Assignment) -> Vec<Assignment> {
-    let (racks, mut stages) = (Racks::new(layout), Vec::new());
+    let racks = Racks::new(layout);
+    let mut stages = Vec::new();
     for (place, target) in targets {
         let now = layout.partitions.get(place).map_or(target, |partition| &partition.replicas);
         let steps = steps(&racks, now.clone(), target);

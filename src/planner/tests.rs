@@ -12,7 +12,8 @@ const MB: u64 = 1_000_000;
 
 /// A cluster whose brokers have very different loads.
 fn cluster(random: &mut Random, has_racks: bool, has_sizes: bool) -> Layout {
-    let (brokers, racks) = (2 + random.below(7), 1 + random.below(3));
+    let brokers = 2 + random.below(7);
+    let racks = 1 + random.below(3);
     let mut layout = Layout::default();
     for id in 1..=brokers as NodeId {
         let rack = has_racks.then(|| format!("rack{}", random.below(racks)));
@@ -80,7 +81,8 @@ fn a_cluster_is_evened_out_with_as_few_moves_as_possible() {
         assert!(spread(&counts(&after)) <= 1, "seed {seed}: {:?}", counts(&after));
         // The minimum number of moves: each takes one replica from a broker and gives it to another.
         let all: usize = counts(&before).values().sum();
-        let (low, high) = (all / before.brokers.len(), all.div_ceil(before.brokers.len()));
+        let low = all / before.brokers.len();
+        let high = all.div_ceil(before.brokers.len());
         let counts = counts(&before);
         let over: usize = counts.values().map(|count| count.saturating_sub(high)).sum();
         let under: usize = counts.values().map(|count| low.saturating_sub(*count)).sum();
@@ -222,13 +224,15 @@ fn no_stage_of_a_plan_raises_the_replicas_in_one_rack() {
         });
         let placed: Vec<_> = placed.collect();
         let before = Layout::of(&racks, &placed.iter().map(Vec::as_slice).collect::<Vec<_>>());
-        let (off, onto) = ([1, 2].into(), [8].into());
+        let off = [1, 2].into();
+        let onto = [8].into();
         let none = Goal::default;
         for goal in [none(), Goal { off, ..none() }, Goal { onto, ..none() }] {
             let found = plan(&before, &goal);
             for (place, replicas) in stages(&before, &found.targets).iter().flatten() {
                 let old = &before.partitions[place].replicas;
-                let (was, is) = (fullest(&before, old), fullest(&before, replicas));
+                let was = fullest(&before, old);
+                let is = fullest(&before, replicas);
                 assert!(is <= was, "seed {seed}: {old:?} -> {replicas:?} in {racks:?}");
             }
         }

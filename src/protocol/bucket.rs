@@ -78,7 +78,8 @@ mod tests {
 
     #[test]
     fn a_debt_of_tokens_becomes_a_throttle_time() {
-        let (fill, mut bucket) = (Fill::new(10.0, 1_000), Bucket::default());
+        let fill = Fill::new(10.0, 1_000);
+        let mut bucket = Bucket::default();
         assert_eq!(bucket.spend(10.0, fill, 5_000), 0.0);
         assert_eq!(bucket.spend(20.0, fill, 5_000), -20.0);
         assert_eq!(fill.time(20.0), 2_000);
@@ -90,7 +91,8 @@ mod tests {
 
     #[test]
     fn a_rate_is_enforced_and_no_limit_means_no_wait() {
-        let (mut bucket, rate) = (Bucket::default(), |rate| Fill::of_rate(rate, 0));
+        let mut bucket = Bucket::default();
+        let rate = |rate| Fill::of_rate(rate, 0);
         bucket.spend(1e6, rate(i64::MAX), 0);
         assert_eq!(bucket.wait_ms(rate(100), 0), 0);
         bucket.spend(1_000.0, rate(10_000), 5);
@@ -104,7 +106,8 @@ mod tests {
 
     #[test]
     fn slow_rates_are_kept_too_and_a_raised_one_counts_at_once() {
-        let (mut bucket, slow) = (Bucket::default(), Fill::of_rate(1_024, 0));
+        let mut bucket = Bucket::default();
+        let slow = Fill::of_rate(1_024, 0);
         bucket.spend(f64::from(1 << 20), slow, 0);
         assert_eq!(bucket.wait_ms(slow, 0), 1_024_000);
         assert_eq!(bucket.wait_ms(Fill::of_rate(1 << 20, 0), 0), 1_000);
@@ -113,12 +116,15 @@ mod tests {
 
     #[test]
     fn the_rate_holds_in_the_long_run_also_after_the_clock_was_set_back() {
-        let (mut bucket, fill) = (Bucket::default(), Fill::of_rate(1_000, 10_000));
+        let mut bucket = Bucket::default();
+        let fill = Fill::of_rate(1_000, 10_000);
         bucket.spend(1.0, fill, 9_000_000);
-        let (mut now, mut copied) = (0, 0);
+        let mut now = 0;
+        let mut copied = 0;
         while now < 1_000_000 {
             bucket.spend(3_000.0, fill, now);
-            (copied, now) = (copied + 3_000, now + bucket.wait_ms(fill, now));
+            copied = copied + 3_000;
+            now = now + bucket.wait_ms(fill, now);
         }
         assert!((1_000_000..1_020_000).contains(&copied), "{copied}");
     }

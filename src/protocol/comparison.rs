@@ -145,7 +145,8 @@ impl fmt::Display for Difference {
             format!("broker{} {ids}", if brokers.len() == 1 { "" } else { "s" })
         };
         let groups = Vec::from_iter(self.groups.iter().map(name));
-        let (first, last) = (self.first, self.last);
+        let first = self.first;
+        let last = self.last;
         let faulty = groups.first().map_or("", String::as_str);
         match self.kind {
             Kind::Records if first == last => {

@@ -89,7 +89,8 @@ impl Inherited {
 
     /// Tagged fields with only this value.
     pub fn to_tags(self) -> UnknownTags {
-        let (mut tags, mut body) = (UnknownTags::default(), Vec::new());
+        let mut tags = UnknownTags::default();
+        let mut body = Vec::new();
         body.put_i32(self.leader_epoch);
         body.put_i32(self.end.epoch);
         body.put_i64(self.end.offset);
@@ -154,7 +155,8 @@ pub fn reported(
     tags.get(tag::LOG_ENDS).unwrap_or_default().chunks_exact(ENTRY_BYTES).map(|mut entry| {
         let topic_id = Uuid::from_bytes(entry.get_u128().to_be_bytes());
         let id = TopicIdPartition { topic_id, partition: entry.get_i32() };
-        let (leader_epoch, kind) = (entry.get_i32(), entry.get_u8());
+        let leader_epoch = entry.get_i32();
+        let kind = entry.get_u8();
         let end = LogEnd { epoch: entry.get_i32(), offset: entry.get_i64() };
         let holding = match kind {
             0 => Holding::Log(end),

@@ -248,7 +248,8 @@ mod tests {
     fn groups_survive_an_envelope() {
         let groups = Groups::new(["b", "a \"x\"", "", "b"]).expect("they are few");
         assert_eq!(groups.principals(), ["Group:a \"x\"", "Group:b"]);
-        let (ann, unknown) = (Principal::user("ann"), Groups::default().partial());
+        let ann = Principal::user("ann");
+        let unknown = Groups::default().partial();
         let plain = [ann.clone(), ann.clone().by_token(true)];
         assert!(plain.iter().all(|one| one.to_wire().unknown_tags.is_empty()));
         let some = Groups::default().perhaps_in(&groups);

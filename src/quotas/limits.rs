@@ -79,7 +79,8 @@ struct OfKind {
 
 impl OfKind {
     fn set(&mut self, entity: &QuotaEntity, limit: f64) {
-        let (user, client) = (entity.get(keys::USER), entity.get(keys::CLIENT_ID));
+        let user = entity.get(keys::USER);
+        let client = entity.get(keys::CLIENT_ID);
         let Some(user) = user else {
             if let Some(client) = client {
                 self.clients.set(client.as_ref(), limit);

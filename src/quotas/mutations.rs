@@ -28,7 +28,8 @@ pub struct Mutations {
 
 impl Mutations {
     pub(super) fn new(sensor: Arc<Sensor>, limit: f64, strict: bool, shape: Shape) -> Self {
-        let (throttle_ms, throttled_at) = (AtomicI64::new(0), AtomicI64::new(0));
+        let throttle_ms = AtomicI64::new(0);
+        let throttled_at = AtomicI64::new(0);
         let fill = Fill::new(limit, shape.num * shape.window_ms);
         Self { sensor, fill, strict, shape, throttle_ms, throttled_at }
     }
@@ -39,7 +40,8 @@ impl Mutations {
     /// # Errors
     /// `THROTTLING_QUOTA_EXCEEDED`.
     fn charge(&self, count: usize, now: Millis) -> Result<(), ApiError> {
-        let (count, shape) = (count as f64, self.shape);
+        let count = count as f64;
+        let shape = self.shape;
         let taken = match self.strict {
             true => self.sensor.admit(count, 0.0, self.fill, shape, now),
             false => {

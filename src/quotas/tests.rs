@@ -185,7 +185,8 @@ fn names_that_are_made_up_share_one_sensor_beyond_the_bound() {
         assert!(sensors.get(&found(n), 1).is_some());
     }
     assert_eq!(sensors.len(), 20_001);
-    let (one, other) = (sensors.get(&found(21_000), 2), sensors.get(&found(21_001), 2));
+    let one = sensors.get(&found(21_000), 2);
+    let other = sensors.get(&found(21_001), 2);
     assert!(one.zip(other).is_some_and(|(one, other)| Arc::ptr_eq(&one, &other)));
     let unlimited = limits::Found { limit: None, ..found(21_002) };
     assert!(sensors.get(&unlimited, 2).is_none());

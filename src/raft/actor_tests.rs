@@ -143,7 +143,8 @@ pub(super) fn no_op() -> VersionedRecord {
 pub(super) fn start(
     spec: QuorumSpec,
 ) -> (Quorum, actix::Addr<Supervisor>, tokio::sync::oneshot::Receiver<End>) {
-    let (quorum, tell) = (Quorum::default(), tokio::sync::oneshot::channel());
+    let quorum = Quorum::default();
+    let tell = tokio::sync::oneshot::channel();
     let top = Supervisor::new("top", Intensity::per_minute(3), Clock::System)
         .child(QuorumActor::child(spec, &quorum, Default::default()))
         .on_end(move |end| drop(tell.0.send(end)));
@@ -168,7 +169,8 @@ pub(super) fn small(files: &MemoryFiles) -> QuorumSpec {
 
 /// The metadata in the files, up to `end`.
 fn stored(files: &MemoryFiles, end: Offset) -> Image {
-    let (files, dir) = (Arc::new(files.after_kill()), Path::new("/data"));
+    let files = Arc::new(files.after_kill());
+    let dir = Path::new("/data");
     Store::open(files, dir, Arc::default(), settings(), 0).unwrap().0.load(end).unwrap()
 }
 
@@ -294,7 +296,8 @@ fn a_passing_shortage_of_space_or_files_only_delays_a_commit() {
 
         // Another log takes the cache's only open-file slot, and then the file descriptors run out.
         let options = OpenOptions { cache, ..OpenOptions::default() };
-        let (at, dir) = (TopicPartition::new("t", 0), Path::new("/data/t-0"));
+        let at = TopicPartition::new("t", 0);
+        let dir = Path::new("/data/t-0");
         let shared: Arc<dyn Files> = Arc::new(files.clone());
         let mut other = Log::open(shared, dir, at, Arc::default(), &options).unwrap();
         let mut batch = BatchBuilder::new();
@@ -412,7 +415,8 @@ fn a_snapshot_replaces_the_log_before_it() {
         quorum.offer_image(image(1, 1, &loaded));
         until(|| exists(2)).await;
         // One snapshot is written at a time, and images offered meanwhile are skipped.
-        let (third, handed) = (image(2, 1, &loaded), quorum.clone());
+        let third = image(2, 1, &loaded);
+        let handed = quorum.clone();
         until(move || {
             handed.offer_image(third.clone());
             exists(3) && !exists(2)
@@ -451,7 +455,8 @@ fn a_snapshot_replaces_the_log_before_it() {
 #[test]
 fn an_observer_follows_the_log_and_falls_back_on_snapshots() {
     System::new().block_on(async {
-        let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
+        let files = MemoryFiles::new();
+        let far = MemoryFiles::new();
         let (leader, _top, _) = start(small(&files));
         leads(&leader, 1).await;
         let network = Arc::new(Network::of([(9093, &leader)]));
@@ -496,7 +501,8 @@ fn an_observer_follows_the_log_and_falls_back_on_snapshots() {
 #[test]
 fn subscribers_begin_with_no_older_state_than_the_leader_has() {
     System::new().block_on(async {
-        let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
+        let files = MemoryFiles::new();
+        let far = MemoryFiles::new();
         let (leader, _top, _) = start(spec(&files));
         leads(&leader, 1).await;
         write_five(&leader).await;

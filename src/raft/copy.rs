@@ -83,7 +83,9 @@ impl MetadataCopy {
     /// Errors: `Io`; `Corrupt` for any damage that costs more than a torn end.
     pub fn read(files: &dyn Files, dir: &Path) -> Result<Option<Self>, Error> {
         let latest = snapshot::list(files, dir)?.pop().unwrap_or_default();
-        let (mut loader, mut history, mut end) = (Loader::default(), History::default(), latest);
+        let mut loader = Loader::default();
+        let mut history = History::default();
+        let mut end = latest;
         if latest.offset > 0 {
             let bytes = snapshot::read(files, dir, latest)?;
             let (image, contents) = snapshot::image(&bytes, latest)?;
@@ -105,7 +107,8 @@ impl MetadataCopy {
             let why = format!("records are damaged or missing at offset {}", end.offset);
             return Err(Error::Corrupt(why));
         }
-        let (image, voters) = (loader.image().clone(), history.voters().clone());
+        let image = loader.image().clone();
+        let voters = history.voters().clone();
         if image.features.metadata_version.is_none() {
             return Ok(None);
         }

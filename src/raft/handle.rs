@@ -342,7 +342,8 @@ impl Quorum {
                 _ => {}
             }
         }
-        let (state, me) = (machine.election_state(), machine.me().id);
+        let state = machine.election_state();
+        let me = machine.me().id;
         let voted = state.voted.map(|candidate| candidate.id);
         self.metrics().set_vote(voted.or(state.leader_id.filter(|id| *id == me)).unwrap_or(NONE));
     }
@@ -503,7 +504,8 @@ impl Quorum {
 /// Reads on this thread only from the page cache, and otherwise on the blocking pool. The quorum's actor has just
 /// answered, so the disk is responsive.
 async fn read(view: &Arc<PartitionView>, query: LogQuery) -> Result<FetchOutcome, ErrorCode> {
-    let (from, up_to) = (query.position.offset, view.log_end_offset());
+    let from = query.position.offset;
+    let up_to = view.log_end_offset();
     let range = ReadRange { from, up_to, max_bytes: query.max_bytes, min_one: true };
     let found = match view.read_cached(range, range.max_bytes) {
         Some(found) => found,

@@ -205,7 +205,8 @@ impl IntactBatches {
         segments: &[Segment],
         covered: Offset,
     ) -> Result<Self, Error> {
-        let (mut sound, mut expected) = (Self::default(), Expected::at(covered));
+        let mut sound = Self::default();
+        let mut expected = Expected::at(covered);
         for (base, path) in segments {
             let mut before = *base;
             // A damaged base offset matches neither neighbour. So a batch that does not continue the previous one is
@@ -317,7 +318,9 @@ mod tests {
     /// The change of leader that begins epoch 1, and a record in each of the next minutes.
     fn batches() -> Vec<Bytes> {
         let voters = VoterSet::default();
-        let (epoch, first, leader_id) = (1, 0, 1);
+        let epoch = 1;
+        let first = 0;
+        let leader_id = 1;
         let change = LeaderChange {
             epoch,
             first,
@@ -350,7 +353,8 @@ mod tests {
 
     #[test]
     fn a_voter_notes_its_lost_records_and_the_only_voter_cuts_nothing() {
-        let (batches, lost) = (batches(), OffsetAndEpoch::new(10, 1));
+        let batches = batches();
+        let lost = OffsetAndEpoch::new(10, 1);
         for files in damaged() {
             let before = files.read(&log(0)).unwrap();
             let refused = repair(&files, Path::new(DIR), |_| true).unwrap_err().to_string();

@@ -30,7 +30,8 @@ use vltava_testing::until;
 #[test]
 fn an_observer_with_a_full_disk_keeps_its_leader_and_retries() {
     System::new().block_on(async {
-        let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
+        let files = MemoryFiles::new();
+        let far = MemoryFiles::new();
         let (leader, _top, _) = start(spec(&files));
         leads(&leader, 1).await;
         let network = Arc::new(Network::of([(9093, &leader)]));
@@ -65,7 +66,8 @@ fn an_observer_with_a_full_disk_keeps_its_leader_and_retries() {
 #[test]
 fn an_observer_asks_again_when_the_wall_clock_is_set_back() {
     System::new().block_on(async {
-        let (peers, clock) = (Arc::<Network>::default(), Clock::manual(1_700_000_000_000));
+        let peers = Arc::<Network>::default();
+        let clock = Clock::manual(1_700_000_000_000);
         let (_quorum, _top, _) =
             start(QuorumSpec { clock: clock.clone(), ..observer(&MemoryFiles::new(), &peers) });
         let asked = |times| {
@@ -82,7 +84,8 @@ fn an_observer_asks_again_when_the_wall_clock_is_set_back() {
 #[test]
 fn an_observer_skips_damage_in_its_leaders_log() {
     System::new().block_on(async {
-        let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
+        let files = MemoryFiles::new();
+        let far = MemoryFiles::new();
         let (leader, top, end) = start(spec(&files));
         leads(&leader, 1).await;
         let network = Arc::new(Network::of([(9093, &leader)]));
@@ -115,7 +118,8 @@ fn an_observer_skips_damage_in_its_leaders_log() {
 #[test]
 fn an_observer_joins_a_leader_whose_log_was_reset() {
     System::new().block_on(async {
-        let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
+        let files = MemoryFiles::new();
+        let far = MemoryFiles::new();
         let dir = Path::new("/data/__cluster_metadata-0");
         let keeping = || {
             let store = StoreSettings { retention_ms: -1, ..spec(&files).store };
@@ -144,7 +148,8 @@ fn an_observer_joins_a_leader_whose_log_was_reset() {
 #[test]
 fn a_restarted_observer_starts_with_all_the_metadata_it_had() {
     System::new().block_on(async {
-        let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
+        let files = MemoryFiles::new();
+        let far = MemoryFiles::new();
         let (leader, _top, _) = start(spec(&files));
         leads(&leader, 1).await;
         write_five(&leader).await;
@@ -166,7 +171,8 @@ fn a_restarted_observer_starts_with_all_the_metadata_it_had() {
 #[test]
 fn an_observer_keeps_a_snapshot_of_records_that_its_leader_has_lost() {
     System::new().block_on(async {
-        let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
+        let files = MemoryFiles::new();
+        let far = MemoryFiles::new();
         let dir = Path::new("/data/__cluster_metadata-0");
         let (leader, _top, _) = start(spec(&files));
         leads(&leader, 1).await;
@@ -197,7 +203,8 @@ fn an_observer_keeps_a_snapshot_of_records_that_its_leader_has_lost() {
 #[test]
 fn an_observer_refuses_a_damaged_snapshot_and_lives_on() {
     System::new().block_on(async {
-        let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
+        let files = MemoryFiles::new();
+        let far = MemoryFiles::new();
         let (leader, _top, _) = start(small(&files));
         leads(&leader, 1).await;
         let dir = Path::new("/data/__cluster_metadata-0");
@@ -240,8 +247,11 @@ fn a_leader_repairs_a_snapshot_before_it_sends_it() {
         });
         leads(&leader, 1).await;
         leader.offer_image(image(0, 1, &Image::default()));
-        let (replica, epoch) = (None, 1);
-        let (snapshot, position, max_bytes) = (OffsetAndEpoch::new(1, 1), 0, 1 << 20);
+        let replica = None;
+        let epoch = 1;
+        let snapshot = OffsetAndEpoch::new(1, 1);
+        let position = 0;
+        let max_bytes = 1 << 20;
         let query = SnapshotQuery { replica, epoch, snapshot, position, max_bytes };
         let whole = loop {
             match leader.fetch_snapshot(query).await {

@@ -89,7 +89,8 @@ mod tests {
         let presence = Presence::default();
         let link = |id| presence.links().get(&id).copied();
         assert_eq!(link(1), None, "nothing is known of it");
-        let (fetches, heartbeats) = (Arc::new(()), Arc::new(()));
+        let fetches = Arc::new(());
+        let heartbeats = Arc::new(());
         presence.heard(1, &fetches);
         presence.heard(1, &heartbeats);
         presence.heard(1, &fetches);

@@ -114,7 +114,8 @@ impl ElectionState {
 
     /// The file's text, in the version that goes with `kraft_version`; version 0 names the voters too.
     pub(crate) fn to_text(self, kraft_version: i16, voters: &VoterSet) -> String {
-        let (leader_id, leader_epoch) = (self.leader_id.unwrap_or(NONE), self.epoch);
+        let leader_id = self.leader_id.unwrap_or(NONE);
+        let leader_epoch = self.epoch;
         let voted_id = self.voted.map_or(NONE, |voted| voted.id);
         let text = if kraft_version == 0 {
             serde_json::to_string(&Version0 {

@@ -53,7 +53,8 @@ impl Voters {
     }
 
     fn of(cluster_id: &'static str) -> Self {
-        let (clock, network) = (thread_clock(), Arc::default());
+        let clock = thread_clock();
+        let network = Arc::default();
         let mut voters = Self { cluster_id, clock, network, members: BTreeMap::new() };
         (1..=3).for_each(|id| voters.add(id, MemoryFiles::new()));
         voters

@@ -38,7 +38,9 @@ fn repair_snapshot(
     backup: &SnapshotBackup,
 ) -> Result<(), Error> {
     let Some(id) = snapshot_backup::repair(&**files, dir, backup)? else { return Ok(()) };
-    let (files, dir, backup) = (Arc::clone(files), dir.to_owned(), backup.clone());
+    let files = Arc::clone(files);
+    let dir = dir.to_owned();
+    let backup = backup.clone();
     drop(vltava_runtime::blocking::spawn_blocking(move || {
         snapshot_backup::refresh(&*files, &dir, id, &backup);
     }));

@@ -74,7 +74,8 @@ mod tests {
     #[test]
     fn a_damaged_snapshot_is_repaired_and_a_lost_backup_is_written_again() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (dir, backup) = (folder.path(), SnapshotBackup::new(folder.path()));
+        let dir = folder.path();
+        let backup = SnapshotBackup::new(folder.path());
         let image = Image {
             provenance: Provenance { offset: 41, epoch: 3, timestamp: 1_000 },
             ..Image::default()

@@ -78,7 +78,9 @@ impl Subscriber {
 
     /// Starts over from a loaded image.
     pub(super) fn restart(&mut self) {
-        (self.next, self.leader, self.requested) = (None, None, (None, false));
+        self.next = None;
+        self.leader = None;
+        self.requested = (None, false);
         self.queue.clear();
     }
 
@@ -147,7 +149,8 @@ impl Subscriber {
             if !self.send(QuorumEvent::Leading(leader.epoch, high_watermark)) {
                 return Ok(DeliveryOutcome::Again);
             }
-            (self.leader, self.requested) = (Some(leader), (None, false));
+            self.leader = Some(leader);
+            self.requested = (None, false);
         }
         if leader.leader_id == Some(me) && self.leader == Some(leader) {
             return Ok(self.request_delivery(source.requested()));

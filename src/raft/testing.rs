@@ -166,12 +166,12 @@ impl Peers for Network {
                     partition.records = Some(Bytes::from(data.to_vec().expect("readable")));
                 }
                 Ok(FetchOutcome::Diverging(end)) => {
-                    (partition.diverging_epoch.epoch, partition.diverging_epoch.end_offset) =
-                        (end.epoch, end.offset);
+                    partition.diverging_epoch.epoch = end.epoch;
+                    partition.diverging_epoch.end_offset = end.offset;
                 }
                 Ok(FetchOutcome::Snapshot(id)) => {
-                    (partition.snapshot_id.epoch, partition.snapshot_id.end_offset) =
-                        (id.epoch, id.offset);
+                    partition.snapshot_id.epoch = id.epoch;
+                    partition.snapshot_id.end_offset = id.offset;
                 }
                 Err(code) => partition.error_code = code.code(),
             }

@@ -181,7 +181,8 @@ fn change(command: &Command) -> Outcome<Event> {
             return Ok(Event::VersionsOf { ticket, versions: error.map_or(Ok((0, max)), Err) });
         }
         _ => {
-            let (first, upgrade) = (args.lookup_parse("first")?, args.lookup_parse("upgrade")?);
+            let first = args.lookup_parse("first")?;
+            let upgrade = args.lookup_parse("upgrade")?;
             let upgrade = upgrade.unwrap_or(false);
             return Ok(Event::WriteVoters { ticket, epoch, first, upgrade });
         }
@@ -204,8 +205,8 @@ fn event(command: &Command) -> Outcome<Event> {
         "start" => Event::Start,
         "tick" => Event::Tick,
         "propose" => {
-            let (first, count) =
-                (args.lookup_parse("first")?, args.lookup_parse("count")?.unwrap_or(1));
+            let first = args.lookup_parse("first")?;
+            let count = args.lookup_parse("count")?.unwrap_or(1);
             Event::Propose { ticket, epoch, first, count }
         }
         "synced" => Event::Synced { end: args.next_pos().ok_or("end")?.parse()? },

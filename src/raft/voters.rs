@@ -205,7 +205,8 @@ mod tests {
 
     #[test]
     fn a_directory_counts_where_it_is_known() {
-        let (here, there) = (Uuid::from_bytes([1; 16]), Uuid::from_bytes([2; 16]));
+        let here = Uuid::from_bytes([1; 16]);
+        let there = Uuid::from_bytes([2; 16]);
         let fixed = VoterSet::fixed("CONTROLLER", [(1, "a", 1), (2, "b", 2)]);
         assert!(
             fixed.contains(ReplicaKey::new(1, here)) && !fixed.is_only(ReplicaKey::new(1, here))

@@ -61,7 +61,8 @@ fn compare(
         return Ok(vec!["Incompatible because of different schema type".to_owned()]);
     }
     let old = parse_stored(scope, version).map_err(|fault| {
-        let (number, why) = (version.number, fault.message);
+        let number = version.number;
+        let why = fault.message;
         Fault::new(fault.code, format!("The stored version {number} cannot be compared. {why}"))
     })?;
     let policy = match settings.text("compatibilityPolicy") {
@@ -95,7 +96,8 @@ fn reserved_fields(content: &Content) -> BTreeSet<&str> {
 
 /// The objections about reserved fields. Clients match the wording of these messages.
 fn about_reserved_fields(draft: &Draft, latest: Option<&Content>) -> Vec<String> {
-    let (now, before) = (reserved_fields(&draft.content), latest.map(reserved_fields));
+    let now = reserved_fields(&draft.content);
+    let before = latest.map(reserved_fields);
     let freed = before.iter().flatten().filter(|name| !now.contains(*name)).map(|name| {
         format!(
             "The new schema has reserved field {name} removed from {RESERVED}: list it there again."

@@ -175,7 +175,8 @@ fn read_rule(sent: &Object) -> Result<Object, Fault> {
 }
 
 fn check_rule(rule: &Object, modes: [&str; 3]) -> Result<(), String> {
-    let (name, mode) = (text_of(rule, "name"), text_of(rule, "mode"));
+    let name = text_of(rule, "name");
+    let mode = text_of(rule, "mode");
     let is_name = name.starts_with(|first: char| first.is_alphabetic() || first == '_')
         && name.chars().all(|letter| letter.is_alphanumeric() || matches!(letter, '_' | '-'))
         && name.chars().count() <= NAME_MAX;

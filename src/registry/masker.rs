@@ -140,7 +140,8 @@ impl Meaning {
         let Some(foreign) = &self.foreign else { return self.own.as_deref().unwrap_or_default() };
         foreign.get_or_init(|| {
             // Thousands of subjects may share a schema: the topic's own count, and one of each context.
-            let (mut contexts, side) = (BTreeSet::new(), Side { origin: None, ..side });
+            let mut contexts = BTreeSet::new();
+            let side = Side { origin: None, ..side };
             let values = Side { is_key: false, ..side }.own_subject();
             let holders = side.holders(frame).iter().filter(|it| it.context() != names::TAGS);
             let holders =
@@ -207,8 +208,8 @@ impl Masks {
             side: Side { masks: self, state, topic, is_key, origin: None },
             all: Vec::new(),
         };
-        let (mut trial, pseudonyms) =
-            (Trial::default(), topic.details.iter().flat_map(|it| &it.pseudonyms));
+        let mut trial = Trial::default();
+        let pseudonyms = topic.details.iter().flat_map(|it| &it.pseudonyms);
         trial.scratch.pseudonyms.extend(pseudonyms.map(|(_, key)| Pseudonyms::new(key)));
         Masker {
             values: known(false),
@@ -246,9 +247,11 @@ impl<'a> Masker<'a> {
                 };
             }
         };
-        let (start, mut result) = (out.len(), Err(AMBIGUOUS));
+        let start = out.len();
+        let mut result = Err(AMBIGUOUS);
         while let (Err(_), [plan, others @ ..]) = (result, plans) {
-            (result, plans) = (plan.mask(&frame, data, &mut self.trial.scratch, out), others);
+            result = plan.mask(&frame, data, &mut self.trial.scratch, out);
+            plans = others;
         }
         let is_changed = match result {
             Ok(outcome) => outcome.is_changed,

@@ -97,7 +97,8 @@ impl Masks {
             if !Arc::ptr_eq(&cache.revision, &state.revision)
                 || cache.relatives.len() > FAMILIES_MAX
             {
-                (cache.revision, cache.relatives) = (state.revision.clone(), BTreeMap::new());
+                cache.revision = state.revision.clone();
+                cache.relatives = BTreeMap::new();
             }
             cache
         };
@@ -142,7 +143,8 @@ impl Cache {
 
 impl Family {
     fn gather(state: &State, key: Key) -> Self {
-        let (mut subjects, mut bytes) = (BTreeMap::new(), 512);
+        let mut subjects = BTreeMap::new();
+        let mut bytes = 512;
         for subject in state.with_references(key.0.clone()) {
             bytes += 128 + subject.len() + 64 * state.versions(&subject).len();
             let versions = state.version_list(&subject).cloned();
@@ -214,7 +216,9 @@ impl Family {
                 "its subject and references have more than {VERSIONS_MAX} versions"
             ));
         }
-        let (mut sources, mut paths, mut versions) = (Vec::new(), Vec::new(), Vec::new());
+        let mut sources = Vec::new();
+        let mut paths = Vec::new();
+        let mut versions = Vec::new();
         let mut references = 0;
         for version in all {
             let tags = version.content.metadata.iter().flat_map(|metadata| &metadata.tags);
@@ -253,8 +257,8 @@ impl Family {
     }
 
     fn locate(&self, state: &State, version: &Version) -> Result<(&Found, usize), Unusable> {
-        let (found, wanted) =
-            (self.found(state).map_err(Unusable::NotYet)?, (&version.subject, version.number));
+        let found = self.found(state).map_err(Unusable::NotYet)?;
+        let wanted = (&version.subject, version.number);
         match found.versions.binary_search_by(|(it, _)| (&it.subject, it.number).cmp(&wanted)) {
             Ok(index) => Ok((found, index)),
             Err(_) if version.content.references.is_empty() => {

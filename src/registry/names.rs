@@ -32,13 +32,15 @@ pub(super) fn join(context: &str, bare: &str) -> String {
 
 /// The canonical spelling of a name that is used in `context`. A context in the name itself wins.
 pub(super) fn within(context: &str, name: &str) -> String {
-    let (mut context, mut bare) = (context, name);
+    let mut context = context;
+    let mut bare = name;
     loop {
         let (own, rest) = split(bare);
         if rest.len() == bare.len() {
             return join(context, bare);
         }
-        (context, bare) = (own, rest);
+        context = own;
+        bare = rest;
         // `:.::.a:b` must not get past a check as a name of the default context, and then be stored as `:.a:b`.
         if own != DEFAULT {
             return join(context, bare);
@@ -58,7 +60,8 @@ pub(super) fn context_in_path(part: &str) -> Result<String, Fault> {
 
 /// Whether `subject` begins with `prefix`, in the context of the prefix.
 pub(super) fn has_prefix(subject: &str, prefix: &str) -> bool {
-    let ((context, bare), (wanted, start)) = (split(subject), split(prefix));
+    let (context, bare) = split(subject);
+    let (wanted, start) = split(prefix);
     (wanted == ANY || wanted == context) && bare.starts_with(start)
 }
 

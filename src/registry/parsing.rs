@@ -34,7 +34,8 @@ struct Search<'a> {
 impl<'a> Search<'a> {
     fn visit(&mut self, referrer: &str, content: &'a Content) -> Result<(), Fault> {
         for reference in &content.references {
-            let (subject, number) = (reference.subject_from(referrer), reference.version);
+            let subject = reference.subject_from(referrer);
+            let number = reference.version;
             self.scope.check_readable(&subject)?;
             let Some(version) = self.scope.state.version(&subject, number, self.with_deleted)
             else {
@@ -285,7 +286,8 @@ impl Draft {
 
     /// Whether schema type, rules and metadata equal those of `version`. One side may lack the version-number property.
     fn has_contract_of(&self, version: &Version) -> bool {
-        let (sent, stored) = (&self.content, &*version.content);
+        let sent = &self.content;
+        let stored = &*version.content;
         let unnumbered = |content: &Content| {
             let mut metadata = content.metadata.clone().unwrap_or_default();
             metadata.properties.remove(VERSION_PROPERTY);

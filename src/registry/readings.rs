@@ -118,7 +118,8 @@ impl<'a> Side<'a> {
 
     /// `version`, and those that its id means to a producer of this topic who uses another context.
     pub(super) fn meanings(&self, version: &'a Version) -> Vec<&'a Version> {
-        let (own, prefix) = (self.own_subject(), self.prefix());
+        let own = self.own_subject();
+        let prefix = self.prefix();
         let is_rival = |other: &&Version| {
             let (context, bare) = names::split(&other.subject);
             let is_of_topic = || match &prefix {
@@ -172,7 +173,8 @@ impl<'a> Side<'a> {
         let family = self.family(&meanings);
         let is_number = matches!(id, SchemaId::Id(_));
         self.check_origin(is_number.then_some(version), &family).map_err(Unusable::NotYet)?;
-        let (bytes, content) = (family.bytes(), &version.content);
+        let bytes = family.bytes();
+        let content = &version.content;
         // A plan of Protobuf or JSON covers all versions of its family that have its format.
         let differs = |other: &&&Version| match content.kind == AVRO {
             true => other.content != *content || !content.references.is_empty(),
@@ -219,7 +221,8 @@ impl<'a> Side<'a> {
             return Err(format!("thousands of schemas of the cluster {cluster} are missing"));
         }
         for missing in &comparison.missing {
-            let (id, subject) = (missing.id, &missing.subject);
+            let id = missing.id;
+            let subject = &missing.subject;
             let is_rival = |it: &Version| {
                 it.id == id && it.context() == names::context_of(subject) && !missing.is(it)
             };
@@ -237,7 +240,8 @@ impl<'a> Side<'a> {
     /// Whether there is a sign that the schema of an unknown id is on its way. Without one, waiting would stop the
     /// reader for good at a record that has no schema anywhere.
     pub(super) fn awaits(&self, frame: &Frame<'_>) -> bool {
-        let (state, subject) = (self.state, self.state.unaliased(self.own_subject()));
+        let state = self.state;
+        let subject = self.state.unaliased(self.own_subject());
         let context = names::context_of(&subject);
         match (self.origin.map(|origin| origin.progress), frame.id) {
             (Some(Progress::Complete), _) => false,

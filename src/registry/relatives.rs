@@ -38,7 +38,8 @@ pub(super) fn of(state: &State, subject: &str, prefix: &str) -> BTreeSet<String>
     let is_near = |name: &str| {
         names::context_of(name) == names::context_of(subject) && names_record(name, prefix)
     };
-    let (mut found, mut left) = (BTreeSet::from([subject]), vec![subject]);
+    let mut found = BTreeSet::from([subject]);
+    let mut left = vec![subject];
     let mut searched = BTreeSet::new();
     while let Some(next) = left.pop() {
         let versions = state.versions(next);

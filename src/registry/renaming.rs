@@ -76,7 +76,8 @@ impl State {
                     .for_each(|it| it.subject = moved(&it.subject_from(&from)));
                 let stored_hash =
                     (content.guid() != version.guid).then(|| STANDARD.encode(version.guid));
-                let (subject, content) = (to.as_str().into(), Arc::new(content));
+                let subject = to.as_str().into();
+                let content = Arc::new(content);
                 new.insert(Version { subject, content, stored_hash, ..Version::clone(version) });
             }
         }

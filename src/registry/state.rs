@@ -257,7 +257,8 @@ impl State {
     /// Tombstones for records that another registry has deleted under a differently serialized key.
     pub fn repairs(&self) -> Vec<Record> {
         let keys = self.leftovers.iter().take(REPAIRS_MAX);
-        let (mut contexts, mut tombstones) = (BTreeSet::new(), Vec::new());
+        let mut contexts = BTreeSet::new();
+        let mut tombstones = Vec::new();
         for key in keys {
             let records = self.records_for(key, None);
             if let Key::Schema(subject, _) = key
@@ -398,7 +399,8 @@ impl State {
                 referrers.entry(referenced).or_default().push(&*version.subject);
             }
         }
-        let (mut found, mut left) = (BTreeSet::new(), vec![subject]);
+        let mut found = BTreeSet::new();
+        let mut left = vec![subject];
         while let Some(next) = left.pop() {
             found.insert(next);
             left.extend(referrers.remove(next).unwrap_or_default());

@@ -122,7 +122,8 @@ impl<'a> Validator<'a> {
         frame: &Frame<'_>,
         side: &str,
     ) -> Result<(Vec<u8>, &'a Arc<Version>), String> {
-        let (state, topic) = (self.state, self.topic);
+        let state = self.state;
+        let topic = self.topic;
         let (holders, mut prefix) = match frame.id {
             SchemaId::Id(id) => (state.with_id(id), [&[0][..], &id.to_be_bytes()].concat()),
             SchemaId::Guid(guid) => (state.with_guid(&guid), [&[1][..], &guid].concat()),

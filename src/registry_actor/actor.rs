@@ -33,8 +33,8 @@ const REPAIR_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs the registry actor once `admission` says that the broker serves: old metadata may lack the schemas topic.
 pub async fn run(context: Arc<Context>, mut admission: watch::Receiver<Admission>) {
-    let (store, has_listener) =
-        (&context.schemas, context.config.load().schema_registry_listener().is_some());
+    let store = &context.schemas;
+    let has_listener = context.config.load().schema_registry_listener().is_some();
     if has_listener {
         store.request_catch_up();
     }
@@ -96,10 +96,12 @@ impl Changes {
 
     /// Retries a registry change until it has a result, and waits until this broker's registry state includes it.
     async fn change(&self, call: &Arc<Asked>, may_forward: bool) -> Written {
-        let (store, deadline) = (&self.context.schemas, Instant::now() + CHANGE_MAX);
+        let store = &self.context.schemas;
+        let deadline = Instant::now() + CHANGE_MAX;
         // A DELETE with an unknown outcome is not retried: deleting the latest version twice would delete two.
         let may_repeat = call.request.method != "DELETE";
-        let (mut was_uncertain, mut backoff) = (false, BACKOFF);
+        let mut was_uncertain = false;
+        let mut backoff = BACKOFF;
         loop {
             let late = || Err(Failure::uncertain(ErrorCode::RequestTimedOut));
             let attempt = timeout_at(deadline, self.attempt(call, may_forward)).await;
@@ -122,7 +124,8 @@ impl Changes {
     }
 
     async fn attempt(&self, call: &Arc<Asked>, may_forward: bool) -> Written {
-        let (context, store) = (&self.context, &self.context.schemas);
+        let context = &self.context;
+        let store = &self.context.schemas;
         if !store.is_ready() && !store.catch_up().await {
             let why = "this broker cannot read the schemas topic";
             return Err(ApiError::new(ErrorCode::LeaderNotAvailable, why).into());
@@ -155,7 +158,8 @@ impl Changes {
     /// Has the writer commit a change. A heavy change is decided without holding the writer, and decided again if
     /// others have written meanwhile.
     async fn write(&self, place: Place, call: &Arc<Asked>) -> Written {
-        let (context, mut decided) = (&self.context, None);
+        let context = &self.context;
+        let mut decided = None;
         loop {
             let step = self.writer.lock().await.write(context, place, call, decided).await?;
             let loaded = match step {

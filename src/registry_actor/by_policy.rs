@@ -37,7 +37,8 @@ impl<'a> Asker<'a> {
         if context.authorizer.as_ref()?.is_super_user(caller.principal.as_str()) {
             return None;
         }
-        let (host, login) = (host_of(caller.address), policy.login_key(&caller.principal));
+        let host = host_of(caller.address);
+        let login = policy.login_key(&caller.principal);
         let has_groups = context.config.load().authorizer_groups_enable();
         Some(Self { policy, caller, host, client_id, login, has_groups })
     }

@@ -46,13 +46,15 @@ pub(crate) async fn work<T: Send + 'static>(
     context: &Arc<Context>,
     work: impl FnOnce(&Job) -> T + Send + 'static,
 ) -> Option<T> {
-    let (client, now) = (Client::new(&caller.principal, Some(CLIENT_ID)), &context.clock);
+    let client = Client::new(&caller.principal, Some(CLIENT_ID));
+    let now = &context.clock;
     let owed_ms = context.quotas.owed(Kind::Request, client, now.monotonic());
     if owed_ms > 0 {
         context.quotas.throttled(Kind::Request, client, owed_ms, now.monotonic());
         sleep(Duration::from_millis(owed_ms.unsigned_abs())).await;
     }
-    let (principal, node) = (caller.principal.clone(), context.clone());
+    let principal = caller.principal.clone();
+    let node = context.clone();
     let metered = move |job: &Job| {
         let began = Instant::now();
         let done = work(job);
@@ -86,7 +88,8 @@ async fn work_out_once(
     if call.request.is_quick() {
         return Ok(decide(call, context, &loaded.state, Effort { job: None, weight_max: 0 }));
     }
-    let (asked, node) = (call.clone(), context.clone());
+    let asked = call.clone();
+    let node = context.clone();
     let deciding = move |job: &Job| {
         decide(&asked, &node, &loaded.state, Effort { job: Some(job), weight_max: usize::MAX })
     };

@@ -225,13 +225,16 @@ impl Registry {
     /// The metrics, under the names that the usual exporter uses for Confluent's registry. None while the registry is
     /// not used.
     pub fn families(&self) -> Vec<Family> {
-        let (store, counts) = (&self.0.schemas, &self.0.schemas.counts);
+        let store = &self.0.schemas;
+        let counts = &self.0.schemas.counts;
         if *store.catch_up_requests.borrow() == 0 {
             return Vec::new();
         }
         let leads = topic::Place::of(&self.0).is_some_and(|place| place.leader == self.0.node_id);
-        let (role, loaded) = (f64::from(u8::from(leads)), store.loaded());
-        let (subjects, schemas) = (loaded.state.subject_count(), loaded.state.schema_count());
+        let role = f64::from(u8::from(leads));
+        let loaded = store.loaded();
+        let subjects = loaded.state.subject_count();
+        let schemas = loaded.state.schema_count();
         #[rustfmt::skip]
         let gauges = [
             ("kafka_schema_registry_master_slave_role", "1 on the broker that writes the schemas, else 0.", role),

@@ -45,7 +45,8 @@ static SKIPPED: LogRateLimit = LogRateLimit::new();
 
 /// Applies the records of the schemas topic to the registry's in-memory state, for ever.
 pub(crate) async fn follow(context: &Arc<Context>) {
-    let (pool, mut backoff) = (topic::pool(context), BACKOFF);
+    let pool = topic::pool(context);
+    let mut backoff = BACKOFF;
     loop {
         let place = Place::of(context);
         let Some(known) = place else {
@@ -74,7 +75,8 @@ async fn back_off(context: &Context, place: Option<Place>, backoff: &mut Backoff
 
 /// Reads once from the schemas topic, and applies the records to the state.
 async fn step(context: &Arc<Context>, pool: &Pool, place: Place) -> Result<(), ApiError> {
-    let (store, topic) = (&context.schemas, Some(place.id.topic_id));
+    let store = &context.schemas;
+    let topic = Some(place.id.topic_id);
     let before = store.loaded();
     let restart = async || offset(context, pool, place, EARLIEST).await.map(Read::OutOfRange);
     let read = match (before.topic == topic, place.leader == context.node_id) {
@@ -106,7 +108,8 @@ async fn step(context: &Arc<Context>, pool: &Pool, place: Place) -> Result<(), A
 
 fn apply(context: &Context, mut loaded: Loaded, batches: &[u8]) -> Result<Loaded, RecordsError> {
     internal_topic::each_record::<()>(batches, &mut loaded.next, UNPACKED_BYTES_MAX, |record| {
-        let (key, offset) = (record.key.unwrap_or_default(), record.offset);
+        let key = record.key.unwrap_or_default();
+        let offset = record.offset;
         if let Err(why) = loaded.state.apply(key, record.value, record.timestamp) {
             context.schemas.counts.unreadable.fetch_add(1, Ordering::Relaxed);
             if SKIPPED.passes() {
@@ -172,7 +175,8 @@ impl Leader<'_> {
     }
 
     async fn read(&self, from: Offset) -> Result<Read, ApiError> {
-        let (config, begun) = (self.context.config.load_full(), Instant::now());
+        let config = self.context.config.load_full();
+        let begun = Instant::now();
         let wanted = [(self.target(config.schema_registry_topic()), from)];
         let read = only(
             internal_topic::read(self, &wanted, (READ_BYTES, i32::MAX), WAIT_MS.into()).await,
@@ -211,14 +215,17 @@ async fn offset(
             _ => Err(ErrorCode::OffsetNotAvailable.into()),
         };
     }
-    let (leader, config) = (Leader { context, pool, place }, context.config.load_full());
+    let leader = Leader { context, pool, place };
+    let config = context.config.load_full();
     let wanted = [leader.target(config.schema_registry_topic())];
     only(internal_topic::offsets(&leader, &wanted, timestamp).await)
 }
 
 /// Serves requests to catch up with the end of the schemas topic, for ever.
 pub(crate) async fn serve_catch_up_requests(context: &Context) {
-    let (store, pool, mut backoff) = (&context.schemas, topic::pool(context), BACKOFF);
+    let store = &context.schemas;
+    let pool = topic::pool(context);
+    let mut backoff = BACKOFF;
     let mut catch_up_requests = store.catch_up_requests.subscribe();
     loop {
         let fulfilled = *store.fulfilled.borrow();

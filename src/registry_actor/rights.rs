@@ -46,7 +46,8 @@ pub(crate) struct Acls<'a> {
 
 impl<'a> Acls<'a> {
     pub(crate) fn new(context: &'a Context, call: &'a Asked, effort: Effort<'a>) -> Self {
-        let (image, host) = (context.image(), host_of(call.caller.address));
+        let image = context.image();
+        let host = host_of(call.caller.address);
         let authorizer = context.authorizer.as_ref();
         let membership =
             authorizer.and_then(|it| it.membership(&image, &call.caller.principal, &host));
@@ -124,9 +125,13 @@ impl<'a> Acls<'a> {
         if let Some(policy) = &self.context.policy {
             policy.count(Some(*rule));
         }
-        let (principal, is_allowed) = (self.call.caller.principal.as_str(), rule.is_allowed());
-        let (operation, kind) = (action.operation.name(), action.resource_type.spelled());
-        let (shown, host, name) = (OnOneLine(principal), &self.host, OnOneLine(action.name));
+        let principal = self.call.caller.principal.as_str();
+        let is_allowed = rule.is_allowed();
+        let operation = action.operation.name();
+        let kind = action.resource_type.spelled();
+        let shown = OnOneLine(principal);
+        let host = &self.host;
+        let name = OnOneLine(action.name);
         let line = |verdict: &str| {
             let through = self.sender().through(rule);
             let through =
@@ -172,7 +177,8 @@ pub(crate) async fn may_read(
     if let Some(asker) = Asker::of(context, caller, client_id) {
         return asker.ask(action).await.map(|rule| rule.is_allowed());
     }
-    let (image, host) = (context.image(), host_of(caller.address));
+    let image = context.image();
+    let host = host_of(caller.address);
     let membership = authorizer.membership(&image, &caller.principal, &host);
     let principal = caller.principal.as_str();
     let sender = Subject { principal, host: &host, membership: membership.as_ref() };
@@ -205,7 +211,8 @@ impl Rights for Acls<'_> {
             if need == Need::Read {
                 return true;
             }
-            let (operation, resource_type) = (Operation::AlterConfigs, ResourceType::Cluster);
+            let operation = Operation::AlterConfigs;
+            let resource_type = ResourceType::Cluster;
             let action = Action { operation, resource_type, name: CLUSTER_NAME };
             let rule = self.decide(authorizer, action);
             self.record(action, &rule);
@@ -233,7 +240,8 @@ impl Rights for Acls<'_> {
     fn may_unmask(&self, subject: &str) -> bool {
         let Some(authorizer) = &self.context.authorizer else { return true };
         let may_see = |tag: &str, topic: &str| {
-            let (name, resource_type) = (&tag_resource(tag, topic), ResourceType::Topic);
+            let name = &tag_resource(tag, topic);
+            let resource_type = ResourceType::Topic;
             let action = Action { operation: Operation::Read, resource_type, name };
             let rule = self.decide(authorizer, action);
             self.record(action, &rule);

@@ -23,7 +23,8 @@ pub(crate) struct Place {
 impl Place {
     /// The schemas partition and its leader in this broker's metadata; none while the topic does not exist.
     pub(crate) fn of(context: &Context) -> Option<Self> {
-        let (image, config) = (context.image.load(), context.config.load());
+        let image = context.image.load();
+        let config = context.config.load();
         let topic = image.topics.by_name(config.schema_registry_topic())?;
         let partition = topic.partition(0)?;
         let id = TopicIdPartition { topic_id: topic.id, partition: 0 };
@@ -71,8 +72,8 @@ impl Place {
 
 /// The address of a broker for other brokers.
 pub(crate) fn address_of(context: &Context, broker: NodeId) -> Option<String> {
-    let (image, listener) =
-        (context.image.load(), context.config.load().inter_broker_listener_name());
+    let image = context.image.load();
+    let listener = context.config.load().inter_broker_listener_name();
     let endpoint = image.cluster.endpoint(broker, &listener)?;
     Some(host_port(&endpoint.host, endpoint.port))
 }

@@ -49,7 +49,8 @@ impl Writer {
         decided: Option<(Arc<Loaded>, Outcome)>,
     ) -> Result<Step, Failure> {
         let (replica, loaded) = self.prepare(context, place).await?;
-        let (store, end) = (&context.schemas, loaded.next);
+        let store = &context.schemas;
+        let end = loaded.next;
         let outcome = match decided {
             Some((by, outcome))
                 if Arc::ptr_eq(&by.is_whole, &loaded.is_whole) && by.next == end =>
@@ -58,7 +59,9 @@ impl Writer {
             }
             _ if call.is_heavy.load(Ordering::Relaxed) => return Ok(Step::Heavy(loaded)),
             _ => {
-                let (asked, node, latest) = (call.clone(), context.clone(), loaded.clone());
+                let asked = call.clone();
+                let node = context.clone();
+                let latest = loaded.clone();
                 let deciding = move |job: &Job| {
                     let effort = Effort { job: Some(job), weight_max: LIGHT_WEIGHT_MAX };
                     decide(&asked, &node, &latest.state, effort)
@@ -98,7 +101,8 @@ impl Writer {
         context: &Context,
         place: Place,
     ) -> Result<(Arc<Replica>, Arc<Loaded>), Failure> {
-        let (store, replica) = (&context.schemas, context.replica(&place.id)?);
+        let store = &context.schemas;
+        let replica = context.replica(&place.id)?;
         replica.check_leader(place.epoch)?;
         check_topic(context, &replica)?;
         let mut records =
@@ -167,7 +171,8 @@ fn check_topic(context: &Context, replica: &Replica) -> Result<(), ApiError> {
 
 /// Encodes the records as one batch, by the schemas topic's settings, so that a change commits atomically.
 fn batch(context: &Context, replica: &Replica, records: &[Record]) -> Result<Bytes, ApiError> {
-    let (mut batch, now) = (BatchBuilder::new(), context.clock.now());
+    let mut batch = BatchBuilder::new();
+    let now = context.clock.now();
     for record in records {
         batch.append(now, Some(&record.key), record.value.as_deref());
     }

@@ -62,7 +62,9 @@ impl Deletions {
 
     /// The node's own time and the agreed time; none until another node has answered.
     pub fn times(&self, clock: &Clock) -> Option<(Millis, Millis)> {
-        let (others, own, monotonic) = (self.others.load(), clock.now(), clock.monotonic());
+        let others = self.others.load();
+        let own = clock.now();
+        let monotonic = clock.monotonic();
         if vltava_runtime::faults::is_planted("disaster-own-clock-trusted") {
             return Some((own, own));
         }
@@ -86,7 +88,8 @@ impl Deletions {
 
     /// The largest distance of another clock from this node's.
     pub fn skew_ms(&self, clock: &Clock) -> Millis {
-        let (others, own) = (self.others.load(), clock.ahead_ms());
+        let others = self.others.load();
+        let own = clock.ahead_ms();
         others.iter().flat_map(|all| all.iter()).map(|ahead| (ahead - own).abs()).max().unwrap_or(0)
     }
 
@@ -122,7 +125,8 @@ mod tests {
             (DAY, &[0, DAY, 0], 0, DAY),
         ];
         for (own, others, expiry, stamp) in cases {
-            let (deletions, clock) = (Deletions::default(), Clock::manual(NOW));
+            let deletions = Deletions::default();
+            let clock = Clock::manual(NOW);
             deletions.compare_with(Some(others.to_vec()));
             clock.set_by(own);
             let found = (deletions.expiry_time(&clock), deletions.stamp(&clock));

@@ -121,7 +121,8 @@ pub struct Running<'a>(&'a Device, u64);
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {
-        let (now, mut calls) = (Instant::now(), self.0.calls.lock());
+        let now = Instant::now();
+        let mut calls = self.0.calls.lock();
         if let Some(at) = calls.running.iter().position(|(ticket, ..)| *ticket == self.1) {
             let (_, call, begun) = calls.running.remove(at);
             if call == Call::Write && now - begun > SLOW_WRITE {
@@ -138,7 +139,8 @@ impl Device {
             self.serving_calls.fetch_add(1, Ordering::Relaxed);
             tracing::debug!(?call, backtrace = %std::backtrace::Backtrace::capture(), "a serving thread does blocking disk I/O");
         }
-        let (now, mut calls) = (Instant::now(), self.calls.lock());
+        let now = Instant::now();
+        let mut calls = self.calls.lock();
         calls.next_ticket += 1;
         let ticket = calls.next_ticket;
         calls.running.push((ticket, call, now));

@@ -59,7 +59,8 @@ impl LogRateLimit {
 
     /// Whether a line may be written now; if so, none may for a while.
     pub fn passes(&self) -> bool {
-        let (now, mut last) = (Instant::now(), self.0.lock());
+        let now = Instant::now();
+        let mut last = self.0.lock();
         let passes = last.is_none_or(|last| now.duration_since(last) >= Self::PAUSE);
         if passes {
             *last = Some(now);

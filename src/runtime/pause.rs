@@ -52,7 +52,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn polling_ends_with_the_condition_or_the_deadline() {
-        let (began, second) = (Instant::now(), Duration::from_secs(1));
+        let began = Instant::now();
+        let second = Duration::from_secs(1);
         assert!(poll_until(9 * second, || began.elapsed() >= second).await);
         assert!(!poll_until(2 * second, || false).await);
         assert_eq!(began.elapsed().as_secs_f64().round(), 3.0);

@@ -107,7 +107,8 @@ impl Drop for Ending {
 
 /// Lets this thread, which must be an arbiter's, take part.
 pub fn start() {
-    let (inbox, ending) = (Arc::<Inbox>::default(), Ending);
+    let inbox = Arc::<Inbox>::default();
+    let ending = Ending;
     RELAY.set(Some(Relay { inbox: inbox.clone(), due: Vec::new(), due_since: None, sender: None }));
     // Tokio runs this task after the local ones that are ready, and before the thread sleeps.
     tokio::spawn(poll_fn(|cx| {
@@ -118,7 +119,8 @@ pub fn start() {
         Poll::<()>::Pending
     }));
     actix_rt::spawn(async move {
-        let (_ending, mut tasks) = (ending, Vec::new());
+        let _ending = ending;
+        let mut tasks = Vec::new();
         loop {
             inbox.filled.notified().await;
             std::mem::swap(&mut tasks, &mut inbox.tasks.lock());
@@ -215,7 +217,8 @@ mod tests {
         System::new().block_on(async {
             start();
             let other = thread();
-            let (first, second) = (sleeper(&other).await, sleeper(&other).await);
+            let first = sleeper(&other).await;
+            let second = sleeper(&other).await;
             assert!(first.0.send(()).is_ok() && second.0.send(()).is_ok());
             let listed = |relay: &mut Relay| -> Vec<usize> {
                 relay.due.iter().map(|inbox| inbox.tasks.lock().len()).collect()
@@ -246,9 +249,12 @@ mod tests {
     fn a_thread_that_hangs_holds_back_no_wake_up_of_another() {
         System::new().block_on(async {
             start();
-            let (hanging, other) = (thread(), thread());
-            let (first, second) = (sleeper(&other).await, sleeper(&other).await);
-            let ((hang, hangs), (_release, released)) = (oneshot::channel(), mpsc::channel::<()>());
+            let hanging = thread();
+            let other = thread();
+            let first = sleeper(&other).await;
+            let second = sleeper(&other).await;
+            let (hang, hangs) = oneshot::channel();
+            let (_release, released) = mpsc::channel::<()>();
             hanging.spawn_fn(move || {
                 first.0.send(()).unwrap();
                 hang.send(()).unwrap();
@@ -263,7 +269,8 @@ mod tests {
     #[test]
     fn a_thread_that_ends_sends_its_last_wake_ups() {
         System::new().block_on(async {
-            let (ending, other) = (thread(), thread());
+            let ending = thread();
+            let other = thread();
             let (wake, ended) = sleeper(&other).await;
             ending.spawn(async move {
                 let _dropped_at_the_end = wake;

@@ -143,7 +143,8 @@ mod tests {
         let watch = Stopwatch::start(Instant::now());
         std::thread::sleep(50 * LONG);
         assert!(watch.stop().0 < 50 * LONG);
-        let (watch, end) = (Stopwatch::start(Instant::now()), cpu_time() + 2 * LONG);
+        let watch = Stopwatch::start(Instant::now());
+        let end = cpu_time() + 2 * LONG;
         while cpu_time() < end {}
         assert!(watch.stop().1);
     }

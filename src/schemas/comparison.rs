@@ -145,7 +145,8 @@ impl Comparison {
 
     /// Marks the current pair of types as incompatible.
     pub(super) fn refuse(&mut self, kind: &'static str, path: &str, detail: &str) {
-        let (path, detail) = (short(path).to_owned(), short(detail).to_owned());
+        let path = short(path).to_owned();
+        let detail = short(detail).to_owned();
         if self.spend(4 + (path.len() + detail.len()) / 8) {
             self.reasons.push(Reason::Own(Finding { kind, path, detail }));
         }
@@ -153,7 +154,9 @@ impl Comparison {
 
     /// The incompatibilities reachable from the roots. A pair that is used in several places is explained at the first.
     fn findings(&self) -> Vec<Finding> {
-        let (mut found, mut path, mut seen) = (Vec::new(), String::new(), HashSet::from([0]));
+        let mut found = Vec::new();
+        let mut path = String::new();
+        let mut seen = HashSet::from([0]);
         let mut stack = vec![(self.states[0].reasons.iter(), 0)];
         while let Some((reasons, length)) = stack.last_mut() {
             path.truncate(*length);

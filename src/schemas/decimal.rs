@@ -76,7 +76,8 @@ impl Decimal {
 /// As Java's `BigDecimal.toString`.
 impl fmt::Display for Decimal {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (sign, digits) = (if self.is_negative { "-" } else { "" }, &self.digits);
+        let sign = if self.is_negative { "-" } else { "" };
+        let digits = &self.digits;
         let magnitude = self.exponent + digits.len() as i64 - 1;
         if self.exponent > 0 || magnitude < -6 {
             let (first, rest) = digits.split_at(1);

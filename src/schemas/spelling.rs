@@ -139,7 +139,8 @@ mod tests {
     /// Encodes a JSON record with the schema, and decodes it again.
     fn stored(format: Format, schema: &str, text: &str) -> Result<String, SchemaError> {
         let schema = Schema::parse(format, schema, &[], Strictness::Strict)?;
-        let (value, mut bytes) = (serde_json::from_str::<Value>(text).unwrap(), Vec::new());
+        let value = serde_json::from_str::<Value>(text).unwrap();
+        let mut bytes = Vec::new();
         schema.encode_text(&[], &value, text.as_bytes(), &mut bytes)?;
         Ok(schema.decode_text(&[], &bytes, true)?.to_string())
     }

@@ -234,7 +234,9 @@ fn damaged_schemas_values_and_payloads_never_panic_and_accepted_ones_stay_consis
     let mut random = Random(0x9e37_79b9_7f4a_7c15);
     for (format, text, value) in samples() {
         let whole = parse(format, &text.to_string()).unwrap();
-        let (mut payload, mut parsed, mut encoded) = (Vec::new(), 0, 0);
+        let mut payload = Vec::new();
+        let mut parsed = 0;
+        let mut encoded = 0;
         whole.encode(&[], &value, &mut payload).unwrap();
         for _ in 0..rounds {
             let torn = random.damage_bytes(text.to_string().as_bytes());

@@ -32,7 +32,8 @@ impl Quoting {
 
 /// The approximate number of values in a JSON text.
 pub fn values_in(json: &[u8]) -> usize {
-    let (mut quoting, mut count) = (Quoting::default(), 0);
+    let mut quoting = Quoting::default();
+    let mut count = 0;
     for &byte in json {
         count += usize::from(!quoting.covers(byte) && matches!(byte, b',' | b'[' | b'{'));
     }

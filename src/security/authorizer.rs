@@ -352,7 +352,8 @@ impl<'a> Search<'a> {
 
 /// The ACLs of `principal` and those of the wildcard principal, in order.
 fn both<'a>(rules: &'a Rules, principal: &str) -> impl Iterator<Item = &'a Acl> {
-    let (own, all) = (rules.about(principal), rules.about(WILDCARD_PRINCIPAL));
+    let own = rules.about(principal);
+    let all = rules.about(WILDCARD_PRINCIPAL);
     let (first, second) = match principal.cmp(WILDCARD_PRINCIPAL) {
         std::cmp::Ordering::Less => (own, all),
         std::cmp::Ordering::Equal => (own, &all[..0]),

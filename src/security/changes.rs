@@ -19,7 +19,8 @@ pub fn check_users(before: &Config, after: &Config) -> Result<(), String> {
             let users = |config: &Config| {
                 config.of_listener(name, Some(mechanism.name()), "sasl.jaas.config")
             };
-            let (old, new) = (users(before), users(after));
+            let old = users(before);
+            let new = users(after);
             let Some(new) = new.filter(|new| old.as_ref() != Some(new)) else { continue };
             sasl::check_change(mechanism, old.as_deref(), &new, after.is_for_nodes(name)).map_err(
                 |why| {

@@ -40,7 +40,8 @@ fn places(action: Action<'_>) -> Option<impl Iterator<Item = usize> + use<>> {
 
 impl Granted {
     pub(crate) fn get(&self, action: Action<'_>) -> Option<&Acl> {
-        let (slots, kind) = (self.0.get()?, (action.operation, action.resource_type));
+        let slots = self.0.get()?;
+        let kind = (action.operation, action.resource_type);
         let mut entries = places(action)?.map_while(|at| slots[at].get());
         entries.find(|entry| entry.kind == kind && &*entry.name == action.name).map(|it| &it.acl)
     }
@@ -63,8 +64,8 @@ mod tests {
 
     #[test]
     fn an_entry_answers_only_for_its_own_action() {
-        let (granted, names) =
-            (Granted::default(), Vec::from_iter((0..500).map(|n| format!("t{n}"))));
+        let granted = Granted::default();
+        let names = Vec::from_iter((0..500).map(|n| format!("t{n}")));
         let mut found = 0;
         for name in &names {
             let read =

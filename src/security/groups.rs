@@ -61,10 +61,12 @@ fn role_of(acl: &Acl) -> String {
 impl Membership {
     /// Works out the roles of `who` at the address `host`.
     pub(crate) fn new(acls: &AclsImage, who: &Principal, host: &str) -> Self {
-        let (groups, bindings) = (who.groups().clone(), acls.bindings());
+        let groups = who.groups().clone();
+        let bindings = acls.bindings();
         let known = groups.principals().iter().map(String::as_str);
         let known = [who.as_str(), WILDCARD_PRINCIPAL].into_iter().chain(known);
-        let (mut roles, mut withheld) = (BTreeMap::new(), BTreeSet::new());
+        let mut roles = BTreeMap::new();
+        let mut withheld = BTreeSet::new();
         for acl in known.flat_map(|one| bindings.about(one)).filter(|acl| is_host(acl, host)) {
             if is_denial(acl) {
                 withheld.insert(role_of(acl));
@@ -84,7 +86,9 @@ impl Membership {
         }
         roles.retain(|role, _| !withheld.contains(role));
         possible_roles.retain(|role| !withheld.contains(role));
-        let (acls, host, deciding) = (acls.clone(), host.to_owned(), Mutex::default());
+        let acls = acls.clone();
+        let host = host.to_owned();
+        let deciding = Mutex::default();
         Self { acls, groups, host, roles, possible_roles, deciding, granted: Granted::default() }
     }
 

@@ -123,7 +123,8 @@ fn decisions_equal_those_of_a_naive_scan_of_all_entries() {
             let principal = *dice.one(&["User:a", "User:b", "User:c", "Group:x", "User:*"]);
             let host = *dice.one(&["10.0.0.1", "10.0.0.9"]);
             let who = Subject { principal, host, membership: None };
-            let (operation, resource_type) = (*dice.one(&Operation::ALL[2..]), *dice.one(&TYPES));
+            let operation = *dice.one(&Operation::ALL[2..]);
+            let resource_type = *dice.one(&TYPES);
             let action = Action { operation, resource_type, name };
             let rule = authorizer.decide(&image, who, action);
             let expected = naive(&acls, who, action, allow_all);
@@ -147,7 +148,8 @@ fn entries_come_and_go() {
         let mut delta = Delta::new(&Image::default());
         for step in 0..80_u8 {
             if kept.is_empty() || dice.below(3) > 0 {
-                let (id, acl) = (Uuid::from_bytes([step + 1; 16]), acl(&mut dice));
+                let id = Uuid::from_bytes([step + 1; 16]);
+                let acl = acl(&mut dice);
                 delta.replay(&record(id, &acl)).expect("an entry");
                 kept.push((id, acl));
             } else {
@@ -346,10 +348,13 @@ fn groups_and_roles_match_a_model_and_unknown_groups_gain_nothing() {
     let principals = ["User:a", "User:*", "Group:x", "Group:y", "Group:z", "Role:r", "Role:s"];
     let names = ["a", "ab", "*", "/roles/", "/roles/r", "/roles/r", "/roles/s", "/roles/s"];
     let sets: [&[&str]; 5] = [&[], &["x"], &["y"], &["x", "z"], &["x", "y", "z"]];
-    let (authorizer, host) = (Authorizer::new([], false).with_groups(true), "10.0.0.1");
-    let (mut dice, mut through_roles) = (Random::new(7), 0);
+    let authorizer = Authorizer::new([], false).with_groups(true);
+    let host = "10.0.0.1";
+    let mut dice = Random::new(7);
+    let mut through_roles = 0;
     for _ in 0..1_000 {
-        let (mut image, mut acls) = (Image::default(), Vec::new());
+        let mut image = Image::default();
+        let mut acls = Vec::new();
         image.provenance.offset = 0;
         for id in 1..=24_u128 {
             let acl = Acl {

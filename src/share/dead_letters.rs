@@ -101,7 +101,8 @@ pub struct Context {
 
 /// The function with which share partitions write dead letters.
 pub fn writer(context: Context, peers: Peers) -> Box<WriteLetters> {
-    let (context, peers) = (Arc::new(context), Arc::new(peers));
+    let context = Arc::new(context);
+    let peers = Arc::new(peers);
     Box::new(move |letters| Box::pin(write(context.clone(), peers.clone(), letters)))
 }
 
@@ -110,7 +111,8 @@ async fn write(
     peers: Arc<Peers>,
     letters: DeadLetters,
 ) -> Result<(), ErrorCode> {
-    let (mut from, mut result) = (0, Ok(()));
+    let mut from = 0;
+    let mut result = Ok(());
     // One retry budget for all these dead letters: an unavailable object store must not block the group for long.
     let mut pauses = (0..ATTEMPTS - 1).map(|attempt| BACKOFF.after(attempt).delay());
     while let Some(GivenUp { first: next, .. }) = letters.next(from) {
@@ -123,7 +125,8 @@ async fn write(
                 }
                 Err(code @ ErrorCode::MessageTooLarge) => {
                     // Skips the oversized record. The following ones may fit.
-                    (from, result) = (next + 1, Err(code));
+                    from = next + 1;
+                    result = Err(code);
                     break;
                 }
                 Err(code) if attempt == ATTEMPTS || !code.is_retriable() => return Err(code),
@@ -143,7 +146,8 @@ async fn send(
     originals: &Originals,
 ) -> Result<Offset, ErrorCode> {
     let queue = queue(context, letters).await?;
-    let (mut copied, none) = (&originals.records, BTreeMap::new());
+    let mut copied = &originals.records;
+    let none = BTreeMap::new();
     if originals.are_encrypted && !queue.is_encrypted {
         if WITHHELD.passes() {
             tracing::warn!(
@@ -154,8 +158,8 @@ async fn send(
         }
         copied = &none;
     }
-    let (range, now) =
-        ((from, originals.last), context.partitions.deletions().stamp(&context.clock));
+    let range = (from, originals.last);
+    let now = context.partitions.deletions().stamp(&context.clock);
     let (records, next) = letters.batch(range, copied, now, queue.bytes_max);
     let header = BatchHeader::parse(&records).ok().flatten();
     let count = header.map_or(0, |header| u64::try_from(header.records_count).unwrap_or(0));
@@ -289,7 +293,8 @@ async fn read(
     from: Offset,
 ) -> Option<Originals> {
     let view = replica.view().await.ok()?;
-    let (wanted, end) = (letters.clone(), view.high_watermark());
+    let wanted = letters.clone();
+    let end = view.high_watermark();
     let copied = match Remote::new(&context.partitions, replica, &view) {
         Ok(remote) if (view.log_start_offset()..view.local_start_offset()).contains(&from) => {
             Some(remote.read((from, end), READ_BYTES, false).await.ok()?.bytes)
@@ -336,7 +341,9 @@ fn collect(
     from: Offset,
     wanted: &DeadLetters,
 ) -> (BTreeMap<Offset, Original>, Offset) {
-    let (mut originals, mut size, mut seen) = (BTreeMap::new(), 0, from);
+    let mut originals = BTreeMap::new();
+    let mut size = 0;
+    let mut seen = from;
     for batch in split(batches).flatten() {
         let Ok(mut records) = batch.stream(i32::MAX as usize) else { break };
         while let Ok(Some(record)) = records.next_record() {

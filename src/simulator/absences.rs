@@ -56,8 +56,10 @@ impl World {
             return;
         }
         self.event_log.count(Event::SlowMove, 1);
-        let (place, node) = (TopicPartition::new(LEDGER, 0), self.random.below(NODES as usize));
-        let (id, mut client) = (self.homes[node].id, Client::aside("slow mover", &self.shared));
+        let place = TopicPartition::new(LEDGER, 0);
+        let node = self.random.below(NODES as usize);
+        let id = self.homes[node].id;
+        let mut client = Client::aside("slow mover", &self.shared);
         let between_disks = self.site.features.directories && self.random.below(2) == 0;
         self.event_log.note(format!("node {id} copies {place} slowly"));
         throttle(&mut client, "20").await;
@@ -82,8 +84,8 @@ impl World {
 
     /// Has the compacted topic move to `replicas`, and waits until the metadata has exactly these.
     async fn reassign(&mut self, client: &mut Client, replicas: Vec<NodeId>) {
-        let (place, end) =
-            (TopicPartition::new(LEDGER, 0), tokio::time::Instant::now() + CHANGE_MAX);
+        let place = TopicPartition::new(LEDGER, 0);
+        let end = tokio::time::Instant::now() + CHANGE_MAX;
         while tokio::time::Instant::now() < end {
             let moves = vec![(&place, Some(replicas.clone()))];
             // The metadata shows whether it has worked.
@@ -125,10 +127,11 @@ impl World {
         self.event_log.count(Event::DamagedCheckpoint, 1);
         for name in [RECOVERY_POINTS, CLEANER_OFFSETS, HIGH_WATERMARKS] {
             if self.random.below(3) > 0 {
-                let (disk, bytes) =
-                    (self.random.one(self.site.disks()), *self.random.one(&["", "0\n7\nt"]));
+                let disk = self.random.one(self.site.disks());
+                let bytes = *self.random.one(&["", "0\n7\nt"]);
                 self.event_log.note(format!("{disk}/{name} is damaged"));
-                let (files, path) = (self.homes[node].files(), Path::new(disk).join(name));
+                let files = self.homes[node].files();
+                let path = Path::new(disk).join(name);
                 // The disk may be dead.
                 let _ = replace(files, &path, bytes.as_bytes(), Durability::All);
             }
@@ -163,7 +166,8 @@ impl World {
             led.retain(|replica| replica.leads() && !replica.is_alone());
             led.sort_unstable_by_key(|replica| replica.id);
             for replica in led {
-                let (topic_id, partition) = (replica.id.topic_id, replica.id.partition);
+                let topic_id = replica.id.topic_id;
+                let partition = replica.id.partition;
                 let question = Question { topic_id, partition, subject: Subject::Verdict };
                 let mut answer = Answer::Pending;
                 while answer == Answer::Pending {

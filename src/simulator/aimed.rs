@@ -261,7 +261,8 @@ impl World {
     /// Whether the controller knows the current incarnation of a node, and has unfenced it.
     fn works_for(&self, controller: usize, node: usize) -> bool {
         let Some(active) = &self.homes[controller].node else { return false };
-        let (image, home) = (active.image(), &self.homes[node]);
+        let image = active.image();
+        let home = &self.homes[node];
         let incarnation = home.node.as_ref().map(|node| node.incarnation_id());
         let broker = image.cluster.broker(home.id).filter(|broker| broker.is_active());
         broker.is_some_and(|broker| Some(broker.incarnation_id) == incarnation)

@@ -76,8 +76,8 @@ impl World {
             let Some(found) = committed_records(&view, end) else { continue };
             home.is_audit_due = false;
             self.event_log.count(Event::Audit, 1);
-            let (reader, mut ledger) =
-                (format!("node {}", home.id), self.shared.ledger.borrow_mut());
+            let reader = format!("node {}", home.id);
+            let mut ledger = self.shared.ledger.borrow_mut();
             match end == view.log_end_offset() {
                 true => ledger.check_whole(&reader, end, &found),
                 false => ledger.check(&reader, 0..end, &found),
@@ -91,7 +91,8 @@ pub(super) fn committed_records(
     view: &PartitionView,
     end: Offset,
 ) -> Option<Vec<(Offset, String)>> {
-    let (mut found, mut from) = (Vec::new(), view.log_start_offset());
+    let mut found = Vec::new();
+    let mut from = view.log_start_offset();
     while from < end {
         let data = view.read(from, READ_BYTES, true, end).ok()?;
         let aborted = data.aborted_transactions(from).ok()?;

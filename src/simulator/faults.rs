@@ -106,7 +106,8 @@ impl World {
     /// Kills a node's process in the middle of one of its next changes to the disk.
     async fn crash_in_write(&mut self) {
         let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
-        let (files, changes) = (self.homes[node].files().clone(), self.random.below(40) as u64);
+        let files = self.homes[node].files().clone();
+        let changes = self.random.below(40) as u64;
         self.event_log.note(format!("node {} dies after {changes} changes", self.homes[node].id));
         files.crash_at(files.changes() + changes);
         self.homes[node].has_bad_disk = true;
@@ -219,7 +220,8 @@ impl World {
             return;
         }
         self.mark_losing_records(node);
-        let (id, disks) = (self.homes[node].id, self.site.disks());
+        let id = self.homes[node].id;
+        let disks = self.site.disks();
         if disks.len() > 1 && self.random.below(3) > 0 {
             let disk = *self.random.one(disks);
             self.event_log.note(format!("node {id} gets a new disk for {disk}"));
@@ -291,7 +293,8 @@ impl World {
     /// Cuts one or all network links of a node, one-way or both ways. Clients may be cut off from it too.
     fn cut(&mut self) {
         let node = self.random.below(self.homes.len());
-        let (id, here) = (self.homes[node].id, self.homes[node].ip);
+        let id = self.homes[node].id;
+        let here = self.homes[node].ip;
         let mut others: Vec<_> =
             self.homes.iter().map(|home| home.ip).filter(|other| *other != here).collect();
         if self.random.below(2) == 0 {
@@ -318,7 +321,8 @@ impl World {
     fn slow_down(&mut self) {
         let nodes = self.homes.iter().map(|home| home.ip);
         let hosts: Vec<_> = nodes.chain([self.site.ip_of(CLIENTS)]).collect();
-        let (from, to) = (*self.random.one(&hosts), *self.random.one(&hosts));
+        let from = *self.random.one(&hosts);
+        let to = *self.random.one(&hosts);
         let delay_max_ms = [20, 200, 1_500][self.random.below(3)];
         self.event_log.note(format!("{from} to {to} takes up to {delay_max_ms} ms"));
         self.network.set_link(from, to, Link { is_cut: false, delay_max_ms });

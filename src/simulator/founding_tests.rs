@@ -88,7 +88,8 @@ impl Run {
     }
 
     fn start(&mut self, at: usize) {
-        let (config, machine) = (config(at, self.controllers), &mut self.machines[at]);
+        let config = config(at, self.controllers);
+        let machine = &mut self.machines[at];
         if machine.starting.is_some() {
             return;
         }
@@ -99,7 +100,8 @@ impl Run {
             threads: Some([Arbiter::current()].into()),
             store: None,
         };
-        let (node, files) = (machine.node.clone(), machine.files.clone());
+        let node = machine.node.clone();
+        let files = machine.files.clone();
         machine.starting = Some(actix_rt::spawn(async move {
             let formatted = format_for_cluster(&config, &environment, FirstStart::default()).await;
             match formatted.and_then(|()| Node::launch(config, environment)) {
@@ -186,7 +188,8 @@ impl Run {
 
     async fn step(&mut self) {
         let members = self.members();
-        let (at, other) = (*self.random.one(&members), *self.random.one(&members));
+        let at = *self.random.one(&members);
+        let other = *self.random.one(&members);
         match self.random.below(12) {
             0 => self.crash(at),
             1 => self.wipe(at),

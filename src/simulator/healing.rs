@@ -76,7 +76,8 @@ impl World {
         for home in &self.homes {
             let Some(node) = &home.node else { continue };
             let image = node.image();
-            let (offset, quorum) = (image.provenance.offset, node.quorum());
+            let offset = image.provenance.offset;
+            let quorum = node.quorum();
             self.event_log.note(format!(
                 "node {}: metadata up to {offset} of {}, {} in {:?}, voters {}",
                 home.id,

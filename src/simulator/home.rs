@@ -463,8 +463,10 @@ fn config(id: NodeId, site: &Site) -> Config {
         // Each empty record of the metadata log is work for every node.
         ("metadata.max.idle.interval.ms", "2000"),
     ];
-    let (id, disks) = (id.to_string(), site.disks().join(","));
-    let (lock_ms, limit) = (worker::LOCK_MS.to_string(), deliveries::LIMIT.to_string());
+    let id = id.to_string();
+    let disks = site.disks().join(",");
+    let lock_ms = worker::LOCK_MS.to_string();
+    let limit = deliveries::LIMIT.to_string();
     let settings = [
         ("process.roles", roles),
         ("node.id", id.as_str()),

@@ -97,7 +97,8 @@ impl Metadata {
             return;
         }
         let records = |image: &Image| image.to_records(image.features.metadata_version());
-        let (known, found) = (records(known), records(&image));
+        let known = records(known);
+        let found = records(&image);
         if known != found {
             let at = known.iter().zip(&found).take_while(|(one, other)| one == other).count();
             self.event_log.find(format!(

@@ -151,7 +151,8 @@ impl Replicas {
                 {
                     self.event_log.find(format!("node {node} lacks {name}@{offset}"));
                 }
-                let (last, epoch) = (header.last_offset(), header.partition_leader_epoch);
+                let last = header.last_offset();
+                let epoch = header.partition_leader_epoch;
                 // For a diskless reference, uses the real batch's checksum: remote and repaired segments have that.
                 let crc = Reference::of(&batch).ok().flatten().map_or(header.crc, |real| real.crc);
                 let found = (last, epoch, if is_compacted { 0 } else { crc });

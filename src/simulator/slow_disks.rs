@@ -23,7 +23,8 @@ impl World {
     /// A disk hangs for a while. Now and then other faults come on top.
     pub(super) async fn hang_disk(&mut self) {
         let Some((node, directory)) = self.healthy_disk() else { return };
-        let (id, led) = (self.homes[node].id, self.leaderships(node));
+        let id = self.homes[node].id;
+        let led = self.leaderships(node);
         self.event_log.note(format!("the disk of {directory} hangs on node {id}"));
         self.event_log.count(Event::HungDisk, 1);
         self.homes[node].set_disk_fault(directory, Fault::Hang);
@@ -39,7 +40,8 @@ impl World {
     /// A disk is slow for longer than a hang takes to be noticed. Its node must go on trusting it.
     pub(super) async fn slow_disk(&mut self) {
         let Some((node, directory)) = self.healthy_disk() else { return };
-        let (id, delay_max_ms) = (self.homes[node].id, [20, 200, 2_000][self.random.below(3)]);
+        let id = self.homes[node].id;
+        let delay_max_ms = [20, 200, 2_000][self.random.below(3)];
         self.event_log
             .note(format!("the disk of {directory} takes up to {delay_max_ms} ms on node {id}"));
         self.event_log.count(Event::SlowDisk, 1);

@@ -70,7 +70,8 @@ fn only_deleted_records_and_those_of_a_lost_object_may_be_missing() {
 
 #[test]
 fn records_of_an_open_transaction_must_not_be_read() {
-    let (place, event_log) = (TopicPartition::new("output", 0), EventLog::new(false));
+    let place = TopicPartition::new("output", 0);
+    let event_log = EventLog::new(false);
     let mut known = Known::new(event_log.clone());
     known.decide("feeder/0");
     known.learn_committed(&place, 0, "feeder/0", "consumed");
@@ -107,7 +108,8 @@ fn the_ledger_has_the_last_committed_values_and_no_others() {
 #[tokio::test(start_paused = true)]
 async fn an_accepted_record_may_only_come_again_from_a_replaced_leader() {
     for (node, leader, is_wrong) in [(1, 1, true), (1, 2, true), (2, 2, true), (2, 1, false)] {
-        let (place, event_log) = (TopicPartition::new("input", 0), EventLog::new(false));
+        let place = TopicPartition::new("input", 0);
+        let event_log = EventLog::new(false);
         let mut deliveries = Deliveries::new(event_log.clone());
         let first = deliveries.begin(&place, 1);
         deliveries.deliver(&first, 0, 1);

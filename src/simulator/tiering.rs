@@ -99,8 +99,10 @@ impl Bucket {
         for (home, node) in homes.iter().filter_map(|home| Some((home, home.node.as_ref()?))) {
             for replica in node.replicas().all().iter().filter(|replica| replica.is_tiered()) {
                 let Some(view) = replica.open_view() else { continue };
-                let (name, deleted) = (&replica.name, known.deleted(&replica.name));
-                let (start, local_start) = (view.log_start_offset(), view.local_start_offset());
+                let name = &replica.name;
+                let deleted = known.deleted(&replica.name);
+                let start = view.log_start_offset();
+                let local_start = view.local_start_offset();
                 if start > deleted {
                     let id = home.id;
                     self.event_log.find(format!(
@@ -132,7 +134,8 @@ impl Bucket {
         for node in homes.iter().filter_map(|home| home.node.as_ref()) {
             for replica in node.replicas().all().iter().filter(|replica| replica.is_diskless()) {
                 let Some(view) = replica.open_view() else { continue };
-                let (incarnation, name) = ((node.incarnation_id(), replica.id), &replica.name);
+                let incarnation = (node.incarnation_id(), replica.id);
+                let name = &replica.name;
                 let from = self.followed.get(&incarnation).copied().unwrap_or(0);
                 let from = from.max(view.local_start_offset()).max(known.deleted(name));
                 // Read errors are skipped: they are faults that the simulation has injected.
@@ -194,7 +197,8 @@ impl World {
             Faults { forgetful_percent: 30, ..Faults::default() },
             Faults { forgetful_percent: 100, ..Faults::default() },
         ];
-        let (faults, only) = (*self.random.one(&kinds), self.random.below(2 * self.homes.len()));
+        let faults = *self.random.one(&kinds);
+        let only = self.random.below(2 * self.homes.len());
         let homes =
             if only < self.homes.len() { &self.homes[only..=only] } else { &self.homes[..] };
         for home in homes {

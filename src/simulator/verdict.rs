@@ -17,7 +17,8 @@ impl World {
     /// Reads everything back, and compares it with what clients were told.
     pub(super) async fn judge(&mut self) {
         let mut client = Client::new("judge", 0, &self.shared);
-        let (mut input, mut output) = (Vec::new(), Vec::new());
+        let mut input = Vec::new();
+        let mut output = Vec::new();
         let mut lasting = BTreeMap::new();
         for place in topics::partitions(&self.site) {
             let Some(found) = self.read(&mut client, &place).await else { return };
@@ -46,7 +47,8 @@ impl World {
         }
         for home in &self.homes {
             let Some(node) = &home.node else { continue };
-            let (image, kept) = (node.image(), self.shared.kept.borrow());
+            let image = node.image();
+            let kept = self.shared.kept.borrow();
             for name in kept.iter().filter(|name| image.topics.by_name(name).is_none()) {
                 self.event_log.find(format!("node {} has lost the topic {name}", home.id));
             }
@@ -99,7 +101,9 @@ impl World {
             };
             // The healer may just have moved the replica away.
             let Ok(view) = replica.view().await else { continue };
-            let (id, start, last) = (home.id, view.log_start_offset(), view.log_end_offset());
+            let id = home.id;
+            let start = view.log_start_offset();
+            let last = view.log_end_offset();
             // A compacted log may begin with its first remaining record.
             if start > first && place.topic != LEDGER {
                 self.event_log
@@ -164,7 +168,8 @@ impl World {
         mut position: Offset,
         known_end: Offset,
     ) -> Option<BTreeMap<Offset, String>> {
-        let (mut found, mut failures) = (BTreeMap::new(), 0);
+        let mut found = BTreeMap::new();
+        let mut failures = 0;
         let mut is_at_end = false;
         while failures < ATTEMPTS {
             position = self.shared.known.borrow().next_readable(place, position);

@@ -45,7 +45,8 @@ pub(crate) struct Change {
 impl<E: Entries> Table<'_, E> {
     /// A commit that leaves all rows as they are.
     pub(crate) fn no_change(&self) -> Change {
-        let (mark, layout) = (self.mark.clone(), self.layout.clone());
+        let mark = self.mark.clone();
+        let layout = self.layout.clone();
         Change { operation: "replace", mark, layout, ..Change::default() }
     }
 
@@ -78,7 +79,8 @@ impl<E: Entries> Table<'_, E> {
             let ids = self.metadata.schemas.iter().map(|it| it.schema_id);
             schema.schema_id = ids.fold(0, i32::max).saturating_add(1);
         }
-        let (mut manifests, numbers) = (self.manifests().await?, (snapshot_id, sequence));
+        let mut manifests = self.manifests().await?;
+        let numbers = (snapshot_id, sequence);
         for content in [DELETES, DATA] {
             let files = self.take_files(&mut manifests, content, change, numbers).await?;
             if !files.is_empty() {
@@ -90,7 +92,8 @@ impl<E: Entries> Table<'_, E> {
         }
         let manifest_list = self.folder.new_url(self.mark.sequence, ".list.avro");
         self.folder.put(&manifest_list, manifest::write_list(&manifests)?).await?;
-        let (parent, mut properties) = (self.metadata.current(), change.properties.clone());
+        let parent = self.metadata.current();
+        let mut properties = change.properties.clone();
         properties
             .extend(own_properties(&Mark { sequence, ..change.mark.clone() }, &change.layout));
         Ok(Commit {
@@ -136,7 +139,8 @@ impl<E: Entries> Table<'_, E> {
         }
         let mut removed = BTreeSet::from_iter(removed.map(|it| &it.file_path));
         for file in files.iter_mut().filter(|it| removed.remove(&it.data_file.file_path)) {
-            (file.status, file.snapshot_id) = (DELETED, Some(snapshot_id));
+            file.status = DELETED;
+            file.snapshot_id = Some(snapshot_id);
             // They are values of rows, which may be erased.
             (file.data_file.lower_bounds, file.data_file.upper_bounds) = Default::default();
         }

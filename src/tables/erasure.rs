@@ -41,7 +41,8 @@ impl Values {
         columns: &BTreeSet<i32>,
         deleted: &[bool],
     ) -> Result<(Vec<bool>, Vec<String>)> {
-        let (mut found, mut traces) = (vec![false; group.rows.len()], Vec::new());
+        let mut found = vec![false; group.rows.len()];
+        let mut traces = Vec::new();
         let all = group.schema().columns().iter().enumerate();
         for (at, _) in all.clone().filter(|(_, it)| columns.contains(&it.get_basic_info().id())) {
             for (row, _, cell) in group.column(at)?.entries() {
@@ -159,7 +160,8 @@ impl Erasure {
                 )
                 .into());
             }
-            let (ids, all) = (Arc::new(self.ids(&table.layout)?), table.manifests().await?);
+            let ids = Arc::new(self.ids(&table.layout)?);
+            let all = table.manifests().await?;
             let is_due =
                 |it: &&Manifest| it.content == DATA && !self.manifests.contains(&it.manifest_path);
             let Some(manifest) = all.iter().find(is_due) else { break };
@@ -193,11 +195,13 @@ impl Erasure {
         living: Living,
         ids: &Arc<BTreeSet<i32>>,
     ) -> Result<Option<Change>> {
-        let (deleted, mut erased) = (table.deleted(&living).await?, Vec::new());
+        let deleted = table.deleted(&living).await?;
+        let mut erased = Vec::new();
         let mut stored = Stored::open(&table.folder, &living.file).await?;
         while let Some(group) = stored.next().await? {
-            let (values, ids, deleted) =
-                (self.values.clone(), ids.clone(), deleted[group.rows.clone()].to_vec());
+            let values = self.values.clone();
+            let ids = ids.clone();
+            let deleted = deleted[group.rows.clone()].to_vec();
             let (found, traces) = compute(move || values.search(&group, &ids, &deleted)).await??;
             erased.extend(found);
             self.traces.extend(traces);

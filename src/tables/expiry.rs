@@ -49,11 +49,13 @@ impl<E: Entries> Table<'_, E> {
     }
 
     pub(crate) async fn expire(&mut self, retention_ms: Millis, at: Moment) -> Result<()> {
-        let (all, due) = (ends(&self.metadata, retention_ms)?, self.expiry_due(retention_ms));
+        let all = ends(&self.metadata, retention_ms)?;
+        let due = self.expiry_due(retention_ms);
         let Some(now) = at.expiry.filter(|now| due.is_some_and(|due| due <= *now)) else {
             return Ok(());
         };
-        let (mut change, mut files) = (self.no_change(), Suspects::new());
+        let mut change = self.no_change();
+        let mut files = Suspects::new();
         let current =
             BTreeSet::from_iter(self.manifests().await?.into_iter().map(|it| it.manifest_path));
         let main = BTreeSet::from_iter(self.metadata.history().iter().map(|it| it.snapshot_id));

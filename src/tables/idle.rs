@@ -29,7 +29,8 @@ fn is_idle(image: &Image, table: &str) -> bool {
 
 /// Any broker takes orders. The first one that is alive applies the retention.
 pub(crate) async fn run(shared: Rc<Shared>) {
-    let (context, mut job) = (shared.context(), Job::default());
+    let context = shared.context();
+    let mut job = Job::default();
     let is_idle = |name: &str| is_idle(&context.image(), name);
     loop {
         let interval = u64::from(context.config.load().iceberg_commit_interval_ms().unsigned_abs());
@@ -56,7 +57,8 @@ pub(crate) async fn run(shared: Rc<Shared>) {
 }
 
 async fn apply_retention(shared: &Shared, name: &str) -> Result<()> {
-    let (mut table, at) = (Table::open(&shared.catalog, name).await?, moment(shared.context()));
+    let mut table = Table::open(&shared.catalog, name).await?;
+    let at = moment(shared.context());
     if table.metadata.properties.contains_key(DAYS) && at.expiry.is_some() {
         table.drop_old_days(at).await?;
         table.expire(retention_ms(shared.context()), at).await?;
@@ -73,9 +75,11 @@ pub(crate) async fn note_lack(
     topic_id: TopicId,
     ends: BTreeMap<PartitionId, Offset>,
 ) {
-    let (context, mut backoff) = (shared.context(), BACKOFF);
+    let context = shared.context();
+    let mut backoff = BACKOFF;
     let note = async || -> Result<()> {
-        let (_turn, image) = (shared.turns.acquire().await?, context.image());
+        let _turn = shared.turns.acquire().await?;
+        let image = context.image();
         let Some((name, before)) = tables::of_topic(&image, topic_id) else { return Ok(()) };
         let positions = match before.metadata {
             Some(_) => Table::open(&shared.catalog, name).await?.mark.positions,

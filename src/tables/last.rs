@@ -55,7 +55,8 @@ fn feed(shape: &Shape, cell: &Cell<'_>, hash: &mut Context) {
         (_, &Cell::Long(number)) => put(1, number.into()),
         (&Shape::Scalar(Scalar::Decimal(_, mut scale)), &Cell::Decimal(mut digits)) => {
             while scale > 0 && digits % 10 == 0 {
-                (scale, digits) = (scale - 1, digits / 10);
+                scale = scale - 1;
+                digits = digits / 10;
             }
             put(if scale == 0 { 1 } else { 16 + scale as u8 }, digits);
         }
@@ -170,12 +171,14 @@ impl<E: Entries> Table<'_, E> {
 
     /// Adds the deletions to a change whose records have these keys.
     pub(crate) async fn delete_replaced(&self, mut keys: Keys, change: &mut Change) -> Result<()> {
-        let (replaced, mut stale) = (std::mem::take(&mut keys.replaced), keys.stale);
+        let replaced = std::mem::take(&mut keys.replaced);
+        let mut stale = keys.stale;
         if let Some(new) = change.added.first().filter(|_| replaced.contains(&true)) {
             change.added.push(self.write_deletions(new, replaced).await?);
             change.operation = "overwrite";
         }
-        let (keys, manifests) = (Arc::new(keys), self.manifests().await?);
+        let keys = Arc::new(keys);
+        let manifests = self.manifests().await?;
         for manifest in manifests.iter().filter(|it| it.content == DATA && !keys.by_high.is_empty())
         {
             for living in self.living(manifest, &manifests).await? {
@@ -199,17 +202,19 @@ impl<E: Entries> Table<'_, E> {
     /// The positions of a file's rows with these keys, each with whether its key is in another partition now.
     async fn rows_of(&self, keys: &Arc<Keys>, file: &DataFile) -> Result<Vec<(u32, bool)>> {
         let (stored, [high, low, partition]) = (Stored::open(&self.folder, file).await?, COLUMNS);
-        let (mut found, mut first) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut first = 0;
         for group in 0..stored.groups() {
-            let (highs, keys) = (stored.numbers(group, high).await?, keys.clone());
+            let highs = stored.numbers(group, high).await?;
+            let keys = keys.clone();
             let rows = highs.len();
             let look_up =
                 move |(row, high)| keys.by_high.get(&high).map(|it| (row, it.low, it.partition));
             let likely: Vec<(usize, _, _)> =
                 compute(|| highs.into_iter().enumerate().filter_map(look_up).collect()).await?;
             if !likely.is_empty() {
-                let (lows, partitions) =
-                    (stored.numbers(group, low).await?, stored.numbers(group, partition).await?);
+                let lows = stored.numbers(group, low).await?;
+                let partitions = stored.numbers(group, partition).await?;
                 let certain = likely.into_iter().filter(|(row, low, _)| lows[*row] == *low);
                 found.extend(certain.map(|(row, _, now)| {
                     ((first + row) as u32, partitions[row] != i64::from(now))
@@ -232,7 +237,8 @@ impl<E: Entries> Table<'_, E> {
             }
             Ok(file)
         });
-        let (mut file, mut upload) = (writing.await??, None);
+        let mut file = writing.await??;
+        let mut upload = None;
         self.folder.upload(&mut upload, self.mark.sequence, &mut file).await?;
         let written = upload.expect("it has just begun").finish(file).await?;
         // By equal bounds, readers know the one file to which it applies.

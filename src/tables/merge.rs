@@ -94,8 +94,10 @@ impl<E: Entries> Table<'_, E> {
 
     /// The change that replaces files by one without their deleted rows. A single one also loses those `erased`.
     pub(crate) async fn rewrite(&self, files: Vec<Living>, erased: &[bool]) -> Result<Change> {
-        let (mut merged, mut upload) = (None::<FileWriter>, None);
-        let (mut change, mut rows) = (self.no_change(), 0);
+        let mut merged = None::<FileWriter>;
+        let mut upload = None;
+        let mut change = self.no_change();
+        let mut rows = 0;
         for living in files {
             let mut dropped = self.deleted(&living).await?;
             dropped.iter_mut().zip(erased).for_each(|(one, is_erased)| *one |= is_erased);
@@ -104,8 +106,8 @@ impl<E: Entries> Table<'_, E> {
             while kept > 0
                 && let Some(group) = stored.next().await?
             {
-                let (schema, dropped) =
-                    (group.schema().root_schema_ptr(), dropped[group.rows.clone()].to_vec());
+                let schema = group.schema().root_schema_ptr();
+                let dropped = dropped[group.rows.clone()].to_vec();
                 let mut file = merged.map_or_else(|| FileWriter::new(schema.clone()), Ok)?;
                 if file.schema() != schema {
                     return Err(damaged(

@@ -55,8 +55,8 @@ impl Job {
             Task::Move => return move_away(&mut table, order.executes).await.map(Some),
             Task::Erase { columns, values, containing } => (columns, values, *containing),
         };
-        let (_buffer, id) =
-            (shared.buffers.acquire().await?, [order.id.clone(), table.folder.url.clone()]);
+        let _buffer = shared.buffers.acquire().await?;
+        let id = [order.id.clone(), table.folder.url.clone()];
         let mut erasure = match begun.filter(|(its, _)| *its == id) {
             Some((_, erasure)) => erasure,
             None => Erasure::new(columns, values, containing, order.executes)?,
@@ -109,7 +109,8 @@ async fn set(table: &mut Open<'_>, properties: &Properties, executes: bool) -> R
 }
 
 async fn move_away(table: &mut Open<'_>, executes: bool) -> Result<String> {
-    let (catalog, name) = (table.catalog, table.name.clone());
+    let catalog = table.catalog;
+    let name = table.name.clone();
     let remote = catalog.remote.as_ref().ok_or("give all brokers an iceberg.catalog.uri first")?;
     if !table.entry.is_external {
         if remote.load(&name).await?.is_some() {

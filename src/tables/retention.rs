@@ -34,12 +34,11 @@ pub(crate) fn ends(metadata: &Metadata, retention_ms: Millis) -> Result<Ends<'_>
     let mut refs = metadata.refs.clone();
     refs.entry(MAIN.to_owned()).or_default().snapshot_id =
         metadata.current_snapshot_id.unwrap_or(-1);
-    let (mut found, mut held) = (Ends::default(), BTreeMap::new());
+    let mut found = Ends::default();
+    let mut held = BTreeMap::new();
     for (name, its) in refs {
-        let (kept, age) = (
-            limit(&its, "min-snapshots-to-keep", 1)?,
-            limit(&its, "max-snapshot-age-ms", retention_ms)?,
-        );
+        let kept = limit(&its, "min-snapshots-to-keep", 1)?;
+        let age = limit(&its, "max-snapshot-age-ms", retention_ms)?;
         let life = limit(&its, "max-ref-age-ms", Millis::MAX)?;
         let Some(&head) = all.get(&its.snapshot_id) else { continue };
         let last = if name == MAIN { Millis::MAX } else { head.timestamp_ms.saturating_add(life) };
@@ -98,8 +97,8 @@ impl<E: Entries> Table<'_, E> {
                 return if all.is_empty() { Ok(()) } else { Err(why.into()) };
             };
             let files = self.files(manifest).await?.into_iter().map(|it| it.data_file);
-            let (removed, manifests) =
-                (files.filter(|it| is_old(it.day())).collect(), vec![manifest_path.clone()]);
+            let removed = files.filter(|it| is_old(it.day())).collect();
+            let manifests = vec![manifest_path.clone()];
             self.commit(
                 &Change { operation: "delete", removed, manifests, ..self.no_change() },
                 at,

@@ -123,7 +123,8 @@ impl<'a> Draft<'a> {
 
     /// A cell for each of the [members](Self::members). It takes the key and the value.
     fn row(&mut self, kind: Kind, written: Millis) -> Cell<'a> {
-        let (record, known) = (self.record, self.value.as_ref().map(|(known, _)| *known));
+        let record = self.record;
+        let known = self.value.as_ref().map(|(known, _)| *known);
         let headers = record.headers.map(|it| {
             Cell::Items(vec![Cell::text(String::from_utf8_lossy(it.key)), bytes(it.value)])
         });
@@ -286,12 +287,15 @@ impl Rows {
             schemas.forget();
             self.plans.clear();
         }
-        let (key, value) = (self.find(at, record, true)?, self.find(at, record, false)?);
+        let key = self.find(at, record, true)?;
+        let value = self.find(at, record, false)?;
         let is_bytes =
             self.schemas.is_none() || record.value.is_some() && matches!(value, Ok(None));
         // Decoded first, so that bytes which only look like a schema id add no columns.
-        let (mut key_error, mut error) = (None, None);
-        let (key, value) = (decode(&key, &mut key_error), decode(&value, &mut error));
+        let mut key_error = None;
+        let mut error = None;
+        let key = decode(&key, &mut key_error);
+        let value = decode(&value, &mut error);
         let mut draft =
             Draft { partition: at.partition, record, identity: None, key, value, is_bytes, error };
         let has_row = self.kind != Kind::Last || self.make_last(&mut draft, key_error)?;
@@ -329,7 +333,8 @@ impl Rows {
             self.keys.stale =
                 Some("a key could not be decoded, and has replaced no row with a decoded key");
         }
-        let (mut deletes, mut flaw) = (draft.record.value.is_none(), None);
+        let mut deletes = draft.record.value.is_none();
+        let mut flaw = None;
         if let Some((known @ Known { envelope: Some(envelope), .. }, event)) =
             draft.value.take_if(|(known, _)| known.envelope.is_some())
         {
@@ -345,7 +350,8 @@ impl Rows {
             }
         }
         if draft.identity.is_none() {
-            (deletes, flaw) = (false, Some("it has no key"));
+            deletes = false;
+            flaw = Some("it has no key");
         }
         draft.error = draft.error.take().or(flaw.map(str::to_owned));
         Ok(!deletes)

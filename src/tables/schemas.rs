@@ -144,7 +144,8 @@ impl Schemas {
         let inner = frame.map(|it| it.payload(parsed.schema.format()).map_err(never));
         let (indexes, payload) = inner.transpose()?.unwrap_or((Vec::new(), payload));
         let known = types.entry(indexes).or_insert_with_key(|indexes| {
-            (self.bytes, self.types) = (self.bytes + SHAPE_BYTES, self.types + 1);
+            self.bytes = self.bytes + SHAPE_BYTES;
+            self.types = self.types + 1;
             let decoding = parsed
                 .schema
                 .decoding(indexes, self.kind != Kind::Plain)

@@ -79,7 +79,8 @@ impl ChunkReader for Window {
 impl Window {
     /// A range of the same file, which is fetched unless this has it.
     async fn other(&self, folder: &Folder, url: &str, range: Range<u64>) -> Result<Self> {
-        let (start, length) = (range.start, range.end.saturating_sub(range.start) as usize);
+        let start = range.start;
+        let length = range.end.saturating_sub(range.start) as usize;
         let bytes = match self.get_bytes(start, length) {
             Ok(bytes) => Some(bytes),
             Err(_) => folder.find_part(url, Some(range), PART_BYTES_MAX).await?,
@@ -110,7 +111,8 @@ impl Group {
 
     pub(crate) fn column(&self, at: usize) -> Result<Leaf> {
         let chunk = self.footer.row_group(self.number).column(at);
-        let (mut leaf, rows) = (Leaf::new(chunk.column_descr()), self.rows.len());
+        let mut leaf = Leaf::new(chunk.column_descr());
+        let rows = self.rows.len();
         let pages = SerializedPageReader::new(self.window.clone(), chunk, rows, None);
         let read = pages.and_then(|it| {
             leaf.read(get_column_reader(chunk.column_descr_ptr(), Box::new(it)), rows)
@@ -136,7 +138,8 @@ fn range_of(chunk: &ColumnChunkMetaData) -> Range<u64> {
 
 impl<'a> Stored<'a> {
     pub(crate) async fn open(folder: &'a Folder, file: &'a DataFile) -> Result<Self> {
-        let (url, size) = (&*file.file_path, file.file_size_in_bytes.unsigned_abs().max(END_BYTES));
+        let url = &*file.file_path;
+        let size = file.file_size_in_bytes.unsigned_abs().max(END_BYTES);
         let tail =
             Window::default().other(folder, url, size.saturating_sub(TAIL_BYTES)..size).await?;
         let end = size - END_BYTES;
@@ -164,7 +167,8 @@ impl<'a> Stored<'a> {
         let before =
             |end| self.footer.row_groups()[..end].iter().map(|it| it.num_rows() as usize).sum();
         let window = self.tail.other(self.folder, self.url, range).await?.into();
-        let (url, footer) = (self.url.to_owned(), self.footer.clone());
+        let url = self.url.to_owned();
+        let footer = self.footer.clone();
         Ok(Group { url, footer, number, window, rows: before(number)..before(number + 1) })
     }
 

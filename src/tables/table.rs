@@ -78,7 +78,8 @@ impl<'a, E: Entries> Table<'a, E> {
         let own = spec_of(&layout, mark.kind)?;
         let spec = metadata.partition_specs.iter().find(|it| it.is_like(&own));
         let spec = spec.ok_or("it no longer has the partition spec with which it began")?.clone();
-        let (name, folder) = (name.to_owned(), catalog.folder(&entry));
+        let name = name.to_owned();
+        let folder = catalog.folder(&entry);
         let table = Self { catalog, name, entry, folder, metadata, mark, layout, spec };
         table.obstacle().map_or(Ok(table), |why| Err(why.into()))
     }

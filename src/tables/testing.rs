@@ -25,7 +25,8 @@ pub async fn read_table(lake: &Lake, entry: &Entry) -> Result<Vec<Row>> {
     let folder = Folder { lake: lake.clone(), url: entry.folder.clone() };
     let metadata: Metadata =
         folder.json(entry.metadata.as_ref().ok_or("it has no metadata")?).await?;
-    let (mut rows, mut deleted) = (Vec::new(), BTreeSet::new());
+    let mut rows = Vec::new();
+    let mut deleted = BTreeSet::new();
     let mut checked = BTreeSet::new();
     for snapshot in &metadata.snapshots {
         let is_current = Some(snapshot.snapshot_id) == metadata.current_snapshot_id;

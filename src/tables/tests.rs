@@ -345,7 +345,8 @@ fn branches_and_tags_hold_their_snapshots_for_their_own_times() {
 
 /// The columns of the fields of the last of these versions of a message, which numbers them by their position.
 fn columns_after(message: &str, versions: &[&str], is_of_0_3_0: bool) -> String {
-    let (mut layout, mut sources) = (Layout::default(), Default::default());
+    let mut layout = Layout::default();
+    let mut sources = Default::default();
     for names in versions {
         let fields = (1..).zip(names.split(' ')).map(|(at, name)| format!("string {name} = {at};"));
         let text =

@@ -187,7 +187,8 @@ impl Writer {
             self.note(context, &table, &reader);
         }
         if !self.has_more && reader.failure.is_none() {
-            (self.report.current_at, self.current_at) = (began, Some(began));
+            self.report.current_at = began;
+            self.current_at = Some(began);
         }
         reader.failure.map_or(outcome, |why| Err(why.into()))
     }

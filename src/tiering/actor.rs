@@ -98,7 +98,8 @@ impl Uploader {
     }
 
     fn look_at_replicas(&mut self, now: Millis) {
-        let (tiering, image) = (self.tiering.clone(), self.tiering.node.image.load_full());
+        let tiering = self.tiering.clone();
+        let image = self.tiering.node.image.load_full();
         let mut before = std::mem::take(&mut self.roles);
         for replica in tiering.node.table.all() {
             let id = replica.id;
@@ -179,7 +180,8 @@ impl Uploader {
     }
 
     fn begin_turns(&mut self, ctx: &mut Context<Self>) {
-        let (config, now) = (self.tiering.tier().config.load_full(), self.tiering.passed());
+        let config = self.tiering.tier().config.load_full();
+        let now = self.tiering.passed();
         let limit = |threads: i32| usize::try_from(threads).unwrap_or(1);
         while let Some(id) = self.comparing.begin(COMPARING_MAX, now) {
             self.compare(id, now, ctx);
@@ -214,7 +216,8 @@ impl Uploader {
         let comparing = async move { (tiering.compare(&replica).await, replica) };
         ctx.spawn(wrap_future::<_, Self>(comparing).map(
             move |(compared, replica), uploader, ctx| {
-                let (now, stuck) = (uploader.tiering.passed(), uploader.stuck.remove(&id));
+                let now = uploader.tiering.passed();
+                let stuck = uploader.stuck.remove(&id);
                 let pause_ms = match compared {
                     Ok(None) => uploader.tick_ms(),
                     Ok(Some(compared)) => {
@@ -294,7 +297,8 @@ impl Uploader {
 
     fn expire(&mut self, id: TopicIdPartition, ctx: &mut Context<Self>) {
         let may_purge = !self.tiering.node.table.deletions().is_paused();
-        let (tiering, is_deleted) = (self.tiering.clone(), may_purge && self.deleted.contains(&id));
+        let tiering = self.tiering.clone();
+        let is_deleted = may_purge && self.deleted.contains(&id);
         let expiring = async move {
             match tiering.node.table.get(&id) {
                 _ if is_deleted => tiering.purge_deleted(id).await,
@@ -306,7 +310,8 @@ impl Uploader {
             }
         };
         ctx.spawn(wrap_future::<_, Self>(expiring).map(move |expired, uploader, ctx| {
-            let (now, failure) = (uploader.tiering.passed(), expired.err());
+            let now = uploader.tiering.passed();
+let failure = expired.err();
             if let Some(why) = &failure
                 && uploader.may_warn("delete")
             {
@@ -330,7 +335,8 @@ impl Uploader {
     }
 
     fn report(&mut self, now: Millis) {
-        let (copying, expiring) = (self.copying.running(), self.expiring.running());
+        let copying = self.copying.running();
+        let expiring = self.expiring.running();
         self.watch.detail(format!(
             "{} replicas, {copying} copying, {expiring} expiring",
             self.roles.len()
@@ -361,7 +367,8 @@ impl Uploader {
 
 /// The role of a replica; none if tiered storage has no work for it.
 fn role_of(replica: &Replica) -> Option<Role> {
-    let (is_tiered, leads) = (replica.is_tiered(), replica.leads().then(|| replica.leader_epoch()));
+    let is_tiered = replica.is_tiered();
+    let leads = replica.leads().then(|| replica.leader_epoch());
     let purges = leads.is_some() && replica.settings().config.remote.delete_on_disable;
     let is_compared =
         || replica.open_view().is_some_and(|view| view.highest_remote_offset().is_some());

@@ -35,7 +35,8 @@ impl Tiering {
             self.restore_epochs(replica, &view, &known).await?;
         }
         // Reads the remote segments in the partition's actor, so that they are not older than the log's last change.
-        let (tier, id) = (self.node.tier.clone(), replica.id);
+        let tier = self.node.tier.clone();
+        let id = replica.id;
         let settled =
             replica.with_log(move |log| tier.copies(&id).map(|copies| settle(log, &copies)));
         let Ok(Some(settled)) = settled.await else { return Ok(None) };
@@ -58,7 +59,8 @@ impl Tiering {
         view: &PartitionView,
         copies: &RemoteSegments,
     ) -> Result<(), String> {
-        let (local_start, first) = (view.local_start_offset(), view.epochs().earliest());
+        let local_start = view.local_start_offset();
+        let first = view.epochs().earliest();
         let known_from = first.map_or(local_start, |first| first.start_offset.min(local_start));
         let epoch = first.map_or(LeaderEpoch::MAX, |first| first.epoch);
         let before = copies.before(known_from, epoch);
@@ -91,7 +93,8 @@ impl Tiering {
         view: &PartitionView,
         copied: Offset,
     ) -> Option<(Arc<Segment>, Offset)> {
-        let (segments, settings) = (view.segments(), replica.settings().clone());
+        let segments = view.segments();
+        let settings = replica.settings().clone();
         let first = segments.partition_point(|one| one.base_offset() <= copied).saturating_sub(1);
         let is_copying = settings.log.tier.is_some_and(|tier| tier.is_copying)
             && !(settings.is_mirrored && mirrors::may_be_cut(&self.node.image.load(), replica.id));
@@ -115,7 +118,8 @@ impl Tiering {
                 .map_or(-1, |newest| now.saturating_sub(newest))
         };
         let due = &closed[..backlog::due(&closed, limits, age_ms)];
-        let (stable, committed) = (limits.last_stable_offset, view.high_watermark());
+        let stable = limits.last_stable_offset;
+        let committed = view.high_watermark();
         let is_held = closed.first().is_some_and(|next| stable < next.end && next.end <= committed);
         self.progress_table.change(&replica.id, |progress| {
             let held = progress.held.filter(|(offset, _)| *offset == stable);
@@ -137,7 +141,8 @@ fn settle(log: &mut Log, copies: &RemoteSegments) -> Result<Option<Offset>, Erro
     if !log.view().is_tiered() {
         return Ok(None);
     }
-    let (log_start, local_start) = (log.log_start_offset(), log.local_start_offset());
+    let log_start = log.log_start_offset();
+    let local_start = log.local_start_offset();
     let leads_copies = log.view().is_leader() && log_start < local_start;
     // The epoch file of a remote segment may begin too late as well. Older segments would then seem to be of a diverged
     // history, and be deleted.

@@ -86,7 +86,8 @@ impl Tiering {
 
     async fn wait_for_quota(&self, bytes: u64) {
         loop {
-            let (config, now) = (self.tier().config.load_full(), self.passed());
+            let config = self.tier().config.load_full();
+            let now = self.passed();
             let windows = Millis::from(config.remote_log_manager_copy_quota_window_num() - 1);
             let seconds =
                 windows * Millis::from(config.remote_log_manager_copy_quota_window_size_seconds());
@@ -123,7 +124,8 @@ impl Tiering {
         if !is_there || !replica.leads() {
             return Ok(false);
         }
-        let (epochs, start) = (view.epochs(), view.log_start_offset().max(segment.base_offset()));
+        let epochs = view.epochs();
+        let start = view.log_start_offset().max(segment.base_offset());
         let original = self.check(replica, segment, end, epochs.clone()).await?;
         let copy = RemoteSegment::new(
             ids::of_cluster(Uuid::random(), &self.node.cluster_id),
@@ -133,7 +135,8 @@ impl Tiering {
         let mut copy =
             copy.ok_or_else(|| Failure::Lasting("the segment has no leader epoch".to_owned()))?;
         copy.size = u32::try_from(original.size).unwrap_or(u32::MAX);
-        (copy.max_timestamp, copy.changed_at) = (original.max_timestamp, self.tier().clock.now());
+        copy.max_timestamp = original.max_timestamp;
+        copy.changed_at = self.tier().clock.now();
         copy.txn_index_empty =
             original.transactions.is_empty() || faults::is_planted("copy-without-aborted");
         let names = RemoteSegments::new(&replica.name.topic, replica.id);
@@ -184,7 +187,8 @@ impl Tiering {
         if is_bucket_plain && settings.encryption_key.is_some() {
             return Err(Failure::Lasting(IN_CLEAR.to_owned()));
         }
-        let (checked, interval) = (segment.clone(), settings.index_interval_bytes);
+        let checked = segment.clone();
+        let interval = settings.index_interval_bytes;
         let checking = vltava_runtime::blocking::spawn_blocking(move || {
             checked.original(end, epochs, interval)
         });
@@ -238,10 +242,8 @@ impl Tiering {
             .map_err(|_| Failure::Passing(format!("the upload timed out after {deadline:?}")))?;
         let note = copied?.custom_metadata;
         copy.set_custom_metadata(with_masters(note.as_ref(), &masters).as_deref());
-        let (len, max) = (
-            note.map_or(0, |note| note.len()),
-            self.tier().config.load().remote_log_metadata_custom_metadata_max_bytes(),
-        );
+        let len = note.map_or(0, |note| note.len());
+        let max = self.tier().config.load().remote_log_metadata_custom_metadata_max_bytes();
         match len > usize::try_from(max).unwrap_or(0) {
             true => Err(Failure::Lasting(format!(
                 "its custom metadata has {len} bytes, and remote.log.metadata.custom.metadata.max.bytes is {max}"

@@ -44,7 +44,8 @@ impl Tiering {
         copies: &RemoteSegments,
         doomed: &[RemoteSegment],
     ) -> Result<(), String> {
-        let (partition, mut failure) = (copies.partition(), None);
+        let partition = copies.partition();
+        let mut failure = None;
         for some in doomed.chunks(AT_ONCE) {
             let unmarked = some.iter().filter(|copy| copy.state != RemoteSegmentState::Deleting);
             self.mark(partition, unmarked, RemoteSegmentState::Deleting).await?;
@@ -103,7 +104,8 @@ impl Tiering {
             copies.iter().filter(|copy| is_removed || copy.state == RemoteSegmentState::Deleting);
         let doomed: Vec<_> = doomed.cloned().collect();
         self.delete(&copies, &doomed).await?;
-        let (storage, topic) = (&self.tier().storage, copies.partition().0);
+        let storage = &self.tier().storage;
+        let topic = copies.partition().0;
         if doomed.len() < copies.iter().len() {
             if self.is_time_to_warn("unproven", UNPROVEN_WARNING_MS) {
                 tracing::warn!(topic, topic_id = %id.topic_id,
@@ -136,7 +138,9 @@ impl Tiering {
         &self,
         missing: &mut BTreeMap<TopicIdPartition, Millis>,
     ) -> Vec<TopicIdPartition> {
-        let (image, now, before) = (self.node.image.load(), self.passed(), std::mem::take(missing));
+        let image = self.node.image.load();
+        let now = self.passed();
+        let before = std::mem::take(missing);
         let Some(topic) = image.topics.by_name(REMOTE_LOG_TOPIC) else { return Vec::new() };
         for (number, _) in
             topic.partitions.iter().filter(|(_, one)| one.leader == self.node.node_id)

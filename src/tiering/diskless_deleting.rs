@@ -55,10 +55,13 @@ impl Tiering {
     /// Sweeps shared objects periodically. The first sweeps with a diskless replica come soon, so that the ledger
     /// learns of the references before any is deleted, and the store has a report of each broker run.
     pub(super) async fn keep_sweeping(&self) {
-        let (mut last, mut failures) = (Round::default(), 0u32);
+        let mut last = Round::default();
+        let mut failures = 0u32;
         let interval_ms = self.tier().config.load().diskless_sweep_interval_ms();
-        let (mut pause_ms, mut swept_at) = (EARLY_MS[0], self.passed());
-        let (mut has_begun, mut stamps) = (false, Stamps::new());
+        let mut pause_ms = EARLY_MS[0];
+        let mut swept_at = self.passed();
+        let mut has_begun = false;
+        let mut stamps = Stamps::new();
         // An error is ignored: the ledger is then created with this broker's first report.
         drop(self.begin_ledger().await);
         loop {
@@ -74,7 +77,8 @@ impl Tiering {
             }
             let why = match self.sweep_shared(&last, &mut stamps).await {
                 Ok(round) => {
-                    (last, failures) = (round, 0);
+                    last = round;
+                    failures = 0;
                     None
                 }
                 Err(why) => {
@@ -97,7 +101,8 @@ impl Tiering {
 
     /// Runs one sweep. `before` is the result of the last one. Error: the reason why nothing more can be deleted.
     async fn sweep_shared(&self, before: &Round, stamps: &mut Stamps) -> Result<Round, String> {
-        let (diskless, storage) = (&self.tier().diskless, &self.tier().storage);
+        let diskless = &self.tier().diskless;
+        let storage = &self.tier().storage;
         // Reads the first unsettled upload before the logs, so they have all references to this run's earlier objects.
         let unsettled = diskless.first_unsettled();
         let mut own = self.own_report().await;
@@ -180,7 +185,8 @@ impl Tiering {
         }
         for name in names {
             let Ok(number) = name.parse() else { continue };
-            let (object, is_running) = (ObjectId { number, ..*first }, first.run == unsettled.run);
+            let object = ObjectId { number, ..*first };
+            let is_running = first.run == unsettled.run;
             if needs.has(object) || is_running && number >= unsettled.number {
                 continue;
             }
@@ -228,7 +234,8 @@ impl Tiering {
 
     /// The folders that this broker may have to sweep.
     async fn shared_folders(&self) -> Result<Vec<Folder>, archive::Error> {
-        let (image, mut nodes) = (self.node.image.load_full(), vec![self.node.node_id]);
+        let image = self.node.image.load_full();
+        let mut nodes = vec![self.node.node_id];
         let mut down = Vec::new();
         if image.cluster.alive_brokers().map(|broker| broker.id).min() == Some(self.node.node_id) {
             let names = self.tier().storage.list_shared(&self.node.cluster_id).await?.folders;
@@ -311,7 +318,8 @@ mod tests {
 
     #[test]
     fn an_unchanging_report_adds_nothing_to_the_ledger() {
-        let (object, mut stamps) = (ObjectId { node: 2, run: Uuid::ONE, number: 0 }, Stamps::new());
+        let object = ObjectId { node: 2, run: Uuid::ONE, number: 0 };
+        let mut stamps = Stamps::new();
         let is_learned = |round| {
             let mut report = Report { stamp: (Uuid::ONE, round), ..Report::default() };
             report.needs.add(object);

@@ -26,7 +26,8 @@ impl Tiering {
         let begun = self.passed();
         let mut plan = expiry::plan(&copies, &leader, self.confirmed_time());
         if self.node.table.deletions().is_paused() {
-            (plan.log_start, plan.doomed) = (leader.log_start, Vec::new());
+            plan.log_start = leader.log_start;
+            plan.doomed = Vec::new();
         }
         let planning_ms = self.passed() - begun;
         for copy in std::mem::take(&mut plan.doomed) {
@@ -52,7 +53,8 @@ impl Tiering {
         // Confirm the leadership first: a former leader may have outdated settings.
         let has_work = !plan.doomed.is_empty() || plan.log_start > leader.log_start;
         if has_work && replica.still_leads().await {
-            let (start, epoch) = (plan.log_start, leader.epoch);
+            let start = plan.log_start;
+            let epoch = leader.epoch;
             let moved = replica.with_log(move |log| {
                 (log.view().leadership() == (true, epoch)).then(|| log.delete_records(start))
             });
@@ -80,7 +82,8 @@ impl Tiering {
     ) -> Option<Leader> {
         let (leads, epoch) = view.leadership();
         let highest = view.highest_remote_offset().filter(|_| leads)?;
-        let (log_start, settings) = (view.log_start_offset(), replica.settings().log.clone());
+        let log_start = view.log_start_offset();
+        let settings = replica.settings().log.clone();
         let copied = (highest + 1).max(log_start);
         let segments = view.segments();
         let only_local = segments.iter().filter(|segment| segment.base_offset() > highest);
@@ -112,8 +115,8 @@ impl Tiering {
     /// Deletes old remains of uploads that no record mentions, if they begin below `copied`. It lists only the objects
     /// under the id of this topic.
     async fn sweep(&self, replica: &Replica, copied: Offset) {
-        let (every_ms, now) =
-            (self.tier().config.load().remote_log_orphan_sweep_interval_ms(), self.passed());
+        let every_ms = self.tier().config.load().remote_log_orphan_sweep_interval_ms();
+        let now = self.passed();
         let is_due = self.progress_table.change(&replica.id, |progress| {
             // The first sweep is at a random time, so that partitions differ, and a node that often restarts sweeps
             // too.
@@ -127,7 +130,8 @@ impl Tiering {
         if is_due != Some(true) || self.node.table.deletions().is_paused() {
             return;
         }
-        let (storage, id) = (&self.tier().storage, replica.id);
+        let storage = &self.tier().storage;
+        let id = replica.id;
         let listed = match storage.list(&replica.name.topic, id.topic_id, id.partition).await {
             Ok(listed) => listed,
             Err(error) => {

@@ -130,7 +130,8 @@ impl Tiering {
 
     /// All metrics of tiered storage.
     pub fn page(&self) -> Page {
-        let (config, now) = (self.tier().config.load(), self.passed());
+        let config = self.tier().config.load();
+        let now = self.passed();
         let tasks = config.remote_log_manager_copier_thread_pool_size()
             + config.remote_log_manager_expiration_thread_pool_size();
         let metrics = &self.tier().metrics.tiering;

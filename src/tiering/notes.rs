@@ -124,7 +124,8 @@ impl Tiering {
 
     /// The shared objects that stray logs, which were set aside, still need.
     pub(super) async fn needs_of_strays(&self) -> Result<Needs, String> {
-        let (notes, table) = (self.node.notes.clone(), self.node.table.clone());
+        let notes = self.node.notes.clone();
+        let table = self.node.table.clone();
         let reading = spawn_blocking(move || {
             notes
                 .strays
@@ -136,7 +137,8 @@ impl Tiering {
 
     /// Keeps the file that records the objects' location in the store up to date. Never returns.
     pub(super) async fn keep_place_note(&self) {
-        let (mut copy, mut is_caught_up) = (None, false);
+        let mut copy = None;
+        let mut is_caught_up = false;
         loop {
             tokio::time::sleep(PLACE_EVERY).await;
             let note = self.place_note(&mut copy);
@@ -156,7 +158,8 @@ impl Tiering {
 
     /// Keeps the file that lists the needed master keys up to date. Returns only if no remote segment is encrypted.
     pub(super) async fn keep_keys_note(&self) {
-        let (mut written, mut is_caught_up) = (None, false);
+        let mut written = None;
+        let mut is_caught_up = false;
         while self.tier().storage.is_encrypted() {
             let interval_ms = self.tier().config.load().remote_log_manager_task_interval_ms();
             tokio::time::sleep(duration(interval_ms.min(KEYS_EVERY_MS))).await;
@@ -173,7 +176,8 @@ impl Tiering {
 
     /// Updates the note files at a graceful stop. The logs are synced right afterwards.
     pub(super) fn finish_notes(&self) {
-        let (notes, unsettled) = (&self.node.notes, self.tier().diskless.first_unsettled());
+        let notes = &self.node.notes;
+        let unsettled = self.tier().diskless.first_unsettled();
         let mut outcome = Ok(());
         if unsettled.number > 0 {
             outcome = notes.change_ledger(|ledger| ledger.cover_before(unsettled));

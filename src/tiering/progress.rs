@@ -150,7 +150,8 @@ impl ProgressTable {
         let longest = lagging.iter().max_by_key(|(_, progress)| progress.waiting.for_ms(now));
         let copying = longest.map(|(name, progress)| {
             let bytes: u64 = lagging.iter().map(|(_, progress)| progress.copy_lag.1).sum();
-            let (count, seconds) = (lagging.len(), progress.waiting.for_ms(now) / 1_000);
+            let count = lagging.len();
+let seconds = progress.waiting.for_ms(now) / 1_000;
             format!(
                 "copying to remote storage lags: local segments stay, and the disk fills. {bytes} bytes of {count} \
                  partitions wait, {name} for {seconds} s{}",
@@ -180,7 +181,8 @@ impl ProgressTable {
 
     pub(super) fn page(&self, now: Millis) -> Page {
         let (all, mut partitions) = (self.0.lock(), Table::new(OF_PARTITIONS));
-        let (mut total, mut by_topic) = ([0; 8], BTreeMap::<&str, [u64; 8]>::new());
+        let mut total = [0; 8];
+        let mut by_topic = BTreeMap::<&str, [u64; 8]>::new();
         for (name, progress) in all.values() {
             let Progress { copy_lag, delete_lag, stored, planning_ms, .. } = *progress;
             let summed = [
@@ -199,8 +201,8 @@ impl ProgressTable {
             let percents = progress.percents.map(|percent| Some(percent as f64));
             partitions.add(&[("topic", &name.topic), ("partition", &name.partition)], percents);
         }
-        let (mut topics, cells) =
-            (Table::new(OF_TOPICS), |sums: [u64; 8]| sums.map(|sum| Some(sum as f64)));
+        let mut topics = Table::new(OF_TOPICS);
+        let cells = |sums: [u64; 8]| sums.map(|sum| Some(sum as f64));
         topics.add(&[], cells(total));
         by_topic
             .into_iter()
@@ -246,8 +248,8 @@ mod tests {
 
     #[test]
     fn a_transaction_that_hangs_is_a_problem() {
-        let (progress_table, id) =
-            (ProgressTable::default(), TopicIdPartition { topic_id: Uuid::ZERO, partition: 0 });
+        let progress_table = ProgressTable::default();
+        let id = TopicIdPartition { topic_id: Uuid::ZERO, partition: 0 };
         progress_table.add(id, &TopicPartition::new("t", 0));
         progress_table.change(&id, |progress| progress.held = Some((7, 0)));
         assert_eq!(progress_table.problems(1, TRANSACTION_TIMEOUT_MAX_MS - 1), [None, None]);

@@ -86,7 +86,8 @@ impl MetadataReader {
     }
 
     fn tick(&mut self, ctx: &mut Context<Self>) {
-        let (image, now) = (self.tiering.node.image.load_full(), self.tiering.passed());
+        let image = self.tiering.node.image.load_full();
+        let now = self.tiering.passed();
         let partitions = self.tiering.node.settings.partitions as usize;
         match image.topics.by_name(REMOTE_LOG_TOPIC) {
             None => self.create(&image, now, ctx),
@@ -117,8 +118,8 @@ impl MetadataReader {
         self.create_at = Millis::MAX;
         let tiering = self.tiering.clone();
         let creating = async move {
-            let (node, topics) =
-                (&tiering.node, vec![crate::settings::topic(&tiering.node.settings)]);
+            let node = &tiering.node;
+            let topics = vec![crate::settings::topic(&tiering.node.settings)];
             let request = CreateTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() };
             let response = node.forwarders.ask(node.node_id, &request).await;
             let result =
@@ -140,7 +141,8 @@ impl MetadataReader {
 
     /// Creates and drops catalogs according to the cluster metadata.
     fn follow(&mut self, image: &Arc<Image>, topic: &TopicImage, now: Millis) {
-        let (tiering, (wanted, known)) = (&self.tiering, &mut self.wanted);
+        let tiering = &self.tiering;
+        let (wanted, known) = &mut self.wanted;
         if self.topic_id.replace(topic.id) != Some(topic.id) {
             self.followed.clear();
             tiering.tier().change_catalogs(BTreeMap::clear);
@@ -149,7 +151,8 @@ impl MetadataReader {
             known.topics.is_same(&image.topics) && known.configs.is_same(&image.configs)
         };
         if !known.as_ref().is_some_and(is_same) {
-            (*wanted, *known) = (needed(tiering, image, topic), Some(image.clone()));
+            *wanted = needed(tiering, image, topic);
+            *known = Some(image.clone());
         }
         for number in wanted.iter().copied() {
             let followed = self.followed.entry(number).or_insert_with(|| {
@@ -196,13 +199,15 @@ impl MetadataReader {
         }
         for (leader, read_requests) in by_leader {
             self.busy.insert(leader);
-            let (tiering, topic_id, begun) =
-                (self.tiering.clone(), topic.id, self.tiering.passed());
+            let tiering = self.tiering.clone();
+            let topic_id = topic.id;
+            let begun = self.tiering.passed();
             let asking = async move {
                 reading::ask(&tiering.node.readers, leader, topic_id, read_requests).await
             };
             ctx.spawn(wrap_future::<_, Self>(asking).map(move |news, reader, ctx| {
-                let (now, mut goes_on) = (reader.tiering.passed(), false);
+                let now = reader.tiering.passed();
+                let mut goes_on = false;
                 for (number, news) in news {
                     goes_on |= reader.topic_id == Some(topic_id) && reader.take(number, news, now);
                 }
@@ -296,7 +301,8 @@ impl MetadataReader {
         let tier = self.tiering.tier();
         let is_ready =
             |number: &&PartitionId| tier.with_catalog(**number, Catalog::is_complete) == Some(true);
-        let (ready, all) = (self.followed.keys().filter(is_ready).count(), self.followed.len());
+        let ready = self.followed.keys().filter(is_ready).count();
+        let all = self.followed.len();
         self.watch.detail(format!("{ready} of {all} partitions are read to their end"));
         let oldest =
             self.followed.values().map(|one| one.read_at).fold(self.usable_at, Millis::min);

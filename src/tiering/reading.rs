@@ -50,7 +50,8 @@ pub(super) async fn ask(
     topic_id: TopicId,
     read_requests: Vec<ReadRequest>,
 ) -> Vec<(PartitionId, News)> {
-    let (leader, mut news) = (Peer(peers, leader), Vec::new());
+    let leader = Peer(peers, leader);
+    let mut news = Vec::new();
     let target = |one: &ReadRequest| {
         Target::new(REMOTE_LOG_TOPIC, one.number).with_id(topic_id).in_epoch(one.leader_epoch)
     };
@@ -88,7 +89,8 @@ pub(super) struct Decoded {
 
 /// Decodes batches. Records that are not remote log metadata are skipped, so that a stray producer stops nothing.
 pub(super) fn decode(bytes: &[u8]) -> Decoded {
-    let (mut records, mut next_offset) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut next_offset = 0;
     let stopped = internal_topic::each_record(bytes, &mut next_offset, UNPACKED_MAX, |record| {
         let offset = record.offset;
         match RemoteLogRecord::decode(Bytes::copy_from_slice(record.value.unwrap_or_default())) {

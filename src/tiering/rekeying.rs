@@ -67,12 +67,14 @@ impl Tiering {
         target: &[String],
     ) -> Result<(), String> {
         let with_both = |copy: &&RemoteSegment| {
-            let (masters, new) = (masters_of(copy), target.first()?);
+            let masters = masters_of(copy);
+            let new = target.first()?;
             (!masters.contains(new)).then(|| naming(copy, &[&masters[..], target].concat()))
         };
         let announced: Vec<_> = some.iter().filter_map(with_both).collect();
         self.mark(copies.partition(), &announced, RemoteSegmentState::Finished).await?;
-        let (mut done, mut failure) = (Vec::new(), None);
+        let mut done = Vec::new();
+        let mut failure = None;
         for copy in some {
             match self.tier().storage.rewrap(&copies.key(copy), target.first().cloned()).await {
                 Ok(()) => done.push(naming(copy, target)),

@@ -41,7 +41,8 @@ impl Tiering {
         let found = self.report_of(unsettled.node).await.map_err(|error| error.to_string())?;
         let found = found.map(|report| report.stamp).filter(|_| is_guarded());
         let referred: Vec<_> = own.needs.newest().filter(|one| one.run != unsettled.run).collect();
-        let (is_synced, adopted) = (self.sync_references().await, self.adopted_runs());
+        let is_synced = self.sync_references().await;
+        let adopted = self.adopted_runs();
         let stamp = self.change_ledger(move |ledger| {
             if is_synced {
                 ledger.cover_before(unsettled);
@@ -67,7 +68,8 @@ impl Tiering {
 
     /// Syncs the diskless logs, so that no snapshot of a disk has a ledger that is ahead of them. False if one fails.
     async fn sync_references(&self) -> bool {
-        let (mut is_synced, now) = (true, self.tier().clock.now());
+        let mut is_synced = true;
+        let now = self.tier().clock.now();
         for replica in self.node.table.all().iter().filter(|replica| replica.is_diskless()) {
             let view = replica.open_view();
             if view.is_some_and(|view| view.recovery_point() < view.log_end_offset()) {

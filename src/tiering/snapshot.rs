@@ -79,7 +79,9 @@ mod tests {
 
     #[test]
     fn a_catalog_comes_back_unless_the_file_is_damaged_or_of_another_topic() {
-        let (files, dir, topic) = (MemoryFiles::new(), Path::new("/data"), (Uuid::random(), 7));
+        let files = MemoryFiles::new();
+        let dir = Path::new("/data");
+        let topic = (Uuid::random(), 7);
         files.create_dir(dir).expect("there is room");
         let id = TopicIdPartition { topic_id: Uuid::random(), partition: 1 };
         let epochs = vec![EpochEntry { epoch: 2, start_offset: 5 }];

@@ -74,7 +74,8 @@ impl Strays {
 }
 
 fn needs_in(files: &dyn Files, dir: &Path) -> io::Result<Needs> {
-    let (mut needs, mut entries) = (Needs::default(), files.list(dir)?);
+    let mut needs = Needs::default();
+    let mut entries = files.list(dir)?;
     entries.sort();
     for entry in entries.iter().filter(|entry| entry.name.ends_with(names::LOG)) {
         let path = dir.join(&entry.name);

@@ -45,7 +45,8 @@ impl Tiering {
         copies: impl IntoIterator<Item = &'a RemoteSegment>,
         state: RemoteSegmentState,
     ) -> Result<(), String> {
-        let (me, now) = (self.node.node_id, self.tier().clock.now());
+        let me = self.node.node_id;
+        let now = self.tier().clock.now();
         let updates = copies.into_iter().map(|copy| copy.update(partition, state, me, now));
         let records: Vec<_> =
             updates.map(RemoteLogRecord::RemoteLogSegmentMetadataUpdate).collect();
@@ -54,12 +55,14 @@ impl Tiering {
 
     /// Writes records and waits until they are read back. After an error they may or may not be there.
     async fn write(&self, id: TopicIdPartition, records: &[RemoteLogRecord]) -> Result<(), String> {
-        let (number, mut batch) = (self.tier().catalog_of(&id), BatchBuilder::new());
+        let number = self.tier().catalog_of(&id);
+        let mut batch = BatchBuilder::new();
         for record in records {
             let value = record.encode(0).map_err(|error| error.to_string())?;
             batch.append(self.tier().clock.now(), None, Some(&value));
         }
-        let (batch, mut last_error) = (batch.build(), ErrorCode::RequestTimedOut);
+        let batch = batch.build();
+        let mut last_error = ErrorCode::RequestTimedOut;
         let writing = async {
             let mut backoff = BACKOFF;
             let base_offset = loop {

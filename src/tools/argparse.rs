@@ -298,7 +298,8 @@ impl Reading<'_> {
         };
         let programs = [self.program].into_iter().chain(self.parent);
         if let Some(other) = programs.flat_map(Program::all_options).find(excluded) {
-            let (this, other) = (option.title(), other.title());
+            let this = option.title();
+            let other = other.title();
             return Err(Some(format!("argument {this}: not allowed with argument {other}")));
         }
         self.last = Some(option.name());

@@ -120,7 +120,8 @@ pub(super) fn apply_response(open: &mut [Markers], response: &WriteTxnMarkersRes
                     }
                     MarkerOutcome::Again => {}
                     MarkerOutcome::Refused => {
-                        let (id, partition) = (&*one.transactional_id, answered.partition_index);
+                        let id = &*one.transactional_id;
+                        let partition = answered.partition_index;
                         tracing::error!(
                             id,
                             topic = topic.name,

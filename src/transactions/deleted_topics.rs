@@ -76,7 +76,8 @@ impl TransactionMachine {
 
     /// `deleted` gives the topics of a name that a transaction has lost.
     fn note_outcomes(&mut self, deleted: impl Fn(&str, &Transaction) -> Vec<TopicId>) {
-        let (mut outcomes, mut last) = (Vec::new(), None);
+        let mut outcomes = Vec::new();
+        let mut last = None;
         for id in self.ongoing.iter().chain(&self.preparing) {
             let Some(one) = self.transactions.get(id) else { continue };
             for topic_id in one.partitions.keys().flat_map(|name| deleted(name, one)) {

@@ -74,7 +74,8 @@ impl TransactionMachine {
                 return TransactionReply::End(Ok(nobody));
             }
             Verdict::Refused(ErrorCode::InvalidTxnState) => {
-                let (status, committed) = (known.status.name(), end.committed);
+                let status = known.status.name();
+                let committed = end.committed;
                 let text = "refusing EndTxn: the transaction's state does not allow it";
                 warn!(transactional_id, status, committed, "{text}");
                 return refused(ErrorCode::InvalidTxnState);

@@ -202,7 +202,8 @@ impl MarkerSender {
         link.has_polled = true;
         let fresh = |one: &Markers| link.under_way.lock().insert(written(one));
         let fresh: Vec<Markers> = markers.into_iter().filter(fresh).collect();
-        let (under_way, held_up) = (link.under_way.clone(), link.held_up.clone());
+        let under_way = link.under_way.clone();
+        let held_up = link.held_up.clone();
         let delivery = Delivery::new(self.spec.clone(), shard, fresh, under_way, held_up);
         let deliveries = self.deliveries.clone();
         // The send cannot fail: the channel's receiver lives as long as this actor.
@@ -217,7 +218,8 @@ impl MarkerSender {
     }
 
     fn send_producer_id(&self, shard: ShardKey, ctx: &mut Context<Self>) {
-        let (shards, id) = (self.spec.shards.clone(), (self.spec.producer_ids)());
+        let shards = self.spec.shards.clone();
+        let id = (self.spec.producer_ids)();
         let bringing = async move {
             let brought = TransactionRequest::ProducerId(id.await?);
             shards.ask_in(shard, brought).await
@@ -379,7 +381,8 @@ impl Delivery {
     }
 
     fn warn_of_delay(&self, without_leader: usize) {
-        let (partition, unreported) = (self.shard.0, self.unreported.len());
+        let partition = self.shard.0;
+        let unreported = self.unreported.len();
         let id = self.unreported.first().map(|one| &*one.transactional_id);
         let without_markers = self.open.len();
         tracing::warn!(
@@ -460,7 +463,9 @@ impl Delivery {
         for done in done.chunks(REPORT_MAX) {
             self.end_work_on(done);
             self.unreported.retain(|one| !done.contains(one));
-            let (shards, shard, done) = (self.spec.shards.clone(), self.shard, done.to_vec());
+            let shards = self.spec.shards.clone();
+            let shard = self.shard;
+            let done = done.to_vec();
             self.reports.spawn_local(async move {
                 let report = TransactionRequest::MarkersWritten(done.clone());
                 (shards.ask_in(shard, report).await, done)

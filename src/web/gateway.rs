@@ -41,7 +41,8 @@ const TYPES: [&str; 3] = [
 /// Serves until the socket fails.
 pub async fn serve_gateway(spec: HttpListenerSpec) -> io::Result<()> {
     let access = Access::new("registry", spec);
-    let (listener, rest) = (access.listener(CONNECTIONS_MAX), Rest::new(access.clone()));
+    let listener = access.listener(CONNECTIONS_MAX);
+    let rest = Rest::new(access.clone());
     listener.run(Rc::new(Gateway { access, rest })).await
 }
 
@@ -81,7 +82,8 @@ impl Service for Gateway {
 impl Gateway {
     /// Authenticates the client of a request; fails if it must not be served.
     async fn admit(&self, head: &Head, visit: &AcceptedConnection) -> Result<Login, Answer> {
-        let (access, unauthorized) = (&self.access, |why: &str| Answer::error(40101, why));
+        let access = &self.access;
+        let unauthorized = |why: &str| Answer::error(40101, why);
         let header = head.header("Authorization").filter(|_| access.has_users());
         check_browser(head, &access.spec, header.is_some())?;
         if !access.is_served().await {

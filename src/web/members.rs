@@ -29,7 +29,8 @@ pub(crate) async fn describe(
     listed: &ListedGroup,
     with_partitions: bool,
 ) -> Result<Group, ClientError> {
-    let (name, is_classic) = (&listed.group_id, listed.group_type != "consumer");
+    let name = &listed.group_id;
+    let is_classic = listed.group_type != "consumer";
     let coordinator = cluster.coordinator(CoordinatorKind::Group, name).await?;
     let mut group = match is_classic {
         true => groups::describe_classic(cluster, coordinator, name).await?,

@@ -137,7 +137,8 @@ fn groups(how: u8, records: &[StoredRecord]) {
     }
     machine.end_transaction(1, how & 4 == 0);
     follow(machine.loaded(&image, NOW));
-    let (group_id, member_id) = ("g".to_owned(), "m".to_owned());
+    let group_id = "g".to_owned();
+    let member_id = "m".to_owned();
     let beat = HeartbeatRequest {
         group_id: group_id.clone(),
         member_id: member_id.clone(),

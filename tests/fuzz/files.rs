@@ -182,7 +182,8 @@ fn use_log(manager: &LogManager) {
     );
     let Ok(mut log) = opened else { return };
     log.set_high_watermark(log.log_end_offset());
-    let (start, end) = (view.log_start_offset(), view.log_end_offset());
+    let start = view.log_start_offset();
+    let end = view.log_end_offset();
     assert!(0 <= start && start <= end, "from {start} to {end}");
     for offset in (start..=end.min(start + 200)).step_by(7) {
         if let Ok(found) = view.read(offset, 500, true, end) {

@@ -38,7 +38,8 @@ async fn answer(head: Head, upload: Upload) -> Reply {
     ));
     let body = upload.read(BODY_MAX, LONG).await.unwrap_or_default();
     assert!(body.len() <= BODY_MAX, "a body is beyond its limit");
-    let (body, deadline) = (Body::whole(body), Instant::now() + LONG);
+    let body = Body::whole(body);
+    let deadline = Instant::now() + LONG;
     Reply { status: 200, headers: Vec::new(), body, deadline, time_limit: LONG }
 }
 
@@ -57,7 +58,8 @@ pub(crate) fn request(input: &[u8]) {
 
 /// The first byte chooses the store, the second the request. The rest is the answer to all its requests.
 pub(crate) fn answers() -> Vec<Vec<u8>> {
-    let (time, date) = ("2026-08-01T12:34:56.000Z", "Sun, 06 Nov 1994 08:49:37 GMT");
+    let time = "2026-08-01T12:34:56.000Z";
+    let date = "Sun, 06 Nov 1994 08:49:37 GMT";
     let headers = format!(
         "ETag: \"t\"\r\nx-ms-request-id: 1\r\nx-goog-generation: 1\r\nx-goog-hash: crc32c=Nks/tw==\r\nDate: {date}\r\nRetry-After: 1\r\nContent-Range: bytes 1-2/3\r\nConnection: close"
     );

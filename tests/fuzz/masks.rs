@@ -39,7 +39,9 @@ pub(crate) fn corpus() -> Vec<Vec<u8>> {
 }
 
 fn mask(value: &[u8]) -> (Masked, Vec<u8>) {
-    let ((state, masks), hidden, mut out) = (&*REGISTRY, ["PII".to_owned()], Vec::new());
+    let (state, masks) = &*REGISTRY;
+    let hidden = ["PII".to_owned()];
+    let mut out = Vec::new();
     let topic = MaskedTopic {
         details: None,
         name: "t",

@@ -48,7 +48,8 @@ pub(crate) fn run(directory: &Path) -> (usize, usize) {
 
 /// Runs over one file of vectors.
 pub(crate) fn run_file(file: &Path) -> (usize, usize) {
-    let (mut passed, mut total) = (0, 0);
+    let mut passed = 0;
+    let mut total = 0;
     for line in fs::read_to_string(file).expect("a file of vectors").lines() {
         let vector: Value = serde_json::from_str(line).expect("a vector is JSON");
         total += 1;

@@ -303,7 +303,8 @@ fn log(line: &Value) -> Log {
     let log_append_time =
         setting(line, "message.timestamp.type").as_deref() == Some("LogAppendTime");
     let settings = LogSettings { log_append_time, ..LogSettings::default() };
-    let (files, at) = (Arc::new(MemoryFiles::new()), TopicPartition::new("t", 0));
+    let files = Arc::new(MemoryFiles::new());
+    let at = TopicPartition::new("t", 0);
     let options = OpenOptions { now: NOW, ..OpenOptions::default() };
     Log::open(files, Path::new("/logs/t-0"), at, Arc::new(settings), &options)
         .expect("memory takes a log")
@@ -418,7 +419,8 @@ fn sha256(bytes: &[u8]) -> [u8; 32] {
     let primes: Vec<u32> = (2..312).filter(|n| (2..*n).all(|d| n % d != 0)).collect();
     let root = |prime: u32, cube: bool| {
         // the first 32 bits of the fraction of the root, by bisection in integers
-        let (mut low, mut high) = (0_u128, 1_u128 << 40);
+        let mut low = 0_u128;
+        let mut high = 1_u128 << 40;
         while high - low > 1 {
             let middle = (low + high) / 2;
             let power = if cube { middle.pow(3) >> 32 } else { middle.pow(2) };

@@ -93,17 +93,21 @@ impl Dice {
             ];
             own.subject_alt_names.truncate(usize::from(1 + self.below(3)));
         } else if self.below(3) == 0 {
-            let (permitted_subtrees, excluded_subtrees) = (self.subtrees(), self.subtrees());
+            let permitted_subtrees = self.subtrees();
+            let excluded_subtrees = self.subtrees();
             own.name_constraints = Some(NameConstraints { permitted_subtrees, excluded_subtrees });
         }
     }
 }
 
 fn chain(seed: u64) -> Vec<u8> {
-    let (mut dice, mut chain, mut issuer) = (Dice(Random::new(seed)), Vec::new(), None);
+    let mut dice = Dice(Random::new(seed));
+    let mut chain = Vec::new();
+    let mut issuer = None;
     let last = dice.pick(&[1, 2, 2, 3, 3, 4]);
     for depth in 0..=last {
-        let (mut own, key) = (CertificateParams::default(), KeyPair::generate().expect("a key"));
+        let mut own = CertificateParams::default();
+        let key = KeyPair::generate().expect("a key");
         own.distinguished_name = dice.company();
         own.distinguished_name.push(DnType::CommonName, format!("number {depth}"));
         if depth < last {
@@ -135,8 +139,9 @@ fn generated_chains_are_judged_as_in_java() {
     };
     let verdicts = String::from_utf8_lossy(&java.stdout);
     assert_eq!(verdicts.lines().count(), chains.len(), "{}", String::from_utf8_lossy(&java.stderr));
-    let (now_s, mut differences, mut trusted) =
-        ((Clock::System.now() / 1_000) as u32, Vec::new(), 0);
+    let now_s = (Clock::System.now() / 1_000) as u32;
+    let mut differences = Vec::new();
+    let mut trusted = 0;
     for (seed, theirs) in verdicts.lines().enumerate() {
         let ours = trusted_client(&chains[seed], now_s).map(drop);
         trusted += u64::from(ours.is_ok());

@@ -159,7 +159,8 @@ impl Cluster {
             .collect();
         let first = first.join(",");
         for &id in controllers.iter().chain(brokers).collect::<BTreeSet<_>>() {
-            let (broker, controller) = (broker_ports.get(&id), controller_ports.get(&id));
+            let broker = broker_ports.get(&id);
+            let controller = controller_ports.get(&id);
             cluster.configure(id, broker.map(|port| **port), controller.map(|port| **port));
             match (voters, controller) {
                 (Voters::Asked, _) => {}
@@ -406,7 +407,8 @@ impl Cluster {
 
     /// Creates a topic.
     pub(super) fn create(&self, topic: &str, partitions: u32, factor: u32) {
-        let (partitions, factor) = (partitions.to_string(), factor.to_string());
+        let partitions = partitions.to_string();
+        let factor = factor.to_string();
         let arguments = ["--create", "--topic", topic, "--partitions", &partitions];
         let arguments = [&arguments[..], &["--replication-factor", &factor]].concat();
         let said = self.tool("topics", &arguments, "");

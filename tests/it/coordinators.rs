@@ -24,7 +24,8 @@ fn transactions(cluster: &Cluster) -> Vec<(String, i32, String)> {
     let said = cluster.tool("transactions", &["list"], "");
     let row = |line: &str| {
         let mut words = line.split_whitespace();
-        let (id, coordinator) = (words.next()?.to_owned(), words.next()?.parse().ok()?);
+        let id = words.next()?.to_owned();
+        let coordinator = words.next()?.parse().ok()?;
         Some((id, coordinator, words.nth(1)?.to_owned()))
     };
     said.lines().filter_map(row).collect()
@@ -32,7 +33,8 @@ fn transactions(cluster: &Cluster) -> Vec<(String, i32, String)> {
 
 /// Reads `count` committed records as a member of `group`.
 fn consume(cluster: &Cluster, topic: &str, group: &str, count: usize) -> usize {
-    let (isolation, count) = (["--isolation-level", "read_committed"], count.to_string());
+    let isolation = ["--isolation-level", "read_committed"];
+    let count = count.to_string();
     let arguments =
         ["--topic", topic, "--group", group, "--from-beginning", "--timeout-ms", "60000"];
     let arguments = [&arguments[..], &isolation, &["--max-messages", &count]].concat();

@@ -61,7 +61,8 @@ fn a_slow_disk_stops_neither_records_nor_metadata() {
     cluster.await_healthy();
     // It leads the metadata quorum and some of the partitions.
     let active = cluster.active_controller();
-    let (calls, delay) = (format!("trace={WRITES}"), format!("inject={WRITES}:delay_enter=100000"));
+    let calls = format!("trace={WRITES}");
+    let delay = format!("inject={WRITES}:delay_enter=100000");
     let arguments = ["-f", "-o", "/dev/null", "-e", &calls, "-e", &delay];
     let Some(slow) = Trace::begin(cluster.process_id(active), &arguments) else { return };
     let load = cluster.load("t");
@@ -96,8 +97,10 @@ fn threads_that_serve_sockets_make_no_call_that_may_wait_for_a_disk() {
     [1, 2].into_iter().for_each(|id| cluster.await_serving(id));
     cluster.await_healthy();
     let leader = cluster.leaders("old")[0];
-    let (process, file) = (cluster.process_id(leader), cluster.dir(leader).join("calls"));
-    let (calls, output) = (format!("trace={WRITES},{OTHERS}"), file.display().to_string());
+    let process = cluster.process_id(leader);
+    let file = cluster.dir(leader).join("calls");
+    let calls = format!("trace={WRITES},{OTHERS}");
+    let output = file.display().to_string();
     let arguments = ["-f", "-y", "-o", &output, "-e", &calls];
     let Some(trace) = Trace::begin(process, &arguments) else { return };
 
@@ -113,8 +116,8 @@ fn threads_that_serve_sockets_make_no_call_that_may_wait_for_a_disk() {
     let name = |thread: &str| {
         read_to_string(format!("/proc/{process}/task/{thread}/comm")).unwrap_or_default()
     };
-    let (traced, data) =
-        (read_to_string(file).expect("the calls"), cluster.dir(leader).display().to_string());
+    let traced = read_to_string(file).expect("the calls");
+    let data = cluster.dir(leader).display().to_string();
     let on_disk = traced.lines().filter(|line| line.contains(&data));
     let threads = on_disk.filter_map(|line| Some((line.split(' ').next()?, line)));
     // The main thread accepts the connections.

@@ -327,7 +327,8 @@ fn an_argument_that_is_not_text_is_named_in_an_error() {
 #[test]
 fn a_broker_that_cannot_register_ends_with_an_error() {
     let dir = tempfile::tempdir().expect("a folder");
-    let (file, log) = (dir.path().join("server.properties"), dir.path().join("log"));
+    let file = dir.path().join("server.properties");
+    let log = dir.path().join("log");
     let settings = [
         "process.roles=broker",
         "node.id=2",

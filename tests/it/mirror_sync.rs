@@ -20,7 +20,8 @@ fn ask<T>(
     work: impl AsyncFnOnce(&mut vltava_client::Cluster) -> Result<T, ClientError>,
 ) -> Result<T, ClientError> {
     actix_rt::System::new().block_on(async {
-        let (settings, deadline) = (vltava_client::Settings::default(), Duration::from_secs(30));
+        let settings = vltava_client::Settings::default();
+        let deadline = Duration::from_secs(30);
         let mut admin = vltava_client::Cluster::new(&cluster.bootstrap(), settings, deadline);
         work(&mut admin).await
     })
@@ -41,8 +42,8 @@ fn produce(cluster: &Cluster, records: &str) {
 }
 
 fn commit(cluster: &Cluster, group: &str, offset: i64) {
-    let (all, tool) =
-        (BTreeMap::from([(TopicPartition::new("t", 0), offset)]), Committer::default());
+    let all = BTreeMap::from([(TopicPartition::new("t", 0), offset)]);
+    let tool = Committer::default();
     ask(cluster, async |it| offsets::commit(it, group, &tool, &all).await).expect("a commit");
 }
 
@@ -62,7 +63,8 @@ fn stop_in_order(cluster: &Cluster) {
 #[test]
 fn topics_settings_and_offsets_follow_a_link_there_and_back() {
     let small = ["offsets.topic.replication.factor=1", "offsets.topic.num.partitions=2"];
-    let (east, west) = (Cluster::combined(1, &small), Cluster::combined(1, &small));
+    let east = Cluster::combined(1, &small);
+    let west = Cluster::combined(1, &small);
     east.create("t", 1, 1);
     produce(&east, "10");
     let topic = ["--entity-type", "topics", "--entity-name", "t"];
@@ -149,7 +151,8 @@ fn a_mirror_keeps_records_as_long_as_the_defaults_of_its_source_do() {
 
 #[test]
 fn a_source_with_different_brokers_counts_by_its_longest_retention() {
-    let (east, west) = (Cluster::split(1, 2, &[]), Cluster::combined(1, &[]));
+    let east = Cluster::split(1, 2, &[]);
+    let west = Cluster::combined(1, &[]);
     east.create("t", 1, 1);
     link(&west, &east, &[("mirror.sync.interval.ms", "100"), ("mirror.topics.include", "t")]);
     for (id, ms) in [("1", "3000000001"), ("2", "3000000002")] {

@@ -49,7 +49,8 @@ fn await_level(cluster: &Cluster, end: i64) {
 
 #[test]
 fn the_tools_check_fail_over_and_go_back() {
-    let (mut east, west) = (Cluster::combined(1, &[]), Cluster::combined(1, &[]));
+    let mut east = Cluster::combined(1, &[]);
+    let west = Cluster::combined(1, &[]);
     east.create("orders", 1, 1);
     east.create("logs", 1, 1);
     produce(&east, "a\nb\n");
@@ -95,8 +96,8 @@ fn the_tools_check_fail_over_and_go_back() {
 
 #[test]
 fn a_link_that_cannot_reach_its_source_says_so_before_any_start() {
-    let (west, (_socket, address)) =
-        (Cluster::combined(1, &[]), vltava_client::testing::refusing());
+    let west = Cluster::combined(1, &[]);
+    let (_socket, address) = vltava_client::testing::refusing();
     let file = west.dir(1).join("mirror.properties");
     std::fs::write(&file, format!("bootstrap.servers={address}\n")).expect("a file");
     mirrors(&west, &["--create", "--mirror-config", file.to_str().expect("a plain path")]);
@@ -109,7 +110,8 @@ fn start_blindly(cluster: &Cluster) -> bool {
     let resources = vec![resource_with((TOPIC, "orders"), "start", link)];
     let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
     actix_rt::System::new().block_on(async {
-        let (settings, deadline) = (vltava_client::Settings::default(), Duration::from_secs(30));
+        let settings = vltava_client::Settings::default();
+        let deadline = Duration::from_secs(30);
         let mut admin = vltava_client::Cluster::new(&cluster.bootstrap(), settings, deadline);
         admin.ask(&request).await.is_ok_and(|answer| answer.responses[0].error_code == 0)
     })
@@ -117,7 +119,8 @@ fn start_blindly(cluster: &Cluster) -> bool {
 
 #[test]
 fn a_recovery_shows_its_truncations_first() {
-    let (east, west) = (Cluster::combined(1, &[]), Cluster::combined(1, &[]));
+    let east = Cluster::combined(1, &[]);
+    let west = Cluster::combined(1, &[]);
     east.create("orders", 1, 1);
     west.create("orders", 1, 1);
     produce(&east, "a\n");

@@ -22,7 +22,8 @@ fn ask<T>(
     work: impl AsyncFnOnce(&mut vltava_client::Cluster) -> Result<T, ClientError>,
 ) -> Result<T, ClientError> {
     actix_rt::System::new().block_on(async {
-        let (settings, deadline) = (vltava_client::Settings::default(), Duration::from_secs(30));
+        let settings = vltava_client::Settings::default();
+        let deadline = Duration::from_secs(30);
         let mut admin = vltava_client::Cluster::new(&cluster.bootstrap(), settings, deadline);
         work(&mut admin).await
     })
@@ -36,8 +37,8 @@ fn link(cluster: &Cluster, source: &Cluster) {
     for id in [1, 2] {
         until("the link is known", || {
             let links = ask(cluster, async |_| {
-                let (address, settings) =
-                    (cluster.bootstrap_without(id), vltava_client::Settings::default());
+                let address = cluster.bootstrap_without(id);
+                let settings = vltava_client::Settings::default();
                 mirrors::list(&mut vltava_client::Cluster::new(&address, settings, Duration::ZERO))
                     .await
             });
@@ -132,7 +133,8 @@ fn await_equal(clusters: [&Cluster; 2]) {
 fn a_topic_is_mirrored_fails_over_and_comes_back() {
     // No broker dies here, and a slow one must keep its partitions.
     let patient = ["broker.session.timeout.ms=30000"];
-    let (east, west) = (Cluster::split(1, 2, &patient), Cluster::split(1, 2, &patient));
+    let east = Cluster::split(1, 2, &patient);
+    let west = Cluster::split(1, 2, &patient);
     east.create("t", 1, 2);
     let load = ["--topic", "t", "--transactional-id", "load", "--transaction-duration-ms", "5"];
     let size = ["--num-records", "20", "--throughput", "-1", "--record-size", "20"];

@@ -48,7 +48,8 @@ fn a_lost_log_directory_takes_only_its_replicas_offline_until_it_is_back() {
     cluster.await_healthy();
     let said = cluster.tool("console-producer", &["--topic", "t"], "a\nb\nc\n");
     assert_eq!(said, "");
-    let (more, aside) = (cluster.dir(2).join("more"), cluster.dir(2).join("aside"));
+    let more = cluster.dir(2).join("more");
+    let aside = cluster.dir(2).join("aside");
     cluster.stop(2);
     // A file in its place is as good as a disk that cannot be mounted.
     std::fs::rename(&more, &aside).and_then(|()| std::fs::write(&more, "")).expect("done");
@@ -138,7 +139,8 @@ fn damaged_records_are_copied_again_from_another_replica() {
     cluster.create("t", 1, 3);
     cluster.await_healthy();
     // Both are led by their preferred replicas, since they are new.
-    let (of_pair, damaged) = (cluster.leaders("pair")[0], cluster.leaders("t")[0]);
+    let of_pair = cluster.leaders("pair")[0];
+    let damaged = cluster.leaders("t")[0];
     damage(&mut cluster, "pair", of_pair);
     let sound = damage(&mut cluster, "t", damaged);
     // With a damaged metadata file, the topic that the records belong to is unknown.

@@ -98,7 +98,8 @@ fn a_cluster_moves_from_clear_text_to_tls_and_logins_under_load() {
     let old = |id| (port(&cluster, id, "PLAINTEXT"), port(&cluster, id, "CONTROLLER"));
     let old: Vec<_> = (1..=3).map(old).collect();
     let both = |id: i32| {
-        let ((plain, quorum), at) = (&old[at(id)], at(id));
+        let (plain, quorum) = &old[at(id)];
+        let at = at(id);
         format!(
             "listeners=PLAINTEXT://127.0.0.1:{plain},CONTROLLER://127.0.0.1:{quorum},SECURE://127.0.0.1:{},\
              QUORUM://127.0.0.1:{}\n\

@@ -101,7 +101,8 @@ impl Node {
 
     /// Gives the metadata log a snapshot with one record besides the metadata version.
     fn metadata(&self, record: MetadataRecord) {
-        let (id, version) = (SnapshotId { offset: 5, epoch: 1 }, MetadataVersion::LATEST);
+        let id = SnapshotId { offset: 5, epoch: 1 };
+        let version = MetadataVersion::LATEST;
         let mut writer = SnapshotWriter::new(id, &Contents::default(), 0);
         for record in [feature("metadata.version", version.level()), record] {
             writer.append(&record, version).expect("it is encoded");
@@ -149,7 +150,9 @@ fn feature(name: &str, feature_level: i16) -> MetadataRecord {
 }
 
 fn setting(resource_type: i8, owner: &str, name: &str, value: &str) -> MetadataRecord {
-    let (resource_name, name, value) = (owner.to_owned(), name.to_owned(), Some(value.to_owned()));
+    let resource_name = owner.to_owned();
+    let name = name.to_owned();
+    let value = Some(value.to_owned());
     MetadataRecord::Config(ConfigRecord {
         resource_type,
         resource_name,
@@ -401,7 +404,8 @@ fn a_plain_cluster_has_no_obstacle_until_it_gets_one() {
     cluster.create("orders", 3, 3);
     cluster.tool("console-producer", &["--topic", "orders"], "one\ntwo\n");
     cluster.await_healthy();
-    let (file, bootstrap) = (cluster.dir(1).join("server.properties"), cluster.bootstrap());
+    let file = cluster.dir(1).join("server.properties");
+    let bootstrap = cluster.bootstrap();
     for options in [&[][..], &["--back", "-b", &bootstrap]] {
         let (code, report) = check(&file, options);
         assert_eq!((code, kinds(&report, "unchecked")), (0, BTreeSet::new()), "{report:#}");

@@ -135,7 +135,8 @@ fn must_be_pure(path: &Path) -> bool {
 
 #[test]
 fn pure_folders_name_no_runtime_and_no_clock() {
-    let (mut complaints, mut checked) = (Vec::new(), 0);
+    let mut complaints = Vec::new();
+    let mut checked = 0;
     for (path, text) in sources().into_iter().filter(|(path, _)| must_be_pure(path)) {
         checked += 1;
         for (number, line) in code_lines(&text) {

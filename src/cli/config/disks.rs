@@ -72,7 +72,8 @@ fn identity(config: &Config, formatted: &[(&PathBuf, MetaProperties)], findings:
         let Some((first, of_first)) = formatted.first() else { continue };
         if properties.cluster_id != of_first.cluster_id {
             let cluster = |of: &MetaProperties| of.cluster_id.clone().unwrap_or_default();
-            let (one, other) = (cluster(of_first), cluster(properties));
+            let one = cluster(of_first);
+            let other = cluster(properties);
             findings.error(
                 format!(
                     "log.dirs: {shown} belongs to the cluster {other}, and {} to {one}",
@@ -128,7 +129,8 @@ fn existing(directory: &Path) -> &Path {
 fn volumes(directories: &[PathBuf], machine: &dyn Host, findings: &mut Findings) {
     let mut devices: BTreeMap<u64, &PathBuf> = BTreeMap::new();
     for directory in directories {
-        let (shown, place) = (directory.display(), existing(directory));
+        let shown = directory.display();
+        let place = existing(directory);
         if !place.is_dir() {
             let next = "name a directory, or remove the file";
             findings.error(format!("log.dirs: {} is not a directory", place.display()), next);
@@ -188,10 +190,12 @@ fn volume_itself(directory: &Path, volume: &Volume, findings: &mut Findings) {
             "keep records that matter on a local disk, or on a volume of the container",
         );
     }
-    let (free, all) = (volume.free_bytes, volume.bytes);
+    let free = volume.free_bytes;
+    let all = volume.bytes;
     // Some file systems do not tell their size.
     if all > 0 && (free < FREE_BYTES_MIN || free < all / 20) {
-        let (free, all) = (free >> 20, all >> 20);
+        let free = free >> 20;
+        let all = all >> 20;
         findings.warning(
             format!("log.dirs: the disk of {shown} is nearly full: {free} of {all} MiB are free"),
             "free up space, or set log.retention.bytes: writes are refused when it is full",
@@ -212,7 +216,8 @@ fn clock(formatted: &[(&PathBuf, MetaProperties)], machine: &dyn Host, findings:
     match late.filter(|(written, _)| *written > now + CLOCK_MARGIN_MS) {
         _ if now < EARLIEST => findings.error("the clock is years behind", NEXT),
         Some((written, path)) => {
-            let (path, seconds) = (path.display(), (written - now) / 1000);
+            let path = path.display();
+            let seconds = (written - now) / 1000;
             findings.warning(
                 format!("the clock is {seconds} s behind: {path} was written later"),
                 NEXT,

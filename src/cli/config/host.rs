@@ -106,13 +106,15 @@ impl Host for System {
 
     fn try_volume(&self, directory: &Path) -> io::Result<Vec<Lack>> {
         let name = format!(".vltava-check-{}", std::process::id());
-        let (path, link) = (directory.join(&name), directory.join(format!("{name}-link")));
+        let path = directory.join(&name);
+        let link = directory.join(format!("{name}-link"));
         let hidden = || {
             let is_hidden =
                 |name: &str| name.starts_with(".nfs") || name.starts_with(".fuse_hidden");
             Disk.list(directory).map(|all| all.iter().filter(|it| is_hidden(&it.name)).count())
         };
-        let (hidden_before, file) = (hidden()?, Disk.create(&path)?);
+        let hidden_before = hidden()?;
+        let file = Disk.create(&path)?;
         let written = file.write_at(&[1], 0);
         let has_links = Disk.link(&path, &link).and_then(|()| Disk.remove(&link)).is_ok();
         let ignores_case = directory.join(name.to_uppercase()).exists();

@@ -66,8 +66,8 @@ impl Findings {
             let count = self.count(level);
             format!("{count} {name}{}", if count == 1 { "" } else { "s" })
         };
-        let (errors, warnings) =
-            (counted(Level::Error, "error"), counted(Level::Warning, "warning"));
+        let errors = counted(Level::Error, "error");
+        let warnings = counted(Level::Warning, "warning");
         text + &format!("{file}: {errors}, {warnings}\n")
     }
 

@@ -182,7 +182,8 @@ pub(super) fn quorum(config: &Config, machine: &dyn Host, findings: &mut Finding
         }
     }
     if !voters.is_empty() && voters.len().is_multiple_of(2) {
-        let (count, fewer) = (voters.len(), voters.len() - 1);
+        let count = voters.len();
+        let fewer = voters.len() - 1;
         findings.warning(
             format!("{key}: {count} controllers survive no more failures than {fewer}"),
             "use an odd number: 3, or 5",
@@ -192,8 +193,8 @@ pub(super) fn quorum(config: &Config, machine: &dyn Host, findings: &mut Finding
     if let Some(own) = own {
         let ports: Vec<_> = config.controller_listeners().map(|listener| listener.port).collect();
         if !ports.contains(&own.port) && !ports.contains(&0) {
-            let (ports, port) =
-                (ports.iter().map(u16::to_string).collect::<Vec<_>>().join(", "), own.port);
+            let ports = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(", ");
+            let port = own.port;
             findings.warning(
                 format!("{key}: others look for this controller at port {port}, and it listens on {ports}"),
                 "use the same port, unless something forwards the one to the other",
@@ -214,7 +215,8 @@ pub(super) fn replicas(config: &Config, findings: &mut Findings) {
             format!("set {key}=1, or start {factor} brokers"),
         );
     }
-    let (factor, least) = (config.default_replication_factor(), config.min_insync_replicas());
+    let factor = config.default_replication_factor();
+    let least = config.min_insync_replicas();
     if config.is_broker() && least > factor {
         findings.warning(
             format!("min.insync.replicas is {least} and default.replication.factor {factor}: nobody can write to new topics with acks=all"),

@@ -53,7 +53,8 @@ fn certificates(
 ) {
     if let Some(first) = server.first_to_end() {
         let days = (first.ends_at_ms - machine.now()).div_euclid(DAY_MS);
-        let (subject, end) = (first.subject, first.end);
+        let subject = first.subject;
+        let end = first.end;
         let next = "renew it: the node takes a changed file without a restart";
         if days < 0 {
             findings.error(

@@ -213,8 +213,8 @@ fn a_machine_that_is_not_ready_is_found_out() {
 
 #[test]
 fn optional_parts_that_would_end_the_start_are_found() {
-    let (console, registry) =
-        (("console.listener", ":8080"), ("schema.registry.listener", ":8081"));
+    let console = ("console.listener", ":8080");
+    let registry = ("schema.registry.listener", ":8081");
     let sound = node(&[console, registry]);
     assert!(findings(&sound.config, &Fake::default()).is_empty());
     for (taken, words) in [(&[8080], "console.listener"), (&[8081], "schema.registry.listener")] {

@@ -89,7 +89,8 @@ async fn attend(
     socket: Rc<UnixStream>,
 ) {
     while let Some((number, words)) = questions.recv().await {
-        let (controls, socket) = (controls.clone(), socket.clone());
+        let controls = controls.clone();
+        let socket = socket.clone();
         // A question whose command has timed out must not hold up the next.
         task::spawn(async move {
             let reply: Reply = (number, obey(&controls, &words).await);

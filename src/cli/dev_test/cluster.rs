@@ -51,7 +51,8 @@ impl TestCluster {
             identity.load(dir, directory.path())?;
         }
         let node = |(id, plan)| Node::new(id, plan, &directory, options.log);
-        let (nodes, faults) = ((1..).zip(nodes).map(node).collect(), Faults::new(directory.path()));
+        let nodes = (1..).zip(nodes).map(node).collect();
+        let faults = Faults::new(directory.path());
         let mut cluster = Self {
             nodes,
             directory,
@@ -272,7 +273,8 @@ mod tests {
     #[test]
     fn a_partition_without_a_leader_is_awaited_once_all_its_replicas_are_back() {
         let with = |running: &[NodeId], offline_replicas| {
-            let (leader_id, replica_nodes) = (-1, vec![1, 2]);
+            let leader_id = -1;
+            let replica_nodes = vec![1, 2];
             let partitions = vec![MetadataResponsePartition {
                 leader_id,
                 replica_nodes,

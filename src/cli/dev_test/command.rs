@@ -112,7 +112,9 @@ fn partition(text: &str) -> Result<TopicPartition, String> {
 }
 
 fn topic(name: &str, options: &[&str]) -> Result<CreatableTopic, String> {
-    let (mut partitions, mut replicas, mut settings) = (-1, -1, Vec::new());
+    let mut partitions = -1;
+    let mut replicas = -1;
+    let mut settings = Vec::new();
     for option in options {
         let no_number = |_| format!("'{option}' needs a number");
         match option.split_once('=') {

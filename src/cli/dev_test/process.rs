@@ -91,7 +91,8 @@ impl Node {
 
     /// Refuses a command unless the node is in one of the `allowed` states.
     pub(super) fn require(&self, allowed: &[State]) -> Result<(), Error> {
-        let (id, state) = (self.id, self.state());
+        let id = self.id;
+        let state = self.state();
         match state {
             _ if allowed.contains(&state) => Ok(()),
             State::Running => refuse(format!("node {id} is already running")),

@@ -111,7 +111,9 @@ pub(super) fn plan(options: &Options, count: u16, root: &Path) -> Result<Plan, E
     let voters = voters.collect::<Vec<_>>().join(",");
     let host = options.advertise.as_deref();
     let bound = host.map_or(Ok(Ipv4Addr::LOCALHOST), bound_for)?;
-    let (mut nodes, mut registry, mut advertised_registry) = (Vec::new(), None, None);
+    let mut nodes = Vec::new();
+    let mut registry = None;
+    let mut advertised_registry = None;
     for (id, port) in (1..=count).zip(clients) {
         let address = format!("127.0.0.1:{port}");
         let internal_address = format!("127.0.0.1:{}", ports.reserve(0)?);
@@ -200,7 +202,8 @@ fn registry_url(config: &Config, settings: &mut Vec<String>) -> Option<String> {
 }
 
 fn defaults(id: u16, count: u16, options: &Options) -> Vec<String> {
-    let (factor, min_isr) = (count.min(3), if count >= 3 { 2 } else { 1 });
+    let factor = count.min(3);
+    let min_isr = if count >= 3 { 2 } else { 1 };
     // The first node stands for election soon, and the others leave it the time to win.
     let election_ms = if id == 1 { 30 } else { 300 };
     let mut settings = vec![

@@ -45,7 +45,8 @@ pub(super) async fn lead(nodes: &[Node], place: &TopicPartition, id: NodeId) -> 
     let others = before.replica_nodes.iter().copied().filter(|other| *other != id);
     let replicas: Vec<_> =
         [id].into_iter().chain(others).take(before.replica_nodes.len()).collect();
-    let (node, target) = (first(nodes)?, vec![(place, Some(replicas.clone()))]);
+    let node = first(nodes)?;
+    let target = vec![(place, Some(replicas.clone()))];
     let refused = partitions::reassign(&mut node.client(), target, false, TIMEOUT_MS).await;
     if let Some((_, error)) = refused.map_err(failed)?.pop() {
         return Err(failed(error));

@@ -134,7 +134,9 @@ fn terse(message: impl Into<String>) -> Failure {
 /// Prints the state of the log directories. Returns 1 if there are problems.
 fn info(config: &Config, out: &mut dyn Write) -> io::Result<i32> {
     let directories = BTreeSet::from_iter(config.all_log_dirs());
-    let (mut found, mut problems, mut first) = (Vec::new(), Vec::new(), None);
+    let mut found = Vec::new();
+    let mut problems = Vec::new();
+    let mut first = None;
     for directory in &directories {
         let name = directory.display();
         if let Some(advice) = misread::advice(&Disk, directory) {
@@ -177,7 +179,9 @@ fn compare(
     let same = MetaProperties { directory_id: first.directory_id, ..found.clone() };
     if same != *first {
         let path = directory.join("meta.properties");
-        let (path, found, first) = (path.display(), shown(&found), shown(first));
+        let path = path.display();
+        let found = shown(&found);
+        let first = shown(first);
         problems.push(format!(
             "Metadata for {path} was {found}, but other directories featured {first}"
         ));
@@ -226,7 +230,8 @@ fn dependencies(text: &str) -> Result<String, Failure> {
             "Invalid feature format: {text}. Write NAME=LEVEL, such as group.version=1."
         )));
     };
-    let (name, level) = (name.trim(), level.trim());
+    let name = name.trim();
+    let level = level.trim();
     let parsed: i16 = level
         .parse()
         .map_err(|_| terse(format!("Invalid version format: {level} for feature {name}")))?;

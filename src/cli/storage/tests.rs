@@ -4,7 +4,8 @@ use super::*;
 
 fn answer(line: &str) -> (i32, String, String) {
     let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let code = run_with(&args, &mut out, &mut err);
     (code, String::from_utf8(out).unwrap(), String::from_utf8(err).unwrap())
 }

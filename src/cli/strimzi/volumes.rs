@@ -74,7 +74,8 @@ fn move_metadata(old_dir: &Path, new_dir: &Path) -> io::Result<()> {
         Disk.lock(&dir.join(LOCK))?.ok_or_else(|| io::Error::other("another process uses them"))
     };
     let _locks = (lock(old_dir)?, lock(new_dir)?);
-    let (old, new) = (old_dir.join(METADATA_LOG), new_dir.join(METADATA_LOG));
+    let old = old_dir.join(METADATA_LOG);
+    let new = new_dir.join(METADATA_LOG);
     if !new.exists() || !is_copied(&old, &new)? {
         if new.exists() && names(&new)?.iter().any(|name| name != FIRST_SNAPSHOT) {
             return Err(io::Error::other(
@@ -136,10 +137,11 @@ fn is_copied(original: &Path, copy: &Path) -> io::Result<bool> {
     if !copy.is_file() {
         return Ok(false);
     }
-    let (mut one, mut other) =
-        (BufReader::new(File::open(original)?), BufReader::new(File::open(copy)?));
+    let mut one = BufReader::new(File::open(original)?);
+    let mut other = BufReader::new(File::open(copy)?);
     loop {
-        let (left, right) = (one.fill_buf()?, other.fill_buf()?);
+        let left = one.fill_buf()?;
+        let right = other.fill_buf()?;
         let length = left.len().min(right.len());
         if length == 0 || left[..length] != right[..length] {
             return Ok(left.is_empty() && right.is_empty());

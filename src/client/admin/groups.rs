@@ -86,7 +86,8 @@ pub struct Group {
 pub async fn listed(
     cluster: &mut Cluster,
 ) -> Result<BTreeMap<NodeId, Vec<ListedGroup>>, ClientError> {
-    let (request, mut found) = (ListGroupsRequest::default(), BTreeMap::new());
+    let request = ListGroupsRequest::default();
+    let mut found = BTreeMap::new();
     for id in cluster.node_ids().await? {
         let response = cluster.ask_coordinators_of(id, &request, |it| it.error_code).await?;
         ClientError::check(response.error_code, None)?;
@@ -152,7 +153,9 @@ pub async fn describe_classic(
             target: None,
         }
     });
-    let (name, state, assignor) = (found.group_id, found.group_state, found.protocol_data);
+    let name = found.group_id;
+    let state = found.group_state;
+    let assignor = found.protocol_data;
     Ok(Group { name, state, assignor, coordinator, members: members.collect(), epochs: None })
 }
 
@@ -179,7 +182,9 @@ pub async fn describe_consumer(
         epoch: Some(member.member_epoch),
         target: Some(read(member.target_assignment)),
     });
-    let (name, state, assignor) = (found.group_id, found.group_state, found.assignor_name);
+    let name = found.group_id;
+    let state = found.group_state;
+    let assignor = found.assignor_name;
     let epochs = Some((found.group_epoch, found.assignment_epoch));
     Ok(Group { name, state, assignor, coordinator, members: members.collect(), epochs })
 }
@@ -256,7 +261,8 @@ pub async fn alter_share_offsets(
         let topic_name = topic.to_owned();
         AlterShareGroupOffsetsRequestTopic { topic_name, partitions, ..Default::default() }
     });
-    let (group_id, topics) = (group.to_owned(), topics.collect());
+    let group_id = group.to_owned();
+    let topics = topics.collect();
     let request = AlterShareGroupOffsetsRequest { group_id, topics, ..Default::default() };
     let mut refused = Refused::new();
     for topic in ask_group(cluster, group, &request).await?.responses {

@@ -62,7 +62,8 @@ pub fn move_request(path: &str, partitions: &[TopicPartition]) -> AlterReplicaLo
         partitions: vec![place.partition],
         ..Default::default()
     });
-    let (path, topics) = (path.to_owned(), topics.collect());
+    let path = path.to_owned();
+    let topics = topics.collect();
     let dir = AlterReplicaLogDir { path, topics, ..Default::default() };
     AlterReplicaLogDirsRequest { dirs: vec![dir], ..Default::default() }
 }

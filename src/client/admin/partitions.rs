@@ -48,7 +48,8 @@ pub async fn reassignments(
     let mut ongoing = Vec::new();
     for topic in cluster.call(&request).await?.topics {
         ongoing.extend(topic.partitions.into_iter().map(|one| {
-            let (adding, removing) = (one.adding_replicas, one.removing_replicas);
+            let adding = one.adding_replicas;
+            let removing = one.removing_replicas;
             let place = TopicPartition::new(&topic.name, one.partition_index);
             (place, Moving { replicas: one.replicas, adding, removing })
         }));

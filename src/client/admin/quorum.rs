@@ -19,7 +19,8 @@ impl Checked for DescribeQuorumResponse {
 
 /// The request for the voters, the observers and the leader of the metadata log.
 pub fn request() -> DescribeQuorumRequest {
-    let (topic_name, partitions) = (METADATA_TOPIC.to_owned(), vec![PartitionData::default()]);
+    let topic_name = METADATA_TOPIC.to_owned();
+    let partitions = vec![PartitionData::default()];
     let topic = TopicData { topic_name, partitions, ..Default::default() };
     DescribeQuorumRequest { topics: vec![topic], ..Default::default() }
 }

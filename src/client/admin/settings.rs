@@ -118,7 +118,8 @@ pub async fn resources(cluster: &mut Cluster, kind: i8) -> Result<Vec<String>, C
 
 /// The operation that deletes a setting, or else sets it. Kafka's tools send an empty value with a deletion.
 pub fn operation(name: impl Into<String>, value: Option<String>, deletes: bool) -> AlterableConfig {
-    let (name, config_operation) = (name.into(), deletes.into());
+    let name = name.into();
+    let config_operation = deletes.into();
     AlterableConfig { name, config_operation, value, ..Default::default() }
 }
 
@@ -128,7 +129,8 @@ pub fn change_by(
     name: impl ToString,
     operations: impl IntoIterator<Item = AlterableConfig>,
 ) -> AlterConfigsResource {
-    let (resource_name, configs) = (name.to_string(), operations.into_iter().collect());
+    let resource_name = name.to_string();
+    let configs = operations.into_iter().collect();
     AlterConfigsResource { resource_type, resource_name, configs, ..Default::default() }
 }
 
@@ -152,7 +154,8 @@ pub fn alter_request(resources: Vec<AlterConfigsResource>) -> IncrementalAlterCo
 
 /// Changes the settings of a resource.
 pub async fn alter(cluster: &mut Cluster, change: AlterConfigsResource) -> Result<(), ClientError> {
-    let (kind, name) = (change.resource_type, change.resource_name.clone());
+    let kind = change.resource_type;
+    let name = change.resource_name.clone();
     ask(cluster, kind, &name, &alter_request(vec![change])).await?.checked().map(drop)
 }
 

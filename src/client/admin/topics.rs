@@ -81,7 +81,8 @@ pub fn new(
         value: value.into(),
         ..Default::default()
     });
-    let (name, configs) = (name.into(), configs.collect());
+    let name = name.into();
+    let configs = configs.collect();
     CreatableTopic { name, num_partitions, replication_factor, configs, ..Default::default() }
 }
 

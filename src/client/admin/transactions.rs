@@ -66,7 +66,8 @@ pub async fn abort(
     partition: &TopicPartition,
     mut marker: WritableTxnMarker,
 ) -> Result<(), ClientError> {
-    let (name, partition_indexes) = (partition.topic.clone(), vec![partition.partition]);
+    let name = partition.topic.clone();
+    let partition_indexes = vec![partition.partition];
     marker.topics = vec![WritableTxnMarkerTopic { name, partition_indexes, ..Default::default() }];
     let request = WriteTxnMarkersRequest { markers: vec![marker], ..Default::default() };
     let topics = leader.ask(&request).await?.markers.into_iter().flat_map(|marker| marker.topics);

@@ -43,7 +43,8 @@ pub async fn alter(
             ..Default::default()
         }
     });
-    let (deletions, upsertions) = (deletions.collect(), upsertions.collect());
+    let deletions = deletions.collect();
+    let upsertions = upsertions.collect();
     let request = AlterUserScramCredentialsRequest { deletions, upsertions, ..Default::default() };
     cluster.call(&request).await.map(drop)
 }

@@ -112,7 +112,8 @@ mod tests {
                 value: Some(value.to_owned()),
                 ..Default::default()
             });
-            let (error_code, configs) = (diskless.err().unwrap_or(0), Vec::from_iter(setting));
+            let error_code = diskless.err().unwrap_or(0);
+            let configs = Vec::from_iter(setting);
             let results = vec![DescribeConfigsResult { error_code, configs, ..Default::default() }];
             let answer = DescribeConfigsResponse { results, ..Default::default() };
             asked.answer::<DescribeConfigsRequest>(&answer)

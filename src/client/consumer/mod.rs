@@ -350,7 +350,8 @@ impl Consumer {
     }
 
     async fn commit_once(&mut self) -> Result<(), ClientError> {
-        let (cluster, consumed) = (&mut self.cluster, &self.consumed);
+        let cluster = &mut self.cluster;
+        let consumed = &self.consumed;
         match (&mut self.member, &self.settings.group, &self.settings.subject) {
             (Some(member), ..) => member.commit(cluster, consumed).await,
             (None, Some(group), Subject::Partitions(_)) if !consumed.is_empty() => {

@@ -28,7 +28,8 @@ pub(super) struct Found {
 /// The topics whose names match the pattern `text`. The partitions in `all` must be sorted.
 fn matching(text: &str, all: &[TopicPartition]) -> Result<Found, ConsumerError> {
     let invalid = || ConsumerError::Pattern(format!("{text} is an invalid regex."));
-    let (pattern, mut found) = (Pattern::new(text).ok_or_else(invalid)?, Found::default());
+    let pattern = Pattern::new(text).ok_or_else(invalid)?;
+    let mut found = Found::default();
     for partitions in all.chunk_by(|one, other| one.topic == other.topic) {
         let topic = &partitions[0].topic;
         let slow =

@@ -105,8 +105,8 @@ fn add_losses(
     // The entry with a partition's total of truncated offsets comes first, then the entries that break it down.
     for entry in result.configs {
         if let Ok(partition) = entry.name.trim_end_matches(":parts").parse() {
-            let (known, told) =
-                (losses.entry(partition).or_default(), entry.value.unwrap_or_default());
+            let known = losses.entry(partition).or_default();
+            let told = entry.value.unwrap_or_default();
             *known = known.iter().copied().chain(Loss::decode(&told)).max_by_key(|it| it.total());
         }
     }
@@ -123,7 +123,8 @@ pub async fn send(
     let mut results = Results::new();
     while !waiting.is_empty() {
         let resources: Vec<_> = waiting.drain(..size.min(waiting.len())).collect();
-        let (count, left) = (resources.len(), waiting.len());
+        let count = resources.len();
+        let left = waiting.len();
         let mut request = alter_request(resources);
         request.validate_only = validate_only;
         let (responses, failure) = match cluster.ask(&request).await {

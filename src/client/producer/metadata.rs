@@ -99,7 +99,8 @@ impl<T: Send + 'static> Producer<T> {
     }
 
     fn missing_topic(&self) -> ProducerError {
-        let (topic, waited) = (&self.topic, self.settings.max_block.as_millis());
+        let topic = &self.topic;
+        let waited = self.settings.max_block.as_millis();
         let why = format!("Topic {topic} not present in metadata after {waited} ms.");
         ClientError::Timeout(why).into()
     }

@@ -94,7 +94,8 @@ impl Meters {
 
 impl Metrics {
     pub(super) fn new() -> Self {
-        let (start, started_ms) = (Instant::now(), Clock::System.now());
+        let start = Instant::now();
+        let started_ms = Clock::System.now();
         Self {
             start,
             started_ms,
@@ -116,7 +117,8 @@ impl Metrics {
         buffer: (f64, f64),
         in_flight: f64,
     ) -> Vec<(&'static str, f64)> {
-        let ((available, buffer), meters) = (buffer, &self.meters);
+        let (available, buffer) = buffer;
+        let meters = &self.meters;
         let mut list = vec![
             ("batch-size-avg", meters.batch_bytes.average(now)),
             ("batch-size-max", meters.batch_bytes.max(now)),
@@ -301,7 +303,8 @@ mod tests {
         let tags = "{client-id=vltava}";
         assert!(of(&format!("producer-metrics:batch-size-avg:{tags}")).is_nan());
         assert!(of(&format!("producer-metrics:record-send-total:{tags}")) == 0.0);
-        let (available, total) = ("buffer-available-bytes", "buffer-total-bytes");
+        let available = "buffer-available-bytes";
+        let total = "buffer-total-bytes";
         assert!(
             of(&format!("producer-metrics:{available}:{tags}"))
                 == of(&format!("producer-metrics:{total}:{tags}"))

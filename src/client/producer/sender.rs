@@ -74,7 +74,8 @@ impl<T: Send + 'static> Producer<T> {
 
     /// Sends the next batch of each of these partitions in one request.
     fn send_request(&mut self, leader: NodeId, indexes: &[usize]) {
-        let (mut batches, mut data) = (Vec::new(), Vec::new());
+        let mut batches = Vec::new();
+        let mut data = Vec::new();
         let transactional_id = self.settings.transactional_id.clone();
         self.in_transaction |= transactional_id.is_some();
         for &index in indexes {
@@ -88,8 +89,8 @@ impl<T: Send + 'static> Producer<T> {
             batches.push(batch);
         }
         let topic = (&*self.topic, self.cluster.topic_id(&self.topic).unwrap_or_default());
-        let (acks, request) =
-            (self.settings.acks, produce::request(topic, data, self.settings.timeout_ms));
+        let acks = self.settings.acks;
+        let request = produce::request(topic, data, self.settings.timeout_ms);
         let request = ProduceRequest { transactional_id, acks, ..request };
         let records: usize = batches.iter().map(|batch| batch.tags.len()).sum();
         self.metrics.meters.records_of_request.record(Instant::now(), records as f64);

@@ -175,7 +175,8 @@ fn settings_that_only_kafka_refuses_get_a_warning() {
             "process.roles=controller listeners=CONTROLLER://:3 inter.broker.listener.name={name}"
         )
     };
-    let (wrong, right) = (controller("CONTROLLER"), controller("PLAINTEXT"));
+    let wrong = controller("CONTROLLER");
+    let right = controller("PLAINTEXT");
     for (changes, warning) in [
         ("connections.max.idle.ms=100", Some("connections.max.idle.ms should be above ")),
         ("connections.max.idle.ms=101", None),

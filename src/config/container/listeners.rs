@@ -12,8 +12,8 @@ pub(super) fn of_single(settings: &mut Map) {
     };
     add("listener.security.protocol.map", PROTOCOLS);
     if !settings.contains_key("listeners") && !settings.contains_key("advertised.listeners") {
-        let (listeners, advertised) =
-            ("PLAINTEXT://:9092,CONTROLLER://:9093", "PLAINTEXT://localhost:9092");
+        let listeners = "PLAINTEXT://:9092,CONTROLLER://:9093";
+        let advertised = "PLAINTEXT://localhost:9092";
         settings.insert("listeners".to_owned(), listeners.to_owned());
         settings.insert("advertised.listeners".to_owned(), advertised.to_owned());
     }

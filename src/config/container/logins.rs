@@ -195,7 +195,8 @@ fn clients(variables: &Map) -> Result<Vec<User>, String> {
         names.push("user".to_owned());
     }
     if names.len() != passwords.len() {
-        let (names, passwords) = (names.len(), passwords.len());
+        let names = names.len();
+        let passwords = passwords.len();
         return Err(format!(
             "KAFKA_CLIENT_USERS has {names} users, and KAFKA_CLIENT_PASSWORDS {passwords} passwords"
         ));

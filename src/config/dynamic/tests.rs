@@ -11,7 +11,8 @@ fn node() -> Config {
 
 fn answer(config: &Config, case: &str) -> Result<(), ApiError> {
     let mut words = case.split_whitespace();
-    let (kind, name) = (words.next().expect("a kind"), words.next().expect("a name"));
+    let kind = words.next().expect("a kind");
+    let name = words.next().expect("a name");
     let settings: Settings = words
         .filter_map(|word| word.strip_prefix("SET:")?.split_once('='))
         .map(|(key, value)| (key.to_string(), value.to_string()))

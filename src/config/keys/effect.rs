@@ -245,7 +245,8 @@ mod tests {
     fn users() -> Vec<String> {
         // Include `cli/server.rs`: it is the only command that reads a node's settings.
         let server = std::fs::read_to_string("../cli/server.rs").expect("it is text");
-        let (mut texts, mut folders) = (vec![server], vec![PathBuf::from("..")]);
+        let mut texts = vec![server];
+        let mut folders = vec![PathBuf::from("..")];
         while let Some(folder) = folders.pop() {
             for entry in std::fs::read_dir(&folder).expect("a source folder can be read") {
                 let path = entry.expect("an entry").path();
@@ -297,7 +298,8 @@ mod tests {
             })
             .collect();
         assert!(accessors.len() > 100, "the accessors are not understood");
-        let (mut literals, mut calls) = (BTreeSet::new(), BTreeSet::new());
+        let mut literals = BTreeSet::new();
+        let mut calls = BTreeSet::new();
         // Some accessors are used only by other accessors in the same file.
         let shared = source.split_once("\nimpl Config {").expect("the last part").1.to_owned();
         for text in users().into_iter().chain([shared]) {

@@ -363,7 +363,8 @@ const fn is_same(left: &str, right: &str) -> bool {
 
 /// Whether `left` comes before `right` by its bytes.
 const fn precedes(left: &str, right: &str) -> bool {
-    let (left, right) = (left.as_bytes(), right.as_bytes());
+    let left = left.as_bytes();
+    let right = right.as_bytes();
     let mut at = 0;
     while at < left.len() && at < right.len() {
         if left[at] != right[at] {

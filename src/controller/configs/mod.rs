@@ -160,7 +160,8 @@ fn decide_each<C>(
     if let Err(error) = crate::undo::check_window(image, config.undo_window_ms(), &records) {
         let (code, message) = code_and_message(&Err(error));
         for verdict in verdicts.iter_mut().filter(|verdict| verdict.0 == 0) {
-            (verdict.0, verdict.1) = (code, message.clone());
+            verdict.0 = code;
+            verdict.1 = message.clone();
         }
         records.clear();
     }

@@ -104,7 +104,8 @@ fn a_duplicate_acl_is_created_once_and_deleted_once() {
     let worse = filter(|one| one.operation = 99);
     let other = filter(|one| one.host_filter = Some("h".to_owned()));
     let answers = delete(&mut cluster, vec![filter(|_| ()), bad, worse, other, filter(|_| ())]);
-    let (bad, worse) = ("Unknown patternFilter.".to_owned(), "Unknown entryFilter.".to_owned());
+    let bad = "Unknown patternFilter.".to_owned();
+    let worse = "Unknown entryFilter.".to_owned();
     assert_eq!(answers, [Ok(1), Err(bad), Err(worse), Ok(0), Ok(1)]);
     assert!(cluster.machine.image().acls.by_id().is_empty() && cluster.log.len() == 2);
 }

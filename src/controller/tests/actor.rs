@@ -186,7 +186,8 @@ fn a_request_times_out_at_its_deadline() {
 #[test]
 fn a_silent_broker_is_fenced_in_time_when_the_wall_clock_is_set_back() {
     run(async {
-        let (quorum, clock) = (Arc::new(Quorum::default()), Clock::manual(1_700_000_000_000));
+        let quorum = Arc::new(Quorum::default());
+        let clock = Clock::manual(1_700_000_000_000);
         let (handle, actor) = start_at(&quorum, clock.clone());
         lead(&quorum, &actor).await;
         let context = || RequestContext { version: 4, ..Default::default() };

@@ -32,7 +32,8 @@ fn a_broker_that_dies_together_with_the_controller_is_fenced_by_the_next_one() {
         let end = cluster.machine.next_offset;
         assert!(!is_fenced(&mut cluster, id, end));
     }
-    let (image, end) = (cluster.machine.image().clone(), cluster.machine.next_offset);
+    let image = cluster.machine.image().clone();
+    let end = cluster.machine.next_offset;
     cluster.machine = Machine::new(settings(), image, end, 2);
     cluster.machine.activate(cluster.now);
     cluster.now += 9_001;

@@ -43,10 +43,13 @@ fn report(cluster: &mut Cluster, epoch: &str, stop: Option<Stop>) -> ErrorCode {
 
 #[test]
 fn a_topic_is_writable_only_after_each_step_of_its_stop() {
-    let (isr, leader, leader_epoch) = (vec![1, 2], 1, 3);
+    let isr = vec![1, 2];
+    let leader = 1;
+    let leader_epoch = 3;
     let partition = PartitionRecord { isr, leader, leader_epoch, ..Default::default() };
     let cluster = &mut Cluster::with_partition(2, partition);
-    let (id, fine) = (ID.to_string(), ErrorCode::None);
+    let id = ID.to_string();
+    let fine = ErrorCode::None;
     assert_eq!(ask(cluster, (LINK, "east"), "create", &[]), ErrorCode::InvalidConfig);
     assert_eq!(ask(cluster, (LINK, "east"), "create", &[("bootstrap.servers", "a:1")]), fine);
     let plan = Mirror { link: "east".to_owned(), ..Mirror::default() }.encode();
@@ -98,7 +101,9 @@ fn a_topic_is_writable_only_after_each_step_of_its_stop() {
 
 /// A cluster with the link `east`, and the ordinary topic `t` in leader epoch 3.
 pub(super) fn linked() -> Cluster {
-    let (isr, leader, leader_epoch) = (vec![1, 2], 1, 3);
+    let isr = vec![1, 2];
+    let leader = 1;
+    let leader_epoch = 3;
     let partition = PartitionRecord { isr, leader, leader_epoch, ..Default::default() };
     let mut cluster = Cluster::with_partition(2, partition);
     let settings = [("bootstrap.servers", "a:1")];
@@ -108,9 +113,10 @@ pub(super) fn linked() -> Cluster {
 
 /// Starts mirroring `topic` from the cluster `source`, with a plan made for the topic id [`ID`].
 pub(super) fn start(cluster: &mut Cluster, topic: &str, source: &str) -> ErrorCode {
-    let (link, source_cluster) = ("east".to_owned(), source.to_owned());
-    let (plan, id) =
-        (Mirror { link, source_cluster, ..Mirror::default() }.encode(), ID.to_string());
+    let link = "east".to_owned();
+    let source_cluster = source.to_owned();
+    let plan = Mirror { link, source_cluster, ..Mirror::default() }.encode();
+    let id = ID.to_string();
     let keep = Stored { keep: Some(Point::NOTHING), ..Stored::default() }.encode();
     let entries = [
         ("plan", plan.as_str()),
@@ -150,7 +156,8 @@ fn one_request_starts_many_topics_but_none_that_collide() {
 
 #[test]
 fn a_stop_that_loses_confirmed_records_is_not_graceful() {
-    let (cluster, fine) = (&mut linked(), ErrorCode::None);
+    let cluster = &mut linked();
+    let fine = ErrorCode::None;
     let stop = |offset| Stop {
         at: Point { offset, epoch: 2 },
         own_epoch: 4,
@@ -170,7 +177,8 @@ fn a_stop_that_loses_confirmed_records_is_not_graceful() {
 
 #[test]
 fn a_sync_with_a_stale_mirror_state_is_not_confirmed() {
-    let (cluster, fine) = (&mut linked(), ErrorCode::None);
+    let cluster = &mut linked();
+    let fine = ErrorCode::None;
     let state = |cluster: &Cluster| mirrors::mirror_of(cluster.machine.image(), ID).unwrap();
     let confirm = |cluster: &mut Cluster, known: &Mirror| {
         ask(cluster, (REPORT, &ID.to_string()), "confirm", &[("state", known.encode().as_str())])
@@ -182,7 +190,8 @@ fn a_sync_with_a_stale_mirror_state_is_not_confirmed() {
     let sealing = state(cluster);
     assert_eq!(confirm(cluster, &mirroring), ErrorCode::InvalidRequest);
     assert_eq!(confirm(cluster, &sealing), fine);
-    let (at, aborted) = (Point::NOTHING, Vec::new());
+    let at = Point::NOTHING;
+    let aborted = Vec::new();
     let stop =
         Stop { at, own_epoch: 4, source_end: None, aborted, aborted_count: 0, is_sealed: true };
     assert_eq!(report(cluster, "3", Some(stop)), fine);
@@ -192,8 +201,10 @@ fn a_sync_with_a_stale_mirror_state_is_not_confirmed() {
 
 #[test]
 fn redirecting_a_link_requires_its_secret_again() {
-    let (cluster, link) = (&mut linked(), (LINK, "east"));
-    let (secret, moved) = (("sasl.jaas.config", "hush"), ("bootstrap.servers", "b:1"));
+    let cluster = &mut linked();
+    let link = (LINK, "east");
+    let secret = ("sasl.jaas.config", "hush");
+    let moved = ("bootstrap.servers", "b:1");
     let secured = [("security.protocol", "SASL_SSL"), secret];
     assert_eq!(ask(cluster, link, "alter", &secured), ErrorCode::None);
     for change in [moved, ("security.protocol", "SASL_PLAINTEXT"), ("ssl.truststore.type", "PEM")] {
@@ -206,7 +217,8 @@ fn redirecting_a_link_requires_its_secret_again() {
 
 #[test]
 fn clients_cannot_write_reserved_keys_as_broker_settings() {
-    let (cluster, of_brokers) = (&mut linked(), (4, ""));
+    let cluster = &mut linked();
+    let of_brokers = (4, "");
     for key in [mirrors::topic_key(ID), format!("vltava.topic:diskless.enable:{ID}")] {
         let code = ask(cluster, of_brokers, "", &[(key.as_str(), "true")]);
         assert_eq!(code, ErrorCode::InvalidConfig);
@@ -228,7 +240,8 @@ fn the_entries_of_a_topic_that_kafka_has_deleted_are_removed() {
 
 #[test]
 fn kafka_cannot_join_while_a_topic_is_mirrored_or_diskless() {
-    let (mut mirrored, mut diskless) = (linked(), linked());
+    let mut mirrored = linked();
+    let mut diskless = linked();
     assert_eq!(start(&mut mirrored, "t", "a"), ErrorCode::None);
     let setting = ConfigRecord {
         resource_type: 2,

@@ -75,7 +75,8 @@ fn set_config(
     name: &str,
     value: Option<String>,
 ) -> IncrementalAlterConfigsRequest {
-    let (name, config_operation) = (name.into(), i8::from(value.is_none()));
+    let name = name.into();
+    let config_operation = i8::from(value.is_none());
     let configs = vec![AlterableConfig { name, config_operation, value, ..Default::default() }];
     let resource =
         AlterConfigsResource { resource_type, resource_name, configs, ..Default::default() };

@@ -184,8 +184,10 @@ pub(crate) fn check_window(
 
 /// The destructive changes that `records` make to `image`.
 fn changes(image: &Image, records: &[VersionedRecord]) -> Vec<Change> {
-    let (mut changes, mut limits) = (Vec::new(), BTreeMap::<_, BTreeMap<_, _>>::new());
-    let (mut acls, mut bytes) = (Vec::new(), 0);
+    let mut changes = Vec::new();
+    let mut limits = BTreeMap::<_, BTreeMap<_, _>>::new();
+    let mut acls = Vec::new();
+    let mut bytes = 0;
     let mut created = BTreeSet::new();
     for (record, _) in records {
         match record {
@@ -224,14 +226,15 @@ fn changes(image: &Image, records: &[VersionedRecord]) -> Vec<Change> {
 /// The earlier value of a setting, if the new one may delete more. Only the brokers know their defaults, so a change
 /// to or from a default counts.
 fn tightened(image: &Image, config: &ConfigRecord) -> Option<Option<String>> {
-    let (kind, resource) = (ResourceType(config.resource_type), &config.resource_name);
+    let kind = ResourceType(config.resource_type);
+    let resource = &config.resource_name;
     let key = match kind {
         ResourceType::TOPIC => image.topics.id(resource).map(|_| config.name.as_str())?,
         ResourceType::BROKER => config.name.strip_prefix("log.")?,
         _ => return None,
     };
-    let (before, after) =
-        (image.configs.value(kind, resource, &config.name), config.value.as_deref());
+    let before = image.configs.value(kind, resource, &config.name);
+    let after = config.value.as_deref();
     let limit = |text: &str| u64::try_from(text.trim().parse().unwrap_or(0i64)).unwrap_or(u64::MAX);
     let is_harmless = match key {
         "retention.ms" | "retention.bytes" => {

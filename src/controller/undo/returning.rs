@@ -135,7 +135,8 @@ impl Machine {
 
     /// The differences between the account of the `deletion` of `old`, and what it would get back as `new`.
     fn warnings(&self, deletion: &Act, former: &Topic, new: &str, stamp: &Stamp) -> Vec<String> {
-        let (image, old) = (self.image(), former.name.as_str());
+        let image = self.image();
+        let old = former.name.as_str();
         let account = deletion.account.as_ref();
         let mut then = account.map_or_else(|| acls_of(image, old), |account| account.acls.clone());
         for (_, act) in undo::acts(image, "acls") {
@@ -205,7 +206,8 @@ fn new_reader<'a>(old: &'a [Acl], new: &'a [Acl], is_open: bool) -> Option<&'a s
         let mut these = these.iter().filter(|acl| reads(acl) && acl.permission_type == permission);
         these.find(|acl| !others.iter().any(|wide| covers(wide, acl)))
     };
-    let (allow, deny) = (3, 2);
+    let allow = 3;
+    let deny = 2;
     let has_readers = unmatched(new, allow, &[]).is_some();
     let denied = || unmatched(old, deny, new).filter(|_| has_readers);
     unmatched(new, allow, old).or_else(denied).map(|acl| acl.principal.as_str())
@@ -220,8 +222,10 @@ mod tests {
         let acl = |pattern, name: &str, user: &str, permission| {
             Acl::new([2, pattern, 3, permission], [name, user, "*"].map(str::to_owned))
         };
-        let (shop, all) = (acl(3, "pay", "User:shop", 3), acl(4, "pay", "User:*", 3));
-        let (wider, denial) = (acl(4, "pay-", "User:eve", 3), acl(3, "pay", "User:eve", 2));
+        let shop = acl(3, "pay", "User:shop", 3);
+        let all = acl(4, "pay", "User:*", 3);
+        let wider = acl(4, "pay-", "User:eve", 3);
+        let denial = acl(3, "pay", "User:eve", 2);
         let cases: [(&[&Acl], bool, Option<&str>); 8] = [
             (&[], true, None),
             (&[&shop], false, None),

@@ -38,7 +38,8 @@ impl GroupMachine {
         request: &ConsumerGroupHeartbeatRequest,
         step: &mut Step,
     ) -> Result<(), ApiError> {
-        let (group_id, is_joining) = (request.group_id.as_str(), request.member_epoch == 0);
+        let group_id = request.group_id.as_str();
+        let is_joining = request.member_epoch == 0;
         let id: Arc<str> = group_id.into();
         let made = match self.groups.get_mut(group_id) {
             Some(Group::Consumer(_)) => return Ok(()),

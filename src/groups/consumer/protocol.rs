@@ -120,7 +120,8 @@ impl Protocol for Consumer {
     }
 
     fn topics_changed(group: &mut ConsumerGroup, before: &Image, image: &Image, _: &mut Step) {
-        let (regexes, candidates) = (&group.own.regexes, &mut group.volatile.candidates);
+        let regexes = &group.own.regexes;
+        let candidates = &mut group.volatile.candidates;
         candidates.retain(|expression, _| regexes.contains_key(expression));
         for names in candidates.values_mut().flatten() {
             names.extend(image.topics.unlike(&before.topics).map(|topic| topic.name.clone()));
@@ -190,8 +191,8 @@ impl Protocol for Consumer {
     ) -> bool {
         match (key, value) {
             (_, Some(GroupValue::ConsumerGroupMetadata(value))) => {
-                (group.epochs.group, group.epochs.metadata_hash) =
-                    (value.epoch, value.metadata_hash);
+                group.epochs.group = value.epoch;
+                group.epochs.metadata_hash = value.metadata_hash;
                 group.changed_at = written;
             }
             (GroupKey::ConsumerGroupMetadata(_), None) => return false,

@@ -22,7 +22,8 @@ struct Cut {
 pub(super) fn assign(spec: &Spec<'_>) -> Vec<Target> {
     let mut order: Vec<usize> = (0..spec.members.len()).collect();
     let rank = |member: &SpecMember<'_>| {
-        let (instance, id) = (member.instance_id.map(str::to_owned), member.id.to_owned());
+        let instance = member.instance_id.map(str::to_owned);
+        let id = member.id.to_owned();
         (instance.is_none(), instance, id)
     };
     order.sort_by_cached_key(|at| rank(&spec.members[*at]));
@@ -32,7 +33,8 @@ pub(super) fn assign(spec: &Spec<'_>) -> Vec<Target> {
     }
     let cut = |(topic, members): (&TopicId, &PartitionId)| {
         let partitions = spec.partitions.get(topic).copied().unwrap_or(0);
-        let (quota, extra) = (partitions / members, partitions % members);
+        let quota = partitions / members;
+        let extra = partitions % members;
         (*topic, Cut { partitions, quota, extra, next: 0 })
     };
     let mut cuts: HashMap<TopicId, Cut> = subscribers.iter().map(cut).collect();

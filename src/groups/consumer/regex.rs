@@ -88,7 +88,8 @@ pub(crate) fn resolve(
             return Some(BTreeSet::new());
         }
     };
-    let (mut topics, mut is_known) = (BTreeSet::new(), true);
+    let mut topics = BTreeSet::new();
+    let mut is_known = true;
     for name in names.iter() {
         match (filter.0)(name) {
             Some(may_see) => topics.extend(may_see.then(|| name.to_string())),

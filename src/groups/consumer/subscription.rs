@@ -74,7 +74,8 @@ impl ConsumerGroup {
             .cloned()
             .collect();
         self.volatile.candidates.retain(|expression, _| self.own.regexes.contains_key(expression));
-        let (mut changed, mut is_complete) = (false, true);
+        let mut changed = false;
+        let mut is_complete = true;
         for expression in due {
             let candidates = self.volatile.candidates.entry(expression.clone()).or_default();
             let Some(topics) = regex::resolve(&expression, candidates, filter, inputs.image) else {
@@ -87,7 +88,8 @@ impl ConsumerGroup {
                 known.is_none_or(|known| step.now >= known.timestamp.saturating_add(refresh_ms));
             changed |= !is_same;
             if !is_same || is_old {
-                let (version, timestamp) = (inputs.image.provenance.offset, step.now);
+                let version = inputs.image.provenance.offset;
+                let timestamp = step.now;
                 let resolved = Resolved { topics, version, timestamp };
                 self.write_regex(expression, resolved, &mut step.out.records);
             }

@@ -18,7 +18,8 @@ pub(super) fn assign(spec: &Spec<'_>) -> Vec<Target> {
     }
     let (mut free, total) = unassigned(spec, subscribed);
     let members = spec.members.len();
-    let (quota, mut extra) = (total / members, total % members);
+    let quota = total / members;
+    let mut extra = total % members;
     let subscribed: HashSet<TopicId> = subscribed.iter().copied().collect();
     let mut targets = Vec::with_capacity(members);
     let mut unfilled = Vec::new();

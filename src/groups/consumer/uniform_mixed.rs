@@ -83,7 +83,8 @@ impl Builder {
             (partitions as f64 / subscribers as f64, subscribers)
         };
         topics.sort_by(|a, b| {
-            let ((load_a, few_a), (load_b, few_b)) = (rank(a), rank(b));
+            let (load_a, few_a) = rank(a);
+            let (load_b, few_b) = rank(b);
             load_b
                 .total_cmp(&load_a)
                 .then(few_a.cmp(&few_b))

@@ -34,7 +34,8 @@ impl Epochs {
             "the group's epoch cannot go to {epoch} from {}",
             self.group
         );
-        (self.group, self.metadata_hash) = (epoch, metadata_hash);
+        self.group = epoch;
+        self.metadata_hash = metadata_hash;
     }
 }
 
@@ -49,7 +50,8 @@ mod tests {
         epochs.raise(2, 7);
         assert!(epochs.is_assignment_due());
         assert!(!epochs.is_assignment_recent(1_000, 5), "there was none before");
-        (epochs.assignment, epochs.assigned_at) = (2, 5_000);
+        epochs.assignment = 2;
+        epochs.assigned_at = 5_000;
         assert!(!epochs.is_assignment_due());
         assert_eq!(
             [4_999, 5_000, 5_999, 6_000].map(|now| epochs.is_assignment_recent(1_000, now)),

@@ -171,7 +171,8 @@ impl<P: Protocol> GroupOf<P> {
                 self.set_current(member_id, current.unwrap_or_default());
             }
             Change::TargetEpoch(Some((epoch, made_at))) => {
-                (self.epochs.assignment, self.epochs.assigned_at) = (epoch, made_at);
+                self.epochs.assignment = epoch;
+                self.epochs.assigned_at = made_at;
             }
             Change::TargetEpoch(None) => self.epochs.assignment = -1,
         }

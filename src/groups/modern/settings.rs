@@ -36,7 +36,8 @@ impl<N: Copy + Ord + FromStr> Bounded<N> {
     /// Takes the group's own value, if it has one under this name.
     pub(crate) fn read(&mut self, own: &ConfigMap, name: &str) {
         if let Some(value) = own.get(name).and_then(|text| text.trim().parse::<N>().ok()) {
-            (self.value, self.is_own) = (value.min(self.max).max(self.min), true);
+            self.value = value.min(self.max).max(self.min);
+            self.is_own = true;
         }
     }
 }

@@ -72,7 +72,8 @@ impl<P: Protocol> GroupOf<P> {
             }
         }
         self.write_target_epoch(step.now, &mut step.out.records);
-        let (epoch, members) = (self.epochs.group, self.members.len());
+        let epoch = self.epochs.group;
+        let members = self.members.len();
         info!(group = %self.id, epoch, members, assignor, "computed a new target assignment");
     }
 

@@ -148,14 +148,16 @@ fn fill<P: Copy + Ord>(
             next %= unfilled.len();
             let member = unfilled[next];
             if !members.insert(member) {
-                (next, asked) = (next + 1, asked + 1);
+                next = next + 1;
+                asked = asked + 1;
                 continue;
             }
             held[member].push(*part);
             if held[member].len() >= quotas[member] {
                 unfilled.remove(next);
             } else {
-                (next, asked) = (next + 1, asked + 1);
+                next = next + 1;
+                asked = asked + 1;
             }
         }
     }

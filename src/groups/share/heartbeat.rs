@@ -40,7 +40,8 @@ pub(super) struct Inputs<'a> {
 type Answer = (ShareGroupHeartbeatResponse, Option<InitializeShareGroupStateRequest>);
 
 fn sender(request: &ShareGroupHeartbeatRequest) -> Sender<'_> {
-    let (group_id, member_id) = (&request.group_id, &request.member_id);
+    let group_id = &request.group_id;
+    let member_id = &request.member_id;
     Sender { group_id, member_id, instance_id: None, epoch: request.member_epoch }
 }
 
@@ -271,7 +272,8 @@ fn spec_member<'a>(
 
 /// The subscription after this request. Missing fields keep their value.
 fn updated(before: &Subscription, heartbeat: &ShareHeartbeat) -> Subscription {
-    let (request, context) = (&heartbeat.request, &heartbeat.context);
+    let request = &heartbeat.request;
+    let context = &heartbeat.context;
     let names = request.subscribed_topic_names.as_ref();
     Subscription {
         rack_id: request.rack_id.clone().or_else(|| before.rack_id.clone()),

@@ -40,7 +40,8 @@ impl ShareGroup {
     ) -> BTreeMap<TopicId, TopicState> {
         let paused_until = self.volatile.paused_until;
         let is_paused = (paused_until.saturating_sub(PAUSE_MS)..paused_until).contains(&now);
-        let (calls, image) = (&self.volatile.calls, inputs.image);
+        let calls = &self.volatile.calls;
+        let image = inputs.image;
         // State that is initialized during a deletion may be deleted too, or outlive its group.
         if is_paused || calls.may_delete(now) {
             return BTreeMap::new();

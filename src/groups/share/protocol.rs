@@ -134,8 +134,8 @@ impl Protocol for Share {
     fn replay(group: &mut ShareGroup, key: GroupKey, value: Option<GroupValue>, _: Millis) -> bool {
         match (key, value) {
             (_, Some(GroupValue::ShareGroupMetadata(value))) => {
-                (group.epochs.group, group.epochs.metadata_hash) =
-                    (value.epoch, value.metadata_hash);
+                group.epochs.group = value.epoch;
+                group.epochs.metadata_hash = value.metadata_hash;
             }
             (GroupKey::ShareGroupMetadata(_), None) => return false,
             (_, Some(GroupValue::ShareGroupStatePartitionMetadata(value))) => {

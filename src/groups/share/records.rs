@@ -95,7 +95,8 @@ fn write_current(current: &Current) -> ShareGroupCurrentMemberAssignmentValue {
 fn read_current(value: ShareGroupCurrentMemberAssignmentValue) -> Current {
     let topics = value.assigned_partitions.into_iter();
     let assigned = topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect()));
-    let (epoch, previous_epoch) = (value.member_epoch, value.previous_member_epoch);
+    let epoch = value.member_epoch;
+    let previous_epoch = value.previous_member_epoch;
     Current { epoch, previous_epoch, assigned: assigned.collect_map(), ..Current::default() }
 }
 

@@ -133,7 +133,8 @@ pub(super) fn read_offsets(
 ) -> Result<BTreeMap<TaskId, i64>, ApiError> {
     let mut offsets = BTreeMap::new();
     for one in reported {
-        let (id, partition) = (&one.subtopology_id, one.partition);
+        let id = &one.subtopology_id;
+        let partition = one.partition;
         let Some((id, subtopology)) = configured.subtopologies.get_key_value(id.as_str()) else {
             continue;
         };

@@ -128,7 +128,8 @@ fn enforce_copartitioning(
     let names = |topics: Vec<&TopicInfo>| -> BTreeSet<String> {
         topics.into_iter().map(|topic| topic.name.clone()).collect()
     };
-    let (flexible, fixed) = (names(flexible), names(fixed));
+    let flexible = names(flexible);
+    let fixed = names(fixed);
     // Kafka compares all topics with an explicit partition count, whichever subtopology reads them.
     let fixed_counts: BTreeSet<PartitionId> =
         fixed.iter().filter_map(|topic| count(image, decided, topic)).collect();

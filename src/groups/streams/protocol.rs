@@ -98,7 +98,8 @@ impl StreamsGroup {
         };
         step.out.records.push(records::metadata(&self.id, Some(self.own.stored.clone())));
         self.epochs.raise(epoch, metadata_hash);
-        (self.own.basis, self.changed_at) = (basis, step.now);
+        self.own.basis = basis;
+        self.changed_at = step.now;
         debug!(group = %self.id, epoch, "the group's epoch was raised: it needs a new assignment");
     }
 
@@ -191,13 +192,14 @@ impl Protocol for Streams {
         match (key, value) {
             (_, Some(GroupValue::StreamsGroupMetadata(value))) => {
                 let configs = value.last_assignment_configs.iter().flatten();
-                (group.epochs.group, group.epochs.metadata_hash) =
-                    (value.epoch, value.metadata_hash);
+                group.epochs.group = value.epoch;
+                group.epochs.metadata_hash = value.metadata_hash;
                 group.own.basis = Basis {
                     validated_topology_epoch: value.validated_topology_epoch,
                     configs: configs.map(|one| (one.key.clone(), one.value.clone())).collect_map(),
                 };
-                (group.own.stored, group.changed_at) = (value, written);
+                group.own.stored = value;
+                group.changed_at = written;
             }
             (GroupKey::StreamsGroupMetadata(_), None) => return false,
             (_, Some(GroupValue::StreamsGroupTopology(value))) => {

@@ -71,7 +71,8 @@ impl Reconciler<'_> {
         self.keep_copies_until_promoted(&mut next, must_revoke);
         let previous_epoch = self.current.epoch;
         if must_revoke {
-            let (assigned, revoking) = (next.assigned, next.revoking);
+            let assigned = next.assigned;
+            let revoking = next.revoking;
             let state = MemberState::Unrevoked;
             return Current { epoch, previous_epoch, state, assigned, revoking };
         }
@@ -124,7 +125,8 @@ impl Reconciler<'_> {
                 next.coming.standby.insert(task.clone());
             }
         }
-        (next.assigned.standby, next.revoking.standby) = (kept, gone);
+        next.assigned.standby = kept;
+        next.revoking.standby = gone;
     }
 
     fn sort_warmup(&self, next: &mut Next) {
@@ -139,7 +141,8 @@ impl Reconciler<'_> {
                 next.coming.warmup.insert(task.clone());
             }
         }
-        (next.assigned.warmup, next.revoking.warmup) = (kept, gone);
+        next.assigned.warmup = kept;
+        next.revoking.warmup = gone;
     }
 
     /// A task whose state is on the member already gets its new role at once: from active to standby, and between

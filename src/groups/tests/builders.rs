@@ -22,7 +22,8 @@ use vltava_protocol::wire::messages::sync_group::{SyncGroupRequest, SyncGroupReq
 
 /// The request context of the test client `c`.
 pub(super) fn context_of(version: i16) -> RequestContext {
-    let (client_id, client_host) = ("c".into(), "/127.0.0.1".into());
+    let client_id = "c".into();
+    let client_host = "/127.0.0.1".into();
     RequestContext { version, client_id, client_host, ..RequestContext::default() }
 }
 
@@ -47,23 +48,27 @@ pub(super) fn assignment_of(
     member_id: &str,
     bytes: impl Into<Bytes>,
 ) -> SyncGroupRequestAssignment {
-    let (member_id, assignment) = (member_id.into(), bytes.into());
+    let member_id = member_id.into();
+    let assignment = bytes.into();
     SyncGroupRequestAssignment { member_id, assignment, ..Default::default() }
 }
 
 pub(super) fn sync_of(group: &str, member_id: &str, generation_id: i32) -> SyncGroupRequest {
-    let (group_id, member_id) = (group.into(), member_id.into());
+    let group_id = group.into();
+    let member_id = member_id.into();
     SyncGroupRequest { group_id, generation_id, member_id, ..Default::default() }
 }
 
 pub(super) fn heartbeat_of(group: &str, member_id: &str, generation_id: i32) -> GroupRequest {
-    let (group_id, member_id) = (group.into(), member_id.into());
+    let group_id = group.into();
+    let member_id = member_id.into();
     let request = HeartbeatRequest { group_id, generation_id, member_id, ..Default::default() };
     GroupRequest::Heartbeat(request)
 }
 
 pub(super) fn leave_of(group: &str, member_id: String, instance: Option<&str>) -> GroupRequest {
-    let (group_id, group_instance_id) = (group.into(), instance.map(Into::into));
+    let group_id = group.into();
+    let group_instance_id = instance.map(Into::into);
     let members = vec![MemberIdentity { member_id, group_instance_id, ..Default::default() }];
     GroupRequest::Leave(LeaveGroupRequest { group_id, members, ..Default::default() })
 }
@@ -91,9 +96,11 @@ pub(super) fn alter_offsets_of(topic: &str, count: PartitionId) -> ShareRequest 
         start_offset: 7,
         ..Default::default()
     };
-    let (topic_name, partitions) = (topic.into(), (0..count).map(partition).collect());
+    let topic_name = topic.into();
+    let partitions = (0..count).map(partition).collect();
     let topic = AlterShareGroupOffsetsRequestTopic { topic_name, partitions, ..Default::default() };
-    let (group_id, topics) = ("s".into(), vec![topic]);
+    let group_id = "s".into();
+    let topics = vec![topic];
     let request = AlterShareGroupOffsetsRequest { group_id, topics, ..Default::default() };
     ShareRequest::AlterOffsets(request)
 }

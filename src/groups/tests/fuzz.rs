@@ -89,9 +89,11 @@ fn sync(
 }
 
 fn commit(group: &str, (member_id, generation): (String, i32), dice: &mut Random) -> GroupRequest {
-    let (partition, offset) = (dice.below(3) as i32, dice.below(1_000) as i64);
+    let partition = dice.below(3) as i32;
+    let offset = dice.below(1_000) as i64;
     let mut request = commit_of(["t", "u"][dice.below(2)], [partition], offset);
-    (request.group_id, request.member_id) = (group.into(), member_id);
+    request.group_id = group.into();
+    request.member_id = member_id;
     request.generation_id_or_member_epoch = generation;
     GroupRequest::CommitOffsets { request, version: 9 }
 }

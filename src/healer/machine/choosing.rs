@@ -117,8 +117,8 @@ impl<'a> Chooser<'a> {
     /// Whether a move that begins now can complete. The moves to a broker share one throttle: newly produced records
     /// may use only half of it, to leave the rest for the backlog.
     fn catches_up(&self, index: usize, to: NodeId) -> bool {
-        let (rate, budget) =
-            (self.view.rate_in(self.partitions[index].0), self.settings.bytes_per_second);
+        let rate = self.view.rate_in(self.partitions[index].0);
+        let budget = self.settings.bytes_per_second;
         match self.inflow.get(&to).copied().unwrap_or(0) {
             0 => rate < budget,
             inflow => inflow + rate <= budget / 2,
@@ -252,7 +252,8 @@ impl<'a> Chooser<'a> {
     /// Moves replicas to `to` from the brokers that have the most. Returns whether any can move, now or later.
     pub(super) fn fill(&mut self, to: NodeId) -> bool {
         let all: usize = self.open.iter().map(|id| self.placement.held(*id)).sum();
-        let (share, before) = (all / self.open.len().max(1), self.choices.len());
+        let share = all / self.open.len().max(1);
+        let before = self.choices.len();
         // A broker that has nothing to give is not searched again.
         let mut givers = self.open.clone();
         while self.open.contains(&to) && self.placement.held(to) < share && !self.is_spent() {
@@ -336,8 +337,8 @@ impl<'a> Chooser<'a> {
         let mut found: Vec<(bool, u64, usize, NodeId, u64)> = Vec::new();
         for index in self.placement.indices(from) {
             let (place, partition) = self.partitions[index];
-            let (count, leads) =
-                (partition.replicas.len(), partition.replicas.first() == Some(&from));
+            let count = partition.replicas.len();
+            let leads = partition.replicas.first() == Some(&from);
             let rate = traffic.of_replica(place, count, leads);
             if rate == 0 || !self.is_healthy(index) || !self.memory.of(place).is_empty() {
                 continue;

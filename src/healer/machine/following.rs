@@ -55,7 +55,8 @@ impl Healer {
     }
 
     fn watch(&mut self, view: &View, disks: &Disks, one: &Move, step: &mut Step) {
-        let (now, lacking) = (self.now, view.lacking(&one.place, one.to));
+        let now = self.now;
+        let lacking = view.lacking(&one.place, one.to);
         let partition = view.layout.partitions.get(&one.place);
         let progress = self.progress.entry(one.place.clone()).or_insert(Progress::new(now));
         // Before the first load report the lag reads as 0.

@@ -77,7 +77,8 @@ impl Healer {
         self.now = now;
         self.memory.expire(now);
         self.observe(view, settings);
-        let (mut step, mut disks) = (Step::default(), Disks::new(view, settings));
+        let mut step = Step::default();
+        let mut disks = Disks::new(view, settings);
         let mut moves = self.follow(view, &disks, &mut step);
         let running = moves.iter().map(|one| (&one.place, one.from, one.to));
         for (place, from, to) in running.chain(self.memory.latest(now - settings.lag_ms)) {
@@ -96,7 +97,8 @@ impl Healer {
         step.is_busy = !moves.is_empty() || !step.reassign.is_empty();
         let mut journal = Journal { moves, ..Journal::default() };
         if settings.level == Level::On {
-            (journal.gone, journal.filling) = (self.gone.clone(), self.filling.clone());
+            journal.gone = self.gone.clone();
+            journal.filling = self.filling.clone();
         }
         step.journal = (journal != view.journal).then(|| journal.text());
         self.sum_up(settings.level, &mut step);
@@ -126,7 +128,8 @@ impl Healer {
 
     /// Notes which brokers are down, and which have too few replicas.
     fn observe(&mut self, view: &View, settings: &Settings) {
-        let (layout, now) = (&view.layout, self.now);
+        let layout = &view.layout;
+        let now = self.now;
         let replicas = layout.partitions.values().flat_map(|partition| &partition.replicas);
         let leaving = view.moving.values().flat_map(|moving| &moving.removing);
         let holders: BTreeSet<NodeId> = replicas.chain(leaving).copied().collect();
@@ -157,7 +160,8 @@ impl Healer {
 
     /// The reasons to begin no move.
     fn waits(&self, view: &View, settings: &Settings, own: &[Move]) -> Vec<Line> {
-        let (layout, mut lines) = (&view.layout, Vec::new());
+        let layout = &view.layout;
+        let mut lines = Vec::new();
         let serving = || layout.brokers.keys().filter(|id| layout.serves(**id));
         let all = serving().count() + self.down_since.len();
         if self.gone.len() * 100 > all * settings.lost_percent {
@@ -227,7 +231,8 @@ impl Healer {
         self.relieving.retain(|id| {
             view.layout.serves(*id) && (disks.needs_relief(*id) || disks.is_settling(*id))
         });
-        let (traffic, now) = (Traffic::new(view), self.now);
+        let traffic = Traffic::new(view);
+        let now = self.now;
         let is_uneven = running.is_empty() && traffic.is_uneven(settings);
         self.uneven_since = is_uneven.then_some(self.uneven_since.unwrap_or(now));
         let is_uneven = self.uneven_since.is_some_and(|since| now - since >= settings.window_ms);
@@ -309,7 +314,8 @@ impl Healer {
             detail: format!("{} s ago: {}", (self.now - at) / 1000, line.detail),
             ..line.clone()
         }));
-        (step.status.done, step.status.cancelled) = (self.done, self.cancelled);
+        step.status.done = self.done;
+        step.status.cancelled = self.cancelled;
         step.events = std::mem::take(&mut self.unlogged);
     }
 }

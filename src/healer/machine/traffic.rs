@@ -69,7 +69,8 @@ impl<'a> Traffic<'a> {
     /// By how much the busier of two brokers is relieved if `rate` goes from one to the other; none if that is too
     /// little to be worth a move.
     pub(super) fn gain(&self, from: NodeId, to: NodeId, rate: u64) -> Option<u64> {
-        let (source, target) = (*self.brokers.get(&from)?, *self.brokers.get(&to)?);
+        let source = *self.brokers.get(&from)?;
+        let target = *self.brokers.get(&to)?;
         let gain = source.saturating_sub(source.saturating_sub(rate).max(target + rate));
         // A move that merely makes another broker the busiest one would be reversed later.
         (gain > rate / 4 && gain >= source / 200).then_some(gain)

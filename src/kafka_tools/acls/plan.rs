@@ -23,7 +23,8 @@ pub(super) struct Resource {
 
 impl fmt::Display for Resource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (kind, pattern) = (self.resource_type.name(), self.pattern_type.name());
+        let kind = self.resource_type.name();
+        let pattern = self.pattern_type.name();
         write!(f, "ResourcePattern(resourceType={kind}, name={}, patternType={pattern})", self.name)
     }
 }
@@ -65,7 +66,8 @@ pub(super) fn read(acl: Acl) -> Option<(Resource, Entry)> {
 impl Resource {
     /// The ACL with this resource and `entry`.
     pub(super) fn acl(&self, entry: Entry) -> Acl {
-        let (operation, permission) = (entry.operation.code(), entry.permission_type.code());
+        let operation = entry.operation.code();
+        let permission = entry.permission_type.code();
         let codes = [self.resource_type.code(), self.pattern_type.code(), operation, permission];
         Acl::new(codes, [self.name.clone(), entry.principal, entry.host])
     }
@@ -101,7 +103,8 @@ pub(super) fn to_add(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Entry>
 pub(super) fn to_remove(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Entry>>, Stop> {
     use Operation::{Create, Describe, IdempotentWrite, Read, Write};
     let mut plan: BTreeMap<Resource, BTreeSet<Entry>> = BTreeMap::new();
-    let (producer, consumer) = (given.has("producer"), given.has("consumer"));
+    let producer = given.has("producer");
+    let consumer = given.has("consumer");
     let resources = resources(given)?;
     if let Some(name) = given.value("preset")? {
         return of_preset(given, presets::find(name).map_err(Stop::Usage)?, resources);
@@ -236,7 +239,8 @@ fn entries(given: &Given, operations: &[Option<Operation>]) -> Result<BTreeSet<E
                 .flatten()
                 .flat_map(|one| hosts.iter().map(move |host| (one, host)))
             {
-                let (principal, host) = (principal.clone(), host.trim().to_owned());
+                let principal = principal.clone();
+                let host = host.trim().to_owned();
                 entries.insert(Entry { principal, host, operation, permission_type });
             }
         }

@@ -13,7 +13,8 @@ use vltava_tools::options::Exception;
 use vltava_tools::{say, tool};
 
 pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
-    let (kind, is_json) = (options.kind, options.given.has("json"));
+    let kind = options.kind;
+    let is_json = options.given.has("json");
     if kind.resource_type().is_none() {
         return users::describe(cluster, options).await;
     }

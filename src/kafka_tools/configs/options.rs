@@ -173,7 +173,8 @@ fn names(given: &Given) -> Result<Vec<Option<String>>, Exception> {
 }
 
 fn check(options: &Options) -> Result<(), String> {
-    let (given, kind) = (&options.given, options.kind);
+    let given = &options.given;
+    let kind = options.kind;
     let name = options.entity.as_deref();
     let numbered = matches!(kind, Kind::Brokers | Kind::BrokerLoggers);
     if let Some(name) = name.filter(|name| numbered && !name.is_empty())

@@ -13,7 +13,8 @@ use vltava_schemas::framing::SchemaId;
 pub(super) fn line(message: &Message<'_>, decoding: Option<&Decoding>) -> String {
     let Message { topic, partition, record, .. } = message;
     let by_schema = |part: Part, bytes: Option<&[u8]>| {
-        let (name, bytes) = (part.name(), bytes?);
+        let name = part.name();
+        let bytes = bytes?;
         let (decoded, is_first) = decoding?.read(message, part)?;
         let id = match decoded.id {
             SchemaId::Id(id) => Value::from(id),

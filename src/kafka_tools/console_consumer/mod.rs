@@ -116,7 +116,8 @@ async fn print_all<C, R>(
     poll: impl AsyncFn(&mut C, Option<Instant>) -> Result<Option<R>, Exception>,
     print: impl AsyncFn(&mut C, &R, &mut u64) -> Result<(), End>,
 ) -> (u64, i32) {
-    let (mut count, mut code) = (0, 0);
+    let mut count = 0;
+    let mut code = 0;
     let mut interrupt = std::pin::pin!(tool::told_to_end());
     let mut end = timeout.map(|timeout| Instant::now() + timeout);
     while count < max && !is_done(consumer) {

@@ -57,7 +57,8 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
         from_beginning || range.is_some() && property(&consumer, "auto.offset.reset").is_none();
     let has_no_group = named.is_none() && range.is_some();
     let missing = |name: &str| property(&consumer, name).is_none();
-    let (has_no_id, commits_by_default) = (missing("client.id"), missing("enable.auto.commit"));
+    let has_no_id = missing("client.id");
+    let commits_by_default = missing("enable.auto.commit");
     let mut set = |name: &str, value: &str| consumer.push((name.to_owned(), value.to_owned()));
     set("bootstrap.servers", given.value("bootstrap-server")?.unwrap_or_default());
     if has_no_id {

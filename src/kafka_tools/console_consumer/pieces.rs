@@ -84,11 +84,14 @@ pub(super) fn cut(
     max: u64,
     skip: impl Fn(&Exception) -> bool,
 ) -> (Vec<Piece>, Result<(), Failure>) {
-    let (mut pieces, mut piece, mut count) = (Vec::new(), Piece::default(), 0);
+    let mut pieces = Vec::new();
+    let mut piece = Piece::default();
+    let mut count = 0;
     let mut failed = None;
     let mut enough = 1;
     let outcome = chunk.each(|header, record, deliveries| {
-        let (topic, partition) = (chunk.place().topic.as_str(), chunk.place().partition);
+        let topic = chunk.place().topic.as_str();
+        let partition = chunk.place().partition;
         let timestamp_type = header.timestamp_type();
         let message = Message { topic, partition, timestamp_type, deliveries, record: *record };
         if !formatter.wants(&message) {

@@ -73,7 +73,8 @@ impl Range {
         };
         let count =
             |text: &str| text.parse().map_err(|_| wrong("last", "a number from 0 up", text));
-        let (since, until) = (time("since")?, time("until")?);
+        let since = time("since")?;
+        let until = time("until")?;
         if since.zip(until).is_some_and(|(since, until)| since >= until) {
             return Err(Stop::Usage("--since must be earlier than --until.".to_owned()));
         }
@@ -105,7 +106,8 @@ impl Range {
         }
         let isolation = i8::from(settings.committed_only);
         let mut at = async |time| offsets_at(&mut cluster, &places, time, isolation).await;
-        let (firsts, ends) = (at(EARLIEST).await?, at(LATEST).await?);
+        let firsts = at(EARLIEST).await?;
+        let ends = at(LATEST).await?;
         let is_bounded = self.exits_at_end || self.until.is_some() || self.last.is_some();
         let window = Window {
             since: self.since,
@@ -141,7 +143,8 @@ impl Range {
         }
         settings.subject = Subject::Partitions(places);
         // Without a group nothing is committed, and the consumer notes each move of a position for the window.
-        (settings.auto_commit, settings.reset) = (true, Some(Reset::Earliest));
+        settings.auto_commit = true;
+        settings.reset = Some(Reset::Earliest);
         if let Some(count) = self.last {
             let tails = tails(settings.clone(), &firsts, &ends, count).await?;
             starts = ends;
@@ -236,7 +239,8 @@ async fn tails(
     let mut consumer = Consumer::new(settings);
     let mut tails: BTreeMap<TopicPartition, Tail> = BTreeMap::new();
     let first = |place: &TopicPartition| firsts.get(place).copied().unwrap_or_default();
-    let (mut open, mut step) = (ends.clone(), i64::try_from(count).unwrap_or(i64::MAX));
+    let mut open = ends.clone();
+    let mut step = i64::try_from(count).unwrap_or(i64::MAX);
     loop {
         open.retain(|place, end| {
             *end > first(place) && tails.get(place).map_or(0, Tail::len) < count
@@ -255,7 +259,8 @@ async fn tails(
             earlier.append(tail);
             *tail = earlier;
         }
-        (open, step) = (starts, step.saturating_mul(GROWTH));
+        open = starts;
+        step = step.saturating_mul(GROWTH);
     }
 }
 

@@ -45,7 +45,8 @@ impl Decoding {
         [prints_key, prints_value]: [bool; 2],
         properties: &Properties,
     ) -> Result<Option<Self>, Exception> {
-        let (mut parts, mut all) = (Vec::new(), properties.clone());
+        let mut parts = Vec::new();
+        let mut all = properties.clone();
         for (part, is_printed) in [(Part::Key, prints_key), (Part::Value, prints_value)] {
             let name = format!("{}.deserializer", part.name());
             if is_printed && property(properties, &name).map_or(has_schemas, is_deserializer) {
@@ -82,7 +83,8 @@ impl Decoding {
         skips: bool,
         is_guess: bool,
     ) -> Result<(), Exception> {
-        let (mut ids, mut seen) = (Vec::new(), HashSet::new());
+        let mut ids = Vec::new();
+        let mut seen = HashSet::new();
         // A damaged chunk is reported later, when it is printed.
         let _ = records.each(|_, record, _| {
             let named = self.parts.iter().filter_map(|part| {
@@ -131,7 +133,8 @@ impl Decoding {
         };
         let decoded = framed(&message.record, part).map(decode).transpose().map_err(|why| {
             let Message { topic, partition, record, .. } = message;
-            let (part, offset) = (part.name(), record.offset);
+            let part = part.name();
+            let offset = record.offset;
             serialization(format!(
                 "The {part} at offset {offset} of {topic}-{partition} cannot be read: {why}"
             ))

@@ -205,7 +205,8 @@ impl JsonReader {
         bytes: &[u8],
         json: &RawValue,
     ) -> Result<(), String> {
-        let (name, of) = (part.name(), (self.topic.as_str(), part));
+        let name = part.name();
+        let of = (self.topic.as_str(), part);
         let unreadable = |why: String| format!("{name}_base64 cannot be read by its schema: {why}");
         let id = Frame::read(header, bytes).map_err(|why| unreadable(why.message))?.id;
         let catalog = self.catalog.as_ref().ok_or_else(|| no_registry(name))?;
@@ -249,14 +250,16 @@ impl JsonReader {
             Entry::Occupied(known) => return Ok(known.into_mut()),
             Entry::Vacant(free) => free,
         };
-        let (topic, properties) = (self.topic.as_str(), &self.properties);
+        let topic = self.topic.as_str();
+        let properties = &self.properties;
         let format = self.format.unwrap_or(Format::Avro);
         let wanted = schemas::SchemaProperties { format, topic, part, properties };
         let writer = match id {
             None => wanted.writer(catalog).await.map_err(|thrown| thrown.message)?,
             Some(id) => {
                 let naming = wanted.naming().map_err(|thrown| thrown.message)?;
-                let (choice, message) = (Choice::Id(id), wanted.get("schema.full.name"));
+                let choice = Choice::Id(id);
+                let message = wanted.get("schema.full.name");
                 let found = catalog.writer((topic, part), &naming, &choice, message).await;
                 found.map_err(|why| format!("{name}_schema_id {id}: {why}"))?
             }

@@ -155,7 +155,8 @@ impl Sending {
             let encoded = self.encoding.as_ref().map(|one| one.encode(&line, self.number));
             let encoded = encoded.transpose()?;
             if let Some([key, value]) = &encoded {
-                (line.key, line.value) = (key.as_deref(), value.as_deref());
+                line.key = key.as_deref();
+                line.value = value.as_deref();
             }
             let record = Record {
                 timestamp: Clock::System.now(),
@@ -174,7 +175,8 @@ impl Sending {
             return Ok(());
         };
         let read = json.read(text).await.map_err(|why| {
-            let (name, number) = (input_name(), self.number);
+            let name = input_name();
+            let number = self.number;
             Exception::plain(format!(
                 "{name}, line {number}: {why}\nOnly the lines before it are sent."
             ))
@@ -221,7 +223,9 @@ impl Sending {
         let length = |length: Option<usize>| {
             length.map_or("null".to_owned(), |length| format!("{length} bytes"))
         };
-        let (topic, key, value) = (&self.topic, length(key), length(value));
+        let topic = &self.topic;
+        let key = length(key);
+        let value = length(value);
         vltava_tools::output::begin_error("ERROR ");
         complain(&format!(
             "Error when sending message to topic {topic} with key: {key}, value: {value} with error:\n"

@@ -197,7 +197,8 @@ impl SchemaProperties<'_> {
                 (None, Some(described)) => Choice::Given { described, registers, normalizes },
                 (None, None) => Choice::Version(-1),
             };
-        let (naming, message) = (self.naming()?, self.get("schema.full.name"));
+        let naming = self.naming()?;
+        let message = self.get("schema.full.name");
         catalog.writer((self.topic, self.part), &naming, &choice, message).await.map_err(failed)
     }
 }

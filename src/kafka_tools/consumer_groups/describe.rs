@@ -60,7 +60,8 @@ async fn whole(cluster: &mut Cluster, group: &Group) -> Result<Value, Failure> {
     let places: Vec<_> = rows.iter().map(|row| row.place.clone()).collect();
     let ends = known_ends(cluster, &places).await?;
     let offsets = rows.iter().map(|row| {
-        let (current, end) = (row.committed.map(|it| it.offset), ends.get(&row.place));
+        let current = row.committed.map(|it| it.offset);
+        let end = ends.get(&row.place);
         json!({
             "topic": row.place.topic,
             "partition": row.place.partition,

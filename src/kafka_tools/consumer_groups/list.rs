@@ -35,7 +35,8 @@ pub(super) async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Fai
         tool::say_json(all.map(|it| json!({"name": it.name, "type": it.kind, "state": it.state})));
         return Ok(());
     }
-    let (with_state, with_type) = (given.has("state"), given.has("type"));
+    let with_state = given.has("state");
+    let with_type = given.has("type");
     if !with_state && !with_type {
         let names: Vec<_> = groups.into_iter().map(|group| group.name + "\n").collect();
         say(&names.concat());

@@ -114,7 +114,8 @@ impl Dump<'_> {
         self.head(file)?;
         let log = LogFile::open(file, u64::try_from(max_bytes).unwrap_or(0))?;
         let keys = self.keys(file)?;
-        let (mut position, mut last_offset) = (0, -1);
+        let mut position = 0;
+        let mut last_offset = -1;
         let mut progress = Progress::beside_output("KiB", log.size / 1024);
         while let Some(bytes) = log.read(position)? {
             let batch = batch(&bytes)?;
@@ -228,7 +229,8 @@ fn snapshot_id(name: &str) -> Result<(i64, i32), Failure> {
             exception(message)
         })
     };
-    let (offset, epoch) = (part(0, 20)?, part(21, 31)?);
+    let offset = part(0, 20)?;
+    let epoch = part(21, 31)?;
     Ok((number_in_name(offset)?, number_in_name(epoch)?))
 }
 

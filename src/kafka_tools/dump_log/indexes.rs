@@ -35,7 +35,8 @@ impl OffsetIndex {
     /// The position from which to search for `offset`.
     fn lookup(&self, offset: i64) -> u64 {
         let count = self.bytes.len() / OFFSET_ENTRY;
-        let (mut low, mut high) = (0, count);
+        let mut low = 0;
+        let mut high = count;
         while low < high {
             let middle = (low + high) / 2;
             if self.entry(&self.bytes[middle * OFFSET_ENTRY..]).0 <= offset {
@@ -90,7 +91,8 @@ impl Dump<'_> {
     /// Prints a time index, and compares it with its segment.
     pub(super) fn time_index(&mut self, file: &Path) -> Result<(), Failure> {
         let base = base_offset(file)?;
-        let (log_path, index_path) = (sibling(file, "log"), sibling(file, "index"));
+        let log_path = sibling(file, "log");
+        let index_path = sibling(file, "index");
         let log = LogFile::open(&log_path, u64::MAX)?;
         let index = OffsetIndex { base, bytes: read(&index_path)? };
         let bytes = read(file)?;
@@ -181,7 +183,9 @@ impl Dump<'_> {
 }
 
 fn check_offset_index(file: &Path, index: &OffsetIndex, last_offset: i64) -> Result<(), Failure> {
-    let (name, base, length) = (absolute(file), index.base, index.bytes.len());
+    let name = absolute(file);
+    let base = index.base;
+    let length = index.bytes.len();
     if last_offset < base {
         let what = format!("The index {name} is corrupt: its last offset");
         return Err(exception(format!("{what} {last_offset} lies before its base offset {base}")));
@@ -194,7 +198,8 @@ fn check_offset_index(file: &Path, index: &OffsetIndex, last_offset: i64) -> Res
 }
 
 fn check_time_index(file: &Path, base: i64, bytes: &[u8]) -> Result<(), Failure> {
-    let (name, length) = (absolute(file), bytes.len());
+    let name = absolute(file);
+    let length = bytes.len();
     let mut entries = bytes.chunks_exact(TIME_ENTRY).map(|entry| time_entry(base, entry));
     if let Some(((first, _), (last_timestamp, last_offset))) =
         entries.clone().next().zip(entries.next_back())

@@ -42,7 +42,8 @@ fn entries(mut bytes: &[u8]) -> Result<&[u8], String> {
     if version != 1 {
         return Err(format!("Snapshot contained an unknown file version {version}"));
     }
-    let (stored, computed) = (bytes.get_u32(), checksum(bytes));
+    let stored = bytes.get_u32();
+    let computed = checksum(bytes);
     if stored != computed {
         return Err(format!(
             "Snapshot is corrupt: it has the checksum {stored}, and its bytes give {computed}"
@@ -55,9 +56,13 @@ fn entries(mut bytes: &[u8]) -> Result<&[u8], String> {
 }
 
 fn describe(mut entry: &[u8]) -> String {
-    let (producer, epoch, last_sequence) = (entry.get_i64(), entry.get_i16(), entry.get_i32());
-    let (last_offset, offset_delta) = (entry.get_i64(), entry.get_i32());
-    let (timestamp, coordinator_epoch) = (entry.get_i64(), entry.get_i32());
+    let producer = entry.get_i64();
+    let epoch = entry.get_i16();
+    let last_sequence = entry.get_i32();
+    let last_offset = entry.get_i64();
+    let offset_delta = entry.get_i32();
+    let timestamp = entry.get_i64();
+    let coordinator_epoch = entry.get_i32();
     let open_since = optional(Some(entry.get_i64()).filter(|offset| *offset >= 0));
     let mut line = format!(
         "producerId: {producer} producerEpoch: {epoch} coordinatorEpoch: {coordinator_epoch} currentTxnFirstOffset: \

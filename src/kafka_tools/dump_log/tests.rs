@@ -24,7 +24,8 @@ use vltava_protocol::wire::stored::transaction::{TransactionLogValue, Transactio
 const NOW: i64 = 1_600_000_000_000;
 
 fn dump(args: &[&str]) -> (i32, String, String) {
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let args: Vec<_> = args.iter().map(|&arg| arg.to_owned()).collect();
     let status = run_with(&args, &mut out, &mut err);
     (status, String::from_utf8(out).unwrap(), String::from_utf8(err).unwrap())
@@ -266,8 +267,8 @@ fn encrypted_records_are_shown_only_with_the_master_key() {
     let keys = write(dir.path(), "keys", format!("one = {}", "01".repeat(32)).as_bytes());
     let master_keys = MasterKeys::of(Arc::new(KeyFile::open(Path::new(&keys)).unwrap()));
     let settings = LogSettings { encryption_key: Some(Arc::from("one")), ..LogSettings::default() };
-    let (options, at) =
-        (OpenOptions { master_keys, ..OpenOptions::default() }, TopicPartition::new("t", 0));
+    let options = OpenOptions { master_keys, ..OpenOptions::default() };
+    let at = TopicPartition::new("t", 0);
     let path = dir.path().join("t-0");
     let mut log = Log::open(Arc::new(Disk), &path, at, Arc::new(settings), &options).unwrap();
     let mut batch = BatchBuilder::new();

@@ -84,7 +84,8 @@ pub(super) fn find<'a>(root: &'a Node, path: &str) -> Option<(&'a Node, String)>
 pub(super) fn of(image: &Image) -> Node {
     let provenance = image.provenance;
     let at = time::iso(provenance.timestamp).replace(',', ".");
-    let (offset, epoch) = (provenance.offset, provenance.epoch);
+    let offset = provenance.offset;
+    let epoch = provenance.epoch;
     let parts = [
         ("acls", Node::directory([("byId", acls(image))])),
         ("clientQuotas", quotas(image)),

@@ -249,7 +249,8 @@ fn count_done(
         // Consecutive records with the same send time and length are counted together.
         for run in done.tags.chunk_by(|one, other| one == other) {
             let Some(&tag) = run.first() else { continue };
-            let (count, latency) = (run.len() as u64, now.saturating_sub(tag.sent_ms));
+            let count = run.len() as u64;
+            let latency = now.saturating_sub(tag.sent_ms);
             let bytes = count * u64::from(tag.length);
             stats.add(count, bytes, latency);
             if let Some(steady) = steady.as_mut().filter(|_| tag.steady) {

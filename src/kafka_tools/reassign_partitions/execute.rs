@@ -85,8 +85,8 @@ async fn set_throttles(
     let rate = |option| -> Result<Option<i64>, Exception> {
         Ok(given.number::<i64>(option)?.filter(|rate| *rate >= 0))
     };
-    let (between_brokers, between_dirs) =
-        (rate("throttle")?, rate("replica-alter-log-dirs-throttle")?);
+    let between_brokers = rate("throttle")?;
+    let between_dirs = rate("replica-alter-log-dirs-throttle")?;
     if between_brokers.is_some() || between_dirs.is_some() {
         say(VERIFY);
     }

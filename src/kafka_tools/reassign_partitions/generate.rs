@@ -65,7 +65,8 @@ fn spread(current: &Assignment, brokers: &[UsableBroker]) -> Result<Assignment, 
     }
     let topics =
         by_topic(current.iter().map(|(name, nodes)| (name, (name.partition, nodes.len()))));
-    let (mut proposed, mut random) = (Assignment::new(), Random::new(0));
+    let mut proposed = Assignment::new();
+    let mut random = Random::new(0);
     for (topic, partitions) in topics {
         let most = partitions.iter().map(|(_, factor)| *factor).max().unwrap_or(0);
         let placed =

@@ -59,8 +59,8 @@ async fn list(cluster: &mut Cluster) -> Result<(), Exception> {
             [] => String::new(),
             nodes => format!(" {name}: {}.", joined(nodes)),
         };
-        let (adding, removing) =
-            (part("adding", &moving.adding), part("removing", &moving.removing));
+        let adding = part("adding", &moving.adding);
+        let removing = part("removing", &moving.removing);
         say(&format!("{partition}: replicas: {}.{adding}{removing}\n", joined(&moving.replicas)));
     }
     Ok(())

@@ -32,7 +32,8 @@ async fn replicas_of(
     topics: &[String],
 ) -> Result<(Assignment, Vec<String>), Exception> {
     let answer = cluster.metadata(Some(topics), false).await?;
-    let (mut assignment, mut unknown) = (Assignment::new(), Vec::new());
+    let mut assignment = Assignment::new();
+    let mut unknown = Vec::new();
     for topic in answer.topics {
         let name = topic.name.unwrap_or_default();
         if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {

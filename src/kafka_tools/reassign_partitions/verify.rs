@@ -69,8 +69,8 @@ async fn moves(
     for (replica, wanted) in by_node {
         let (partition, node) = replica;
         let name = format!("{partition}-{node}");
-        let (current, future) =
-            (replica_dirs.current.get(replica), replica_dirs.future.get(replica));
+        let current = replica_dirs.current.get(replica);
+        let future = replica_dirs.future.get(replica);
         done &= current.is_some() && future.is_none();
         // The path in the file may have a slash at its end. Brokers leave that out.
         let is_wanted = |dir: &str| Path::new(dir) == Path::new(wanted);

@@ -68,14 +68,16 @@ pub(super) fn compare(
             match first {
                 None => first = Some((*node, header)),
                 Some((other, expected)) => {
-                    let (one, two) = (expected.last_offset(), header.last_offset());
+                    let one = expected.last_offset();
+                    let two = header.last_offset();
                     if one != two {
                         report(format!(
                             "partition {topic_partition}: replica {other}'s offset {one} doesn't match replica {node}'s offset {two}"
                         ));
                         return Err(CompareError::Reported);
                     }
-                    let (ours, theirs) = (expected.crc, header.crc);
+                    let ours = expected.crc;
+                    let theirs = header.crc;
                     // Report a checksum mismatch and continue: the offsets agree, so later batches can still be
                     // compared.
                     if ours != theirs {
@@ -119,7 +121,8 @@ mod tests {
 
     #[test]
     fn replicas_are_compared_up_to_the_shortest_and_the_high_watermark() {
-        let (one, two) = (batch(0, b"a"), batch(1, b"b"));
+        let one = batch(0, b"a");
+        let two = batch(1, b"b");
         let both = [one.clone(), two.clone()];
         assert_eq!(outcome(&copies([&both, &both], 2)), (Ok(2), vec![]));
         assert_eq!(outcome(&copies([&both, &both], 1)), (Ok(1), vec![]));

@@ -17,7 +17,10 @@ const UNKNOWN: i32 = 2;
 pub(super) async fn compare(cluster: &mut Cluster, topics: &IncludeList) -> Result<i32, Exception> {
     let mut all = admin::topics::whole(cluster).await?.topics;
     all.sort_by(|one, other| one.name.cmp(&other.name));
-    let (mut equal, mut different, mut unknown, mut alone) = (0, 0, 0, 0);
+    let mut equal = 0;
+    let mut different = 0;
+    let mut unknown = 0;
+    let mut alone = 0;
     for mut topic in all {
         let name = topic.name.take().unwrap_or_default();
         if !topics.includes(&name)? {

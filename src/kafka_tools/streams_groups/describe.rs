@@ -20,7 +20,8 @@ use vltava_tools::tool::joined;
 
 /// Runs `--describe` and returns the exit code.
 pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<i32, Failure> {
-    let (verbose, with_topology) = (given.has("verbose"), given.has("topology"));
+    let verbose = given.has("verbose");
+    let with_topology = given.has("topology");
     let mut code = 0;
     for name in STREAMS.selected(cluster, given).await? {
         let found = describe_group(cluster, &name, with_topology).await;

@@ -61,7 +61,8 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
 fn check_required(options: &Options) -> Result<(), Stop> {
     let given = &options.given;
     if options.action == Action::Describe && given.has("if-exists") {
-        let (by_name, by_id) = (given.has("topic"), given.has("topic-id"));
+        let by_name = given.has("topic");
+        let by_id = given.has("topic-id");
         if !by_name && !by_id {
             return Err(Stop::Usage(
                 "--describe --if-exists needs --topic or --topic-id".to_owned(),

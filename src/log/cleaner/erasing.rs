@@ -14,7 +14,8 @@ use vltava_protocol::wire::records::{BatchBuilder, BatchHeader, empty_batch};
 
 /// Whether a log's segments have a record before its start. Reads the disk.
 pub fn has_deleted(view: &PartitionView) -> Result<bool, Error> {
-    let (start, mut found) = (view.log_start_offset(), false);
+    let start = view.log_start_offset();
+    let mut found = false;
     for segment in view.segments().iter().take_while(|segment| segment.base_offset() < start) {
         walk(segment, 0, &OnceLock::new(), &mut |_| true, |batch| {
             each(batch, |first| {
@@ -30,14 +31,16 @@ pub fn has_deleted(view: &PartitionView) -> Result<bool, Error> {
 /// The first segment without its deleted records; none while it is the active one. Reads and writes the disk.
 pub fn erase_deleted(basis: &Basis) -> Result<Option<Replacement>, Error> {
     let Basis { place, view, settings, .. } = basis;
-    let (segments, start) = (view.segments(), view.log_start_offset());
+    let segments = view.segments();
+    let start = view.log_start_offset();
     let [first, next, ..] = segments.as_slice() else { return Ok(None) };
     remove_leftovers(place)?;
-    let (interval, master) =
-        (settings.index_interval_bytes.into(), place.master_for_copies(settings)?);
-    let (base, end) = (first.base_offset(), next.base_offset());
-    let (aborted, modified) =
-        (view.aborted_transactions(base, end)?, place.files.modified(&first.path(LOG))?);
+    let interval = settings.index_interval_bytes.into();
+    let master = place.master_for_copies(settings)?;
+    let base = first.base_offset();
+    let end = next.base_offset();
+    let aborted = view.aborted_transactions(base, end)?;
+    let modified = place.files.modified(&first.path(LOG))?;
     let mut output = Output::create(place, base, interval, master.as_ref())?;
     let mut written = walk(first, 0, &basis.damaged_at, &mut |_| true, |batch| {
         let header = batch.header();
@@ -46,10 +49,9 @@ pub fn erase_deleted(basis: &Basis) -> Result<Option<Replacement>, Error> {
             return Ok(true);
         }
         let rest = BatchBuilder::like(header, Compression::from(header.codec()?));
-        let (mut rest, mut is_empty) = (
-            rest.delete_horizon(header.delete_horizon_ms()).last_offset(header.last_offset()),
-            true,
-        );
+        let mut rest =
+            rest.delete_horizon(header.delete_horizon_ms()).last_offset(header.last_offset());
+        let mut is_empty = true;
         each(batch, |record| {
             if record.offset >= start {
                 rest.append_record(record);

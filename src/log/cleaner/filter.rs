@@ -69,7 +69,9 @@ impl Rules<'_> {
         }
         let keeps =
             |record: &Record<'_>| header.is_control() || self.keeps(record, verdict.expired);
-        let (mut kept, mut seen, mut tombstones) = (0, 0, false);
+        let mut kept = 0;
+        let mut seen = 0;
+        let mut tombstones = false;
         each(batch, |record| {
             seen += 1;
             if keeps(record) {

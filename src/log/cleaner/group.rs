@@ -26,7 +26,9 @@ pub(super) fn group(
 ) -> VecDeque<Vec<Arc<Segment>>> {
     let mut groups: VecDeque<Vec<Arc<Segment>>> = VecDeque::new();
     // The log, offset index and time index sizes of the group that is being filled.
-    let (mut bytes, mut offsets, mut times) = (0, 0, 0);
+    let mut bytes = 0;
+    let mut offsets = 0;
+    let mut times = 0;
     for (at, segment) in segments.iter().enumerate() {
         let (more_offsets, more_times) = index_bytes(segment);
         // A segment's last offset is below the first one of the next segment; relative offsets have 32 bits.
@@ -46,7 +48,9 @@ pub(super) fn group(
             }
             None => {
                 groups.push_back(vec![segment.clone()]);
-                (bytes, offsets, times) = (segment.size(), more_offsets, more_times);
+                bytes = segment.size();
+                offsets = more_offsets;
+                times = more_times;
             }
         }
     }

@@ -33,15 +33,17 @@ impl Inlining {
     ) -> Result<Option<Self>, Error> {
         let segments = view.segments();
         for pair in segments.windows(2).take_while(|pair| pair[0].base_offset() < below) {
-            let (old, mut needs) = (&pair[0], Needs::default());
+            let old = &pair[0];
+            let mut needs = Needs::default();
             old.add_needs(&mut needs)?;
             if needs == Needs::default() {
                 continue;
             }
-            let (place, base) = (old.place(), old.base_offset());
+            let place = old.place();
+            let base = old.base_offset();
             remove_leftovers(place)?;
-            let (interval, master) =
-                (settings.index_interval_bytes, place.master_for_copies(settings)?);
+            let interval = settings.index_interval_bytes;
+            let master = place.master_for_copies(settings)?;
             let output = Output::create(place, base, interval.into(), master.as_ref())?;
             let rest = (base.max(view.log_start_offset()), pair[1].base_offset());
             return Ok(Some(Self { old: old.clone(), output, rest }));

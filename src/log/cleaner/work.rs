@@ -94,7 +94,8 @@ impl Work {
         pace: Pace<'_>,
     ) -> Result<Self, Error> {
         remove_leftovers(&basis.place)?;
-        let (from, end) = (candidate.first_dirty, candidate.first_uncleanable);
+        let from = candidate.first_dirty;
+        let end = candidate.first_uncleanable;
         let keys_max = u64::try_from(end - from).unwrap_or(0);
         let map = OffsetMap::new(keys_max, limits.map_bytes, limits.load_factor);
         // Check the indexes of aborted transactions: if one is lost, aborted records would replace committed ones.
@@ -168,7 +169,8 @@ impl Work {
         let first = segment.locate(from, segment.size());
         let first = first.map_err(|error| note_damage(damaged_at, segment, error))?;
         let Some(first) = first else { return Ok(true) };
-        let (map, transactions) = (&mut self.map, &mut self.transactions);
+        let map = &mut self.map;
+        let transactions = &mut self.transactions;
         let mut full = false;
         let stats = &mut self.stats;
         walk(segment, first.position, damaged_at, pace, |batch| {

@@ -83,7 +83,8 @@ impl Line {
     }
 
     fn write(&self, text: &mut String) {
-        let (id, wrapped) = (self.id, BASE64_STANDARD.encode(&self.wrapped));
+        let id = self.id;
+        let wrapped = BASE64_STANDARD.encode(&self.wrapped);
         let rest = format!("{} {id:08x} {wrapped} {}", self.base_offset, self.master);
         writeln!(text, "{FORMAT}{:08x} {rest}", checksum(rest.as_bytes()))
             .expect("writing to a String cannot fail");
@@ -268,7 +269,8 @@ impl Place {
                 path.display()
             )))
         })?;
-        let (context, changes) = (keys.context(line.base_offset, id), keys.masters.changes());
+        let context = keys.context(line.base_offset, id);
+        let changes = keys.masters.changes();
         let opened = DataKey::open(&keys.masters, &line.master, id, &context, &line.wrapped);
         if opened.is_err() {
             *keys.locked.lock() = Some((changes, line.base_offset, line.master.clone()));
@@ -340,7 +342,8 @@ impl Place {
         master: &Arc<str>,
         claim: Weak<()>,
     ) -> Result<(DataKey, Line), Error> {
-        let (keys, id) = (&self.data_keys, table.unused_id());
+        let keys = &self.data_keys;
+        let id = table.unused_id();
         let context = keys.context(base_offset, id);
         let made = DataKey::create(&keys.masters, master, id, &context);
         let (key, wrapped) = made.map_err(|why| {
@@ -375,7 +378,8 @@ impl Place {
             let mut table = self.table()?;
             if table.changes == changes {
                 self.files.rename(&new, &path).map_err(failed)?;
-                (table.len, table.is_whole) = (bytes.len() as u64, true);
+                table.len = bytes.len() as u64;
+                table.is_whole = true;
                 drop(table);
                 return self.files.fsync_dir(&self.dir()).map_err(failed);
             }

@@ -105,7 +105,8 @@ impl KeysTask {
             let context = keys.context(line.base_offset, line.id);
             let names = (&*line.master, &**master);
             if let Ok(wrapped) = keys.masters.rewrap(names, (&context, &context), &line.wrapped) {
-                (line.wrapped, line.master) = (wrapped, master.clone());
+                line.wrapped = wrapped;
+                line.master = master.clone();
                 count += 1;
             }
         }

@@ -84,7 +84,8 @@ impl DataKey {
             attributes: plain.attributes | CODEC,
             ..*plain
         };
-        let (from, nonce) = (out.len(), nonces.next());
+        let from = out.len();
+        let nonce = nonces.next();
         out.reserve(BatchHeader::SIZE + records.len() + OVERHEAD);
         out.extend_from_slice(&stored.encode());
         out.extend_from_slice(&self.id().to_be_bytes());
@@ -111,7 +112,8 @@ impl DataKey {
     /// authentication with this key.
     #[must_use]
     pub fn decrypt(&self, stored: &Batch<'_>, out: &mut Vec<u8>) -> bool {
-        let (header, bytes) = (stored.header(), stored.bytes());
+        let header = stored.header();
+        let bytes = stored.bytes();
         if bytes.len() < BatchHeader::SIZE + OVERHEAD {
             return false;
         }
@@ -128,8 +130,8 @@ impl DataKey {
         out.extend_from_slice(&readable[RECORDS_AT..]);
         let begin = out.len();
         out.extend_from_slice(hidden);
-        let (nonce, aad) =
-            (Nonce::assume_unique_for_key(nonce), Aad::from(authenticated(readable)));
+        let nonce = Nonce::assume_unique_for_key(nonce);
+        let aad = Aad::from(authenticated(readable));
         if self.cipher.open_in_place(nonce, aad, &mut out[begin..]).is_err() {
             out.truncate(from);
             return false;
@@ -151,7 +153,8 @@ impl DataKey {
 
 /// The plain form of an encrypted control batch, apart from its crc. This needs no key, and authenticates nothing.
 pub fn control_batch(stored: &Batch<'_>) -> Option<Vec<u8>> {
-    let (header, bytes) = (stored.header(), stored.bytes());
+    let header = stored.header();
+    let bytes = stored.bytes();
     let end = bytes.len().checked_sub(TAG_BYTES + OWN_BYTES)?;
     let records = bytes.get(RECORDS_AT..end).filter(|_| header.is_control())?;
     let plain = BatchHeader {

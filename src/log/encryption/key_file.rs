@@ -258,7 +258,8 @@ impl KeyProvider for KeyFile {
             let names = keys.iter().filter(|(name, key)| of.get(*name) != Some(key));
             names.map(|(name, _)| name.clone()).collect::<Vec<_>>().join(", ")
         };
-        let (new, gone) = (lacking(&known, &found), lacking(&found, &known));
+        let new = lacking(&known, &found);
+        let gone = lacking(&found, &known);
         tracing::info!(path = %self.path.display(), new, gone, "the master keys have changed");
         self.use_lines(found);
     }

@@ -77,7 +77,8 @@ fn a_batch_survives_a_round_trip_and_any_tampering_is_detected() {
 
 #[test]
 fn a_marker_is_read_without_a_key() {
-    let (key, plain) = (data_key(), marker());
+    let key = data_key();
+    let plain = marker();
     let bytes = stored(&key, &plain);
     let read = control_batch(&Batch::parse(&bytes).unwrap().unwrap()).unwrap();
     assert_eq!(read[BatchHeader::SIZE..], plain[BatchHeader::SIZE..]);
@@ -108,7 +109,8 @@ fn key_files_are_parsed_in_all_common_notations() {
 fn data_keys_unwrap_only_with_their_master_key_and_context() {
     let (dir, keys) = file(&format!("{ONE}{TWO}"));
     let keys = MasterKeys::of(Arc::new(keys));
-    let (one, two) = (Arc::from("one"), Arc::from("two"));
+    let one = Arc::from("one");
+    let two = Arc::from("two");
     let (key, wrapped) = DataKey::create(&keys, &one, 7, "t-0").unwrap();
     let batch = stored(&key, &marker());
     let again = DataKey::open(&keys, &one, 7, "t-0", &wrapped).unwrap();

@@ -28,7 +28,8 @@ pub struct WrappedKey {
 impl WrappedKey {
     /// The problem and its consequence, for the operator. Tools up to 0.2.0 recognise its words.
     pub fn problem_line(&self) -> Option<String> {
-        let (name, why) = (&self.name, self.problem.as_ref()?);
+        let name = &self.name;
+        let why = self.problem.as_ref()?;
         Some(match self.is_held {
             true => {
                 format!("the master key {name} stays in use, but a restart would lose it: {why}")
@@ -51,7 +52,8 @@ impl Held {
     /// The state of a new line. The key of an earlier line stays in use until Vault answers: wrapping a key, or
     /// wrapping it again, must not interrupt its topics.
     pub(super) fn new(name: &str, text: &str, key: Option<Key>) -> Self {
-        let (name, text) = (name.to_owned(), text.to_owned());
+        let name = name.to_owned();
+        let text = text.to_owned();
         let state = WrappedKey { name, text, is_held: key.is_some(), is_new: true, problem: None };
         Self { state, key, first: None }
     }
@@ -70,7 +72,8 @@ impl Held {
                 Some("Vault has answered with another key than before".to_owned())
             }
             Ok(key) => {
-                (self.key, self.first) = (Some(key), Some(digest_of(&key)));
+                self.key = Some(key);
+                self.first = Some(digest_of(&key));
                 None
             }
             Err(Failure::Refused(why)) => {
@@ -79,7 +82,8 @@ impl Held {
             }
             Err(Failure::Unknown(why)) => Some(why),
         };
-        (self.state.is_held, self.state.is_new) = (self.key.is_some(), false);
+        self.state.is_held = self.key.is_some();
+        self.state.is_new = false;
     }
 }
 

@@ -177,8 +177,10 @@ impl WatchedFiles {
     }
 
     fn watched(&self, path: &Path, file: Arc<dyn File>) -> Arc<dyn File> {
-        let (holder, failures) = (self.failures.holder(path), self.failures.clone());
-        let (holds_records, written_end) = (holds_records(path), AtomicU64::new(0));
+        let holder = self.failures.holder(path);
+        let failures = self.failures.clone();
+        let holds_records = holds_records(path);
+        let written_end = AtomicU64::new(0);
         let is_paced = holds_records && self.files.is_disk() && !disk::is_temporary();
         let writeback = holder.filter(|_| is_paced).map(|at| failures.writebacks[at].clone());
         let paced = writeback.map(|all| Paced::new(file.clone(), all));
@@ -347,7 +349,8 @@ impl File for WatchedFile {
     fn fdatasync(&self) -> io::Result<()> {
         let _running = self.begin(Call::Long)?;
         self.paced.iter().for_each(|paced| paced.synced());
-        let (synced, failures) = (self.file.fdatasync(), &self.failures);
+        let synced = self.file.fdatasync();
+        let failures = &self.failures;
         if let (Err(error), Some(at)) = (&synced, self.holder) {
             // The `.sync-failed` marker may need the reserved space, and must exist before the process ends.
             if is_disk_full(error) {
@@ -432,7 +435,8 @@ mod tests {
 
     /// Whether a directory fails when `call` fails with `errno` in it.
     fn fails(call: Call, errno: Errno) -> bool {
-        let (memory, dir) = (MemoryFiles::new(), PathBuf::from("/one"));
+        let memory = MemoryFiles::new();
+        let dir = PathBuf::from("/one");
         let failures = Failures::new(
             std::slice::from_ref(&dir),
             &(Arc::new(memory.clone()) as Arc<dyn Files>),

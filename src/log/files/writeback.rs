@@ -64,8 +64,8 @@ impl Paced {
         self.end.store(end, Relaxed);
         let is_first = !self.is_waiting.swap(true, Relaxed);
         let taken = bytes + if is_first { PAGE_BYTES } else { 0 };
-        let (before, own) =
-            (self.all.written.fetch_add(taken, Relaxed), self.dirty.fetch_add(bytes, Relaxed));
+        let before = self.all.written.fetch_add(taken, Relaxed);
+        let own = self.dirty.fetch_add(bytes, Relaxed);
         let is_full = own < STEP_BYTES && own + bytes >= STEP_BYTES;
         if is_first || is_full {
             let mut waiting = self.all.waiting.lock();
@@ -145,11 +145,13 @@ mod tests {
     /// Writes 1 GiB to `count` files in turn. Returns the number of steps, and the most bytes that waited for one.
     fn pace(count: usize, is_synced: bool) -> (u64, u64) {
         const WRITE_BYTES: u64 = 16 << 10;
-        let (all, disk) = (Arc::<Writeback>::default(), MemoryFiles::new());
+        let all = Arc::<Writeback>::default();
+        let disk = MemoryFiles::new();
         disk.create_dir(Path::new("/d")).unwrap();
         let file = disk.create(Path::new("/d/f")).unwrap();
         let files = Vec::from_iter((0..count).map(|_| Paced::new(file.clone(), all.clone())));
-        let (mut steps, mut dirty_max) = (0, 0);
+        let mut steps = 0;
+        let mut dirty_max = 0;
         for file in files.iter().cycle().take((1 << 30) / WRITE_BYTES as usize) {
             let is_woken = file.count(WRITE_BYTES, 0);
             if is_synced {

@@ -35,7 +35,8 @@ pub(super) fn fill(
         opened => opened?,
     };
     let owner = path.parent().and_then(|dir| partition_metadata::read(files, dir).ok()?);
-    let (mut len, mut fits) = (file.len()?, true);
+    let mut len = file.len()?;
+    let mut fits = true;
     for Write { topic_id, position, bytes, is_after_tear } in writes {
         let mut is_right = *position <= len && belongs(*topic_id, owner);
         if is_right && (!may_write || faults::is_planted("stale-bytes-beat-journal")) {
@@ -107,7 +108,8 @@ impl Mending {
         owner: &Owner,
     ) -> io::Result<()> {
         let Some(writes) = self.segments.get(&segment.base_offset()) else { return Ok(()) };
-        let (files, path) = (&*segment.place().files, segment.path(names::LOG));
+        let files = &*segment.place().files;
+        let path = segment.path(names::LOG);
         let file = files.open(&path)?;
         let mut batches = Vec::new();
         for one in writes.intact.iter().filter(|one| belongs(one.topic_id, owner.topic_id)) {
@@ -135,7 +137,8 @@ impl Mending {
             let moves = closes_holes && (1..=self.damaged_bytes).contains(&(position - end));
             let target = if moves { end } else { position };
             write(files, (&path, &*file), batch.bytes(), target)?;
-            (end, next) = (target + batch.bytes().len() as u64, batch.header().next_offset());
+            end = target + batch.bytes().len() as u64;
+            next = batch.header().next_offset();
             has_moved |= moves;
         }
         if has_moved {
@@ -149,7 +152,8 @@ impl Mending {
 
 /// The position and the offset after the valid batches from `from` on that end before `limit`.
 fn valid_end(file: &dyn File, from: (u64, Offset), limit: u64) -> io::Result<(u64, Offset)> {
-    let (mut scanner, mut end) = (Scanner::batches(file, from.0, limit, from.1), from);
+    let mut scanner = Scanner::batches(file, from.0, limit, from.1);
+    let mut end = from;
     let mut next = || -> Result<_, Bad> {
         let Some(found) = scanner.next_header()? else { return Ok(None) };
         scanner.batch(&found)?.check_crc()?;

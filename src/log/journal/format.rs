@@ -113,7 +113,9 @@ impl Header {
     /// Finds the entries of a file, also those behind damage.
     pub(super) fn read(self, file: &[u8]) -> Contents<'_> {
         let first = if self.version == 1 { HEADER_BYTES } else { ENTRIES_AT };
-        let (used, mut at, mut pieces) = (used_bytes(file), first, Vec::new());
+        let used = used_bytes(file);
+        let mut at = first;
+        let mut pieces = Vec::new();
         while at < used {
             let piece = file[at..].strip_prefix(&self.salt).and_then(|rest| match self.version {
                 1 => frame_of_version_1(rest, at),
@@ -164,7 +166,8 @@ fn entry_at(bytes: &[u8]) -> Option<Piece<'_>> {
     let (head, mut body) = bytes.split_at(lengths(bytes)?.0);
     take(&mut body).filter(|crc| *crc == checksum(head).to_be_bytes())?;
     let rest = &mut &head[8..];
-    let (frame, crc) = (u32::from_be_bytes(take(rest)?) as usize, u32::from_be_bytes(take(rest)?));
+    let frame = u32::from_be_bytes(take(rest)?) as usize;
+    let crc = u32::from_be_bytes(take(rest)?);
     let topic_id = Uuid::from_bytes(take(rest)?);
     let end_offset = Offset::from_be_bytes(take(rest)?);
     let (name, position, len) = place(rest)?;

@@ -155,7 +155,8 @@ fn in_parallel<T: Sync>(
     segments: &[T],
     sync: impl Fn(&T) -> io::Result<()> + Sync,
 ) -> io::Result<()> {
-    let (next, result) = (AtomicUsize::new(0), Mutex::new(Ok(())));
+    let next = AtomicUsize::new(0);
+    let result = Mutex::new(Ok(()));
     let work = || {
         while let Some(segment) = segments.get(next.fetch_add(1, Ordering::Relaxed)) {
             if let Err(error) = sync(segment) {
@@ -254,7 +255,8 @@ impl Journal {
     fn commit(&self, half: &mut Option<Half>) -> io::Result<()> {
         let mut state = self.state.lock();
         let Some(half) = half.as_mut().filter(|_| !state.entries.is_empty()) else { return Ok(()) };
-        let (mut entries, added) = (std::mem::take(&mut state.entries), state.added);
+        let mut entries = std::mem::take(&mut state.entries);
+        let added = state.added;
         let ends = std::mem::take(&mut state.ends);
         drop(state);
         let written = half.append(&mut entries);
@@ -336,7 +338,8 @@ impl Journal {
             return Ok(None);
         }
         drop(state);
-        let (files, folder) = (&*self.files, self.dir.join(FOLDER));
+        let files = &*self.files;
+        let folder = self.dir.join(FOLDER);
         let share = files.volume(&self.dir).map_or(u64::MAX, |volume| volume.free / FREE_SHARE);
         let size = self.size_max().min(share) / 2;
         if size < (self.size_max().min(ENTRY_BYTES_MAX as u64) / 2).max(ENTRIES_AT as u64) {
@@ -349,7 +352,9 @@ impl Journal {
         MetaProperties::mark_journal(files, &self.dir, true)?;
         *self.current.lock() = Some(first);
         let mut state = self.state.lock();
-        (state.size, state.used, state.wants_renewal) = (size, ENTRIES_AT as u64, false);
+        state.size = size;
+        state.used = ENTRIES_AT as u64;
+        state.wants_renewal = false;
         Ok(Some(second))
     }
 
@@ -360,13 +365,15 @@ impl Journal {
         let size = std::mem::take(&mut self.state.lock().size);
         let committed = self.commit(&mut current);
         let mut state = self.state.lock();
-        (state.size, state.wants_renewal) = (size, false);
+        state.size = size;
+        state.wants_renewal = false;
         committed?;
         if let Some(current) = current.as_mut().filter(|_| state.used > ENTRIES_AT as u64) {
             std::mem::swap(current, other);
             let runs = std::mem::take(&mut state.runs);
             let releases: u64 = runs.values().map(|run| Entry::release(&run.name).room()).sum();
-            (state.older, state.used) = (Some(runs), ENTRIES_AT as u64 + releases);
+            state.older = Some(runs);
+            state.used = ENTRIES_AT as u64 + releases;
             state.generation += 1;
         }
         state.assert_invariants();
@@ -392,7 +399,8 @@ impl Journal {
         // NFS and FUSE keep a removed file under another name while it is open.
         self.other.lock().take();
         self.current.lock().take();
-        let (files, folder) = (&*self.files, self.dir.join(FOLDER));
+        let files = &*self.files;
+        let folder = self.dir.join(FOLDER);
         if files.list(&folder).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
             return Ok(());
         }

@@ -209,7 +209,8 @@ impl Replay {
         in_parallel(&*self.files, &left, |(path, pending)| self.fill(path, pending))?;
         let mut old = self.old.lock();
         let Some(OldFiles { halves, .. }) = &mut *old else { return Ok(()) };
-        let (files, folder) = (&*self.files, self.dir.join(FOLDER));
+        let files = &*self.files;
+        let folder = self.dir.join(FOLDER);
         let has_loss = self.losses.lock().contains(&folder);
         if self.damaged_bytes == MISSING {
             let note = self.dir.join(format!("{KEPT}missing"));

@@ -99,7 +99,8 @@ impl Log {
     pub fn journal(&mut self) -> Option<Ticket> {
         let is_plain = !self.is_failed() && !self.needs_rewriting() && self.gap.is_none();
         let journal = self.journal.as_ref().filter(|_| self.uses_journal() && is_plain)?;
-        let (segment, synced) = (&self.active.segment, self.recovery_point());
+        let segment = &self.active.segment;
+        let synced = self.recovery_point();
         let from = match self.live_run().map(|run| *run.end.lock()) {
             Some(end) if end.offset >= synced && end.segment == segment.base_offset() => end,
             _ => self.view.recent_end(synced)?,

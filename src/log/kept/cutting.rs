@@ -27,7 +27,8 @@ struct Piece {
 impl Piece {
     /// The piece of `segment` that covers `offsets`. The segment ends at `next`.
     fn of(segment: &Arc<Segment>, next: Offset, offsets: &Range<Offset>) -> Result<Self, Error> {
-        let (mut first_offset, size) = (segment.base_offset(), segment.size());
+        let mut first_offset = segment.base_offset();
+        let size = segment.size();
         let mut bytes = 0..size;
         if offsets.start > first_offset {
             let found = segment.locate(offsets.start, size)?;
@@ -54,7 +55,9 @@ impl Piece {
             let text = format!("the disk has no room for {size} bytes");
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
         }
-        let (from, to, mut buffer) = (self.segment.file()?, files.create(&path)?, Vec::new());
+        let from = self.segment.file()?;
+        let to = files.create(&path)?;
+        let mut buffer = Vec::new();
         for done in (0..size).step_by(CHUNK as usize) {
             buffer.resize((size - done).min(CHUNK) as usize, 0);
             read_exact_at(&*from, &mut buffer, self.bytes.start + done)?;
@@ -91,13 +94,15 @@ impl Log {
     }
 
     fn pieces(&self, head: Offset, tail: Offset, kind: Kind) -> Result<Vec<Piece>, Error> {
-        let (start, end) = (self.log_start_offset(), self.log_end_offset());
+        let start = self.log_start_offset();
+        let end = self.log_end_offset();
         let parts =
             if head >= tail { [start..end, 0..0] } else { [start..head, tail.max(start)..end] };
         // A truncation empties the segment in place in which it begins. A mirror begins a new log instead, and so
         // does a caller that keeps all records as the head.
         let all_leave = kind == Kind::Mirror && tail <= start || head == Offset::MAX;
-        let (segments, mut pieces) = (self.view.segments(), Vec::new());
+        let segments = self.view.segments();
+        let mut pieces = Vec::new();
         for (at, segment) in segments.iter().enumerate() {
             let base = segment.base_offset();
             let next = segments.get(at + 1).map(|it| it.base_offset());

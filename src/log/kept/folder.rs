@@ -21,8 +21,10 @@ pub(super) fn make(
     now: Millis,
     fill: impl FnOnce(&Path, &dyn Fn(&dyn File) -> io::Result<()>) -> io::Result<()>,
 ) -> io::Result<PathBuf> {
-    let (files, dir) = (&*place.files, place.dir());
-    let (unfinished, folder) = (dir.join(UNFINISHED), kind.free_folder(files, &dir, now));
+    let files = &*place.files;
+    let dir = place.dir();
+    let unfinished = dir.join(UNFINISHED);
+    let folder = kind.free_folder(files, &dir, now);
     let syncs = kind != Kind::Tail;
     let sync_dir = |dir: &Path| if syncs { files.fsync_dir(dir) } else { Ok(()) };
     let make = || {

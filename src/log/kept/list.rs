@@ -65,7 +65,8 @@ impl LogManager {
         for entry in self.files().list(&dir).unwrap_or_default().into_iter().filter(|it| it.is_dir)
         {
             let Some((kind, since)) = Kind::of_folder(&entry.name) else { continue };
-            let (path, partition) = (dir.join(entry.name), at.clone());
+            let path = dir.join(entry.name);
+            let partition = at.clone();
             let bytes = size(&**self.files(), &path, 0);
             let is_unreadable =
                 kind == Kind::Undo && undo::read_note(&**self.files(), &path).is_err();
@@ -88,7 +89,8 @@ impl LogManager {
         let name = path.file_name().map(|name| names::directory(&name.to_string_lossy()));
         let Some(Directory::Stray(partition)) = name else { return };
         let topic_id = partition_metadata::read(&**self.files(), &path).ok().flatten();
-        let (kind, bytes) = (Kind::Stray, size(&**self.files(), &path, 1));
+        let kind = Kind::Stray;
+        let bytes = size(&**self.files(), &path, 1);
         self.list_kept(Kept {
             kind,
             log_dir,
@@ -105,7 +107,8 @@ impl LogManager {
     /// Moves the folders of a partition's directory into a stray before the replica leaves that disk: no other replica
     /// has their records. Those that were never committed, or were deleted, go with the log.
     pub fn spare_folders(&self, log_dir: usize, at: &TopicPartition) -> io::Result<()> {
-        let (files, dir) = (self.files(), self.path_of(log_dir, at)?);
+        let files = self.files();
+        let dir = self.path_of(log_dir, at)?;
         let mut folders = match files.list(&dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             entries => entries?,
@@ -177,7 +180,8 @@ impl LogManager {
     /// The checkpointed offsets of a log.
     pub fn offsets_at_rest(&self, log_dir: usize, at: &TopicPartition) -> LogOffsets {
         let known = self.dirs()[log_dir].checkpointed.lock().known(at);
-        let (recovery_point, high_watermark) = (known.recovery_point, known.high_watermark);
+        let recovery_point = known.recovery_point;
+        let high_watermark = known.high_watermark;
         LogOffsets {
             recovery_point,
             high_watermark,

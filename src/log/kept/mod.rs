@@ -124,9 +124,12 @@ impl Kept {
         log: &PartitionView,
         is_compacted: bool,
     ) -> io::Result<bool> {
-        let (segments, epochs, committed) = (log.segments(), log.epochs(), log.high_watermark());
+        let segments = log.segments();
+        let epochs = log.epochs();
+        let committed = log.high_watermark();
         let has = |kept: &BatchHeader| {
-            let (offset, epoch) = (kept.last_offset(), kept.partition_leader_epoch);
+            let offset = kept.last_offset();
+            let epoch = kept.partition_leader_epoch;
             let after = segments.partition_point(|one| one.base_offset() <= offset);
             let found =
                 segments[..after].last().and_then(|it| it.locate(offset, it.size()).ok()?);

@@ -23,7 +23,8 @@ pub(crate) fn rescue(
     kind: Kind,
     now: Millis,
 ) -> io::Result<Option<PathBuf>> {
-    let (files, dir) = (&*place.files, place.dir());
+    let files = &*place.files;
+    let dir = place.dir();
     let source = files.open(&damaged.path(names::LOG))?;
     let mut first = None;
     intact_batches(&*source, BATCH_BYTES_MAX, |batch| {
@@ -36,7 +37,8 @@ pub(crate) fn rescue(
     let folder = folder::make(place, kind, now, |folder, sync| {
         let Some(first) = first else { return Ok(()) };
         let copy = files.create(&folder.join(names::file(first, names::LOG)))?;
-        let (mut written, mut len) = (Ok(()), 0);
+        let mut written = Ok(());
+        let mut len = 0;
         intact_batches(&*source, BATCH_BYTES_MAX, |batch| {
             if written.is_ok() && batch.header().base_offset >= offset {
                 written = copy.write_at(batch.bytes(), len);

@@ -93,8 +93,10 @@ impl LogManager {
         }
         let journal = |dir: &LogDir| dir.journal.as_ref().map(Arc::downgrade).unwrap_or_default();
         failures.journals.get_or_init(|| dirs.iter().map(journal).collect());
-        let (cache, master_keys) = (Cache::new(limits), MasterKeys::default());
-        let (incarnation, kept) = (Uuid::random(), Default::default());
+        let cache = Cache::new(limits);
+        let master_keys = MasterKeys::default();
+        let incarnation = Uuid::random();
+        let kept = Default::default();
         Ok(Self { files, cache, master_keys, dirs, failures, incarnation, kept })
     }
 
@@ -297,7 +299,8 @@ impl LogManager {
     ) -> Result<(), Error> {
         let Some(dir) = self.dirs.get(log_dir) else { return Ok(()) };
         let mut checkpointed = dir.checkpointed.lock();
-        let (known, start) = (checkpointed.known(at), offsets.log_start_offset.unwrap_or(0));
+        let known = checkpointed.known(at);
+        let start = offsets.log_start_offset.unwrap_or(0);
         if offsets.recovery_point < known.recovery_point || start < known.log_start_offset {
             checkpointed.note(at, offsets);
         }

@@ -231,7 +231,8 @@ impl Producers {
         }
         match candidate.marker {
             Some(marker) => {
-                let (epoch, version) = (marker.coordinator_epoch, candidate.transaction_version);
+                let epoch = marker.coordinator_epoch;
+                let version = candidate.transaction_version;
                 // A marker of a later epoch ends `was_away`, though the epoch's batches went to the namesake.
                 entry.may_leave_gap |= entry.epoch == NO_PRODUCER_EPOCH
                     || was_away

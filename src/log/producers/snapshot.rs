@@ -85,8 +85,9 @@ fn entry(mut fields: &[u8]) -> Result<(i64, ProducerEntry), TryGetError> {
     let id = fields.try_get_i64()?;
     let mut entry = ProducerEntry::default();
     entry.epoch = fields.try_get_i16()?;
-    let (last_sequence, last_offset, offset_delta) =
-        (fields.try_get_i32()?, fields.try_get_i64()?, fields.try_get_i32()?);
+    let last_sequence = fields.try_get_i32()?;
+    let last_offset = fields.try_get_i64()?;
+    let offset_delta = fields.try_get_i32()?;
     entry.last_timestamp = fields.try_get_i64()?;
     entry.coordinator_epoch = fields.try_get_i32()?;
     entry.txn_first_offset = Some(fields.try_get_i64()?).filter(|offset| *offset >= 0);

@@ -80,7 +80,8 @@ pub struct Verifications {
 impl Verifications {
     /// Starts the verification of a producer's next transaction, or reuses a pending one.
     pub(super) fn ask(&mut self, beginning: &Beginning, now: Millis) -> Guard {
-        let (epoch, sequence) = (beginning.producer_epoch, beginning.base_sequence);
+        let epoch = beginning.producer_epoch;
+        let sequence = beginning.base_sequence;
         let asked = &mut self.asked;
         let entry = self.open.entry(beginning.producer_id).or_insert_with(|| {
             *asked += 1;
@@ -93,7 +94,8 @@ impl Verifications {
             }
         });
         if epoch > entry.epoch || (epoch == entry.epoch && sequence < entry.lowest_sequence) {
-            (entry.epoch, entry.lowest_sequence) = (epoch, sequence);
+            entry.epoch = epoch;
+            entry.lowest_sequence = sequence;
         }
         entry.guard
     }

@@ -46,7 +46,8 @@ impl Segment {
 
     /// Makes the first reader check the batches even if there is no index file, because it may be lost.
     pub(crate) fn suspect_aborted(&self) -> io::Result<()> {
-        let (log, path) = (self.path(names::LOG), self.path(names::TXN_INDEX));
+        let log = self.path(names::LOG);
+        let path = self.path(names::TXN_INDEX);
         self.aborted.load(Some(&self.read_beside(&log, &path)?.unwrap_or_default()));
         Ok(())
     }
@@ -75,7 +76,8 @@ impl Segment {
     fn load_aborted(&self) -> io::Result<()> {
         if !self.aborted.is_loaded() {
             // The paths are taken in this order so that a rename in between is noticed.
-            let (log, path) = (self.path(names::LOG), self.path(names::TXN_INDEX));
+            let log = self.path(names::LOG);
+            let path = self.path(names::TXN_INDEX);
             self.aborted.load(self.read_beside(&log, &path)?.as_deref());
         }
         Ok(())

@@ -59,7 +59,8 @@ impl Place {
         data_keys: DataKeys,
     ) -> Arc<Self> {
         let log_dir = dir.parent().unwrap_or(Path::new("")).to_owned();
-        let (sync_failures, dir) = (SyncFailures::default(), ArcSwap::from_pointee(dir));
+        let sync_failures = SyncFailures::default();
+        let dir = ArcSwap::from_pointee(dir);
         Arc::new(Self { files, cache, sync_failures, data_keys, log_dir, dir })
     }
 
@@ -154,7 +155,8 @@ impl Segment {
         newest: Newest,
         aborted: Arc<Vec<AbortedTxn>>,
     ) -> Arc<Self> {
-        let (newest, aborted) = (Mutex::new(Some(newest)), TxnIndex::of(aborted));
+        let newest = Mutex::new(Some(newest));
+        let aborted = TxnIndex::of(aborted);
         Arc::new(Self { newest, aborted, ..Self::resting(place, base_offset, size) })
     }
 

@@ -71,7 +71,8 @@ impl Segment {
             Err(Bad::Io(error)) => return Err(error.into()),
             batch => batch.is_ok_and(|batch| batch.check_crc().is_ok()),
         };
-        let (timestamp, offset) = (best.header.max_timestamp, best.header.last_offset());
+        let timestamp = best.header.max_timestamp;
+        let offset = best.header.last_offset();
         Ok(is_sound.then_some(Newest { timestamp, offset }))
     }
 
@@ -94,7 +95,8 @@ impl Segment {
         }
         let file = self.file()?;
         self.walk(&*file, hint, end, |found| {
-            let (timestamp, offset) = (found.header.max_timestamp, found.header.last_offset());
+            let timestamp = found.header.max_timestamp;
+            let offset = found.header.last_offset();
             if timestamp > newest.timestamp {
                 newest = Newest { timestamp, offset };
             }

@@ -45,7 +45,9 @@ impl Segment {
         let kept = self.recent.lock();
         let Recent { bytes, end } = kept.as_deref()?;
         let index = |at| bytes.len().checked_sub(usize::try_from(end.checked_sub(at)?).ok()?);
-        let (from, to, (front, back)) = (index(range.start)?, index(range.end)?, bytes.as_slices());
+        let from = index(range.start)?;
+        let to = index(range.end)?;
+        let (front, back) = bytes.as_slices();
         let turn = front.len();
         let behind = back.get(from.saturating_sub(turn)..to.saturating_sub(turn))?;
         Some([front.get(from.min(turn)..to.min(turn))?, behind].concat())

@@ -49,7 +49,8 @@ impl Segment {
         if sum.position == size {
             return Ok(());
         }
-        let (file, mut buffer) = (self.file()?, Vec::new());
+        let file = self.file()?;
+        let mut buffer = Vec::new();
         let mut scanner = Scanner::batches(&*file, sum.position, size, self.base_offset());
         while let Some(found) =
             scanner.next_header().map_err(|bad| self.corrupt(sum.position, &bad))?

@@ -61,7 +61,8 @@ fn encrypted_records_stay_encrypted_and_no_later_write_reaches_them() {
         let root = tempfile::tempdir().unwrap();
         let masters = || MasterKeys::of(master_keys());
         let options = OpenOptions { now: NOW, master_keys: masters(), ..OpenOptions::default() };
-        let (at, settings) = (TopicPartition::new("t", 0), Arc::new(small()));
+        let at = TopicPartition::new("t", 0);
+        let settings = Arc::new(small());
         let path = root.path().join("t-0");
         let mut log = Log::open(Arc::new(Disk), &path, at, settings, &options).unwrap();
         fill(&mut log);
@@ -72,7 +73,8 @@ fn encrypted_records_stay_encrypted_and_no_later_write_reaches_them() {
         }
         append(&mut log, batch(1, 5, NOW)).unwrap();
         fs::remove_file(path.join("encryption-keys")).unwrap();
-        let (bytes, value) = (stored(&Disk, &folder), [b'v'; 100]);
+        let bytes = stored(&Disk, &folder);
+        let value = [b'v'; 100];
         assert_eq!(first_offsets(&bytes), Vec::from_iter((tail..24).step_by(2)));
         assert!(!bytes.windows(100).any(|it| it == value));
         let keys = KeyReader::open(&folder, masters()).unwrap();

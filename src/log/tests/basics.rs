@@ -147,7 +147,8 @@ fn bad_appends_are_refused_one_by_one() {
     log.append_as_leader(&mut appends, EPOCH, NOW).unwrap();
     let codes: Vec<_> =
         appends.iter().map(|append| append.result.clone().unwrap().err().map(|e| e.code)).collect();
-    let (invalid, large) = (Some(ErrorCode::InvalidRecord), Some(ErrorCode::RecordListTooLarge));
+    let invalid = Some(ErrorCode::InvalidRecord);
+    let large = Some(ErrorCode::RecordListTooLarge);
     assert_eq!(codes, [None, invalid, large, invalid, None]);
     assert_eq!(log.log_end_offset(), 2);
 }
@@ -526,7 +527,8 @@ fn an_epoch_whose_batches_were_all_refused_is_not_that_of_the_last_record() {
 #[test]
 fn a_copy_of_a_compacted_log_keeps_the_starts_of_its_epochs() {
     let (files, other) = (memory(), memory());
-    let (mut source, mut copy) = (open(&files, small()), open(&other, small()));
+    let mut source = open(&files, small());
+    let mut copy = open(&other, small());
     for (offset, epoch) in [(0_i64, 0_i32), (1, 1), (2, 1)] {
         let mut bytes = batch(1, 10, NOW).to_vec();
         bytes[..8].copy_from_slice(&offset.to_be_bytes());

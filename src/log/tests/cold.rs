@@ -56,7 +56,9 @@ fn batches_are_checked_when_they_are_sent_and_the_next_read_stops_before_the_dam
     append_many(&mut log, 3, &batch(1, 20, NOW));
     let all = crate::view::ReadRange { max_bytes: usize::MAX, ..one_batch(0) };
     let found = log.view().read_cached(all, 0).unwrap().unwrap();
-    let (slice, whole, mut buffer) = (&found.slices[0], found.to_vec().unwrap(), Vec::new());
+    let slice = &found.slices[0];
+    let whole = found.to_vec().unwrap();
+    let mut buffer = Vec::new();
     let each = whole.len() / 3;
     // A piece ends with a batch, wherever its room ends.
     for (from, room, len) in [(0, 1, each), (0, each + 1, 2 * each), (each, 9_000, 2 * each)] {

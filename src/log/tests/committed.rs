@@ -29,7 +29,8 @@ fn read(log: &Log) -> Option<Vec<Read>> {
 
 /// The committed batches, by the next marker of their producer; and the first batch without a marker.
 fn truth(batches: &[Read]) -> (HashSet<Offset>, Option<Offset>) {
-    let (mut counts, mut open) = (HashSet::new(), None);
+    let mut counts = HashSet::new();
+    let mut open = None;
     for (at, (header, _)) in batches.iter().enumerate() {
         if header.is_control() || !header.is_transactional() {
             continue;
@@ -50,7 +51,8 @@ fn seen(batches: &[Read], log: &Log, stable: Offset) -> HashSet<Offset> {
     let from = log.local_start_offset();
     let mut aborted = log.view().aborted_transactions(from, stable).unwrap();
     aborted.sort_by_key(|txn| std::cmp::Reverse(txn.first_offset));
-    let (mut skipped, mut seen) = (HashMap::<i64, ()>::new(), HashSet::new());
+    let mut skipped = HashMap::<i64, ()>::new();
+    let mut seen = HashSet::new();
     for (header, end) in batches.iter().filter(|(header, _)| header.last_offset() < stable) {
         while let Some(txn) = aborted.pop_if(|txn| txn.first_offset <= header.last_offset()) {
             skipped.insert(txn.producer_id, ());

@@ -62,7 +62,8 @@ fn check_damage(files: &MemoryFiles, ever: &Ever, random: &mut Random, what: &st
         let at = random.below((Files::len(&broken, &path).unwrap() as usize).max(1)) as u64;
         (path, at)
     };
-    let ((from, start), (to, at)) = (pick(), pick());
+    let (from, start) = pick();
+    let (to, at) = pick();
     match random.below(2) {
         0 => broken.flip_bit(&to, at * 8 + random.below(8) as u64).unwrap(),
         _ => broken.misdirect((&from, start), 64, (&to, at)).unwrap(),
@@ -84,7 +85,9 @@ const fn kind(every: usize) -> &'static str {
 /// steps; 0 means never.
 fn run(seed: u64, (from, steps): (usize, usize), every: usize, deaths: bool) -> Tally {
     let files = memory();
-    let (mut random, mut model, mut ever) = (Random::new(seed), Model::default(), Ever::new());
+    let mut random = Random::new(seed);
+    let mut model = Model::default();
+    let mut ever = Ever::new();
     let mut process = Process::start(&files).unwrap();
     let mut tally = Tally::default();
     if deaths {
@@ -206,7 +209,8 @@ fn a_checkpoint_does_not_hide_a_truncation() {
         let mut process = with_synced_records(&files);
         let before = process.log.offsets();
         process.log.truncate_to(2, NOW).unwrap();
-        let (manager, offsets) = (&process.manager, process.log.offsets());
+        let manager = &process.manager;
+        let offsets = process.log.offsets();
         std::thread::scope(|scope| {
             let (told, done) = std::sync::mpsc::channel();
             let note = move || {

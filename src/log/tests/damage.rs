@@ -46,7 +46,8 @@ fn a_log_survives_damage_to_any_file_but_its_records() {
         append(&mut log, batch(1, 60, NOW + Millis::from(n))).unwrap();
     }
     log.close(NOW).unwrap();
-    let (written, epochs) = (offsets(&log, 0), log.view().epochs());
+    let written = offsets(&log, 0);
+    let epochs = log.view().epochs();
     let options = |clean_shutdown| OpenOptions {
         clean_shutdown,
         recovery_point: if clean_shutdown { 0 } else { 10 },

@@ -16,7 +16,8 @@ fn parsed(bytes: &[u8]) -> Batch<'_> {
 
 /// Builds a reference to a batch that is alone in its object.
 fn refer(real: &[u8], number: u64) -> (Reference, Bytes) {
-    let (header, size) = (*parsed(real).header(), real.len() as u32);
+    let header = *parsed(real).header();
+    let size = real.len() as u32;
     let place =
         Reference { object: object(number), object_size: size, position: 0, size, crc: header.crc };
     (place, place.to_batch(&header))
@@ -56,7 +57,8 @@ fn a_restored_batch_is_the_one_that_an_ordinary_log_has() {
             append(&mut log, records).unwrap();
             log.view().read(2, 1, true, 5).unwrap().to_vec().unwrap()
         });
-        let (mut out, header) = (Vec::new(), *parsed(&stored).header());
+        let mut out = Vec::new();
+        let header = *parsed(&stored).header();
         let mut damaged = real.to_vec();
         damaged[100] ^= 1;
         assert!(!place.restore(&header, &damaged, &mut out));
@@ -68,12 +70,14 @@ fn a_restored_batch_is_the_one_that_an_ordinary_log_has() {
 
 #[test]
 fn an_inlined_segment_has_the_real_batches_and_needs_no_object() {
-    let (real, mut log) = (batch(1, 2_000, NOW), open(&memory(), diskless()));
+    let real = batch(1, 2_000, NOW);
+    let mut log = open(&memory(), diskless());
     let (place, stored) = refer(&real, 0);
     for _ in 0..3 {
         append(&mut log, stored.clone()).unwrap();
     }
-    let (view, mut batches) = (log.view().clone(), Vec::new());
+    let view = log.view().clone();
+    let mut batches = Vec::new();
     let read = || view.read(0, 1 << 20, true, 2).unwrap().to_vec().unwrap();
     for reference in split(&read()) {
         assert!(place.restore(reference.unwrap().header(), &real, &mut batches));
@@ -92,8 +96,8 @@ fn an_inlined_segment_has_the_real_batches_and_needs_no_object() {
 
 #[test]
 fn rolls_and_retention_count_the_real_bytes() {
-    let (real, settings) =
-        (batch(1, 2_000, NOW), LogSettings { retention_bytes: 6_000, ..diskless() });
+    let real = batch(1, 2_000, NOW);
+    let settings = LogSettings { retention_bytes: 6_000, ..diskless() };
     let mut log = open(&memory(), settings);
     for number in 0..7 {
         append(&mut log, refer(&real, 8 * number).1).unwrap();

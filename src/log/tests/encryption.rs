@@ -95,7 +95,8 @@ fn compact(log: &mut Log) {
     log.flush(log.log_end_offset(), NOW).unwrap();
     let compacted = LogSettings { compact: true, delete: false, ..(**log.settings()).clone() };
     let candidate = candidate(log.view(), &compacted, None, NOW).unwrap();
-    let (basis, pace) = (log.prepare_cleaning().unwrap(), &mut |_| true);
+    let basis = log.prepare_cleaning().unwrap();
+    let pace = &mut |_| true;
     let limits = Limits { map_bytes: 10_000, load_factor: 0.9 };
     let mut work = Work::begin(basis, &candidate, limits, NOW, pace).unwrap();
     while let Some(replacement) = work.next(pace).unwrap() {
@@ -266,7 +267,8 @@ fn a_forged_batch_is_not_served_and_those_before_it_are() {
         assert_eq!(code(decrypt(next)), ErrorCode::CorruptMessage, "{byte}");
     }
     // Copied into another partition, the segment cannot be decrypted.
-    let (other, at) = (Path::new("/logs/u-0"), TopicPartition::new("u", 0));
+    let other = Path::new("/logs/u-0");
+    let at = TopicPartition::new("u", 0);
     files.rename(dir(), other).unwrap();
     let options =
         OpenOptions { master_keys: MasterKeys::of(master_keys()), ..OpenOptions::default() };
@@ -372,7 +374,8 @@ fn damage_never_removes_a_data_key() {
     write(&mut log, 9);
     log.close(NOW).unwrap();
     // Damages a key line into invalid text, and the first batch so that it looks unencrypted.
-    let (keys, records) = (path(names::ENCRYPTION_KEYS), path(&names::file(0, names::LOG)));
+    let keys = path(names::ENCRYPTION_KEYS);
+    let records = path(&names::file(0, names::LOG));
     let mut before = files.read(&keys).unwrap();
     let last = before.len() - 10;
     before[last] |= 0x80;

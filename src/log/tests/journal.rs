@@ -163,7 +163,8 @@ fn earlier_releases_cannot_start_while_only_the_journal_has_a_record() {
     let (files, top) = (memory(), Path::new("/logs"));
     let properties = format(&files);
     let stored = |files: &MemoryFiles| files.read(&top.join("meta.properties")).unwrap();
-    let (released, logs) = (stored(&files), start(&files));
+    let released = stored(&files);
+    let logs = start(&files);
     let _log = journaled(&logs, 0);
 
     let left = crashed(&files);
@@ -240,7 +241,8 @@ fn an_encrypted_topic_has_nothing_in_clear_there() {
 
 /// Gives the log directory a `meta.properties` without the journal's mark.
 fn format(files: &MemoryFiles) -> MetaProperties {
-    let (cluster_id, node_id) = (Some("c".to_owned()), Some(1));
+    let cluster_id = Some("c".to_owned());
+    let node_id = Some(1);
     let properties = MetaProperties { version: 1, cluster_id, node_id, directory_id: None };
     properties.write(files, Path::new("/logs")).unwrap();
     properties

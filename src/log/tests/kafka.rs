@@ -132,7 +132,8 @@ fn check_counts(log: &Log, expected: &Value, what: &str) {
             };
             level == "read_committed" && aborted.iter().find(hit).is_some()
         };
-        let (mut count, mut next) = (0, view.log_start_offset());
+        let mut count = 0;
+        let mut next = view.log_start_offset();
         while next < up_to {
             let data = view.read(next, 10_000, true, up_to).unwrap();
             for batch in split(&data.to_vec().unwrap()) {

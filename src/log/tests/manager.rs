@@ -373,7 +373,8 @@ fn an_empty_partition_has_its_index_files_and_no_open_file() {
 #[test]
 fn a_directory_from_the_time_of_zookeeper_gets_an_id() {
     use crate::meta_properties::MetaProperties;
-    let (files, dir) = (MemoryFiles::new(), PathBuf::from("/a"));
+    let files = MemoryFiles::new();
+    let dir = PathBuf::from("/a");
     files.create_dir(&dir).unwrap();
     let cluster_id = Some("C6sIt0qJS0Gj12MM8NLcZw".to_owned());
     let old = MetaProperties { version: 0, cluster_id, node_id: Some(7), directory_id: None };
@@ -396,7 +397,8 @@ fn records_whose_sync_has_failed_in_an_earlier_process_reach_the_disk() {
         assert_eq!(log.flush(log.log_end_offset(), NOW).is_ok(), has_room);
         files = files.after_kill();
     }
-    let (files, note) = (files.after_power_loss(0), Path::new("/a/.sync-failed"));
+    let files = files.after_power_loss(0);
+    let note = Path::new("/a/.sync-failed");
     let last = manager(&files);
     let mut log = open_in(&last, 0, 0);
     assert_eq!(log.log_end_offset(), 2);

@@ -205,7 +205,9 @@ impl Model {
         process.log.truncate_to(at, NOW)?;
         process.manager.truncated(0, &self::at(), process.log.offsets())?;
         self.batches.retain(|batch| batch.0 < at);
-        (self.end, self.epoch, self.synced) = (at, self.epoch + 1, self.synced.min(at));
+        self.end = at;
+        self.epoch = self.epoch + 1;
+        self.synced = self.synced.min(at);
         self.take_sequences(&process.log);
         Ok(())
     }
@@ -219,7 +221,8 @@ impl Model {
 
     fn delete(&mut self, log: &mut Log, random: &mut Random) -> Result<(), Error> {
         let to = self.start + random.below((self.end - self.start) as usize / 4 + 1) as i64;
-        (self.starting, self.deleted) = (self.end, self.deleted.max(to));
+        self.starting = self.end;
+        self.deleted = self.deleted.max(to);
         log.delete_records(to)?;
         self.start = log.local_start_offset();
         Ok(())
@@ -342,7 +345,8 @@ impl Model {
     /// Continues with the batches that were found after a crash.
     pub(super) fn adopt(&mut self, log: &Log, found: &[Written], synced: Offset) {
         self.batches = found.to_vec();
-        (self.start, self.end) = (log.local_start_offset(), log.log_end_offset());
+        self.start = log.local_start_offset();
+        self.end = log.log_end_offset();
         self.synced = synced.min(self.end);
         self.start_synced = self.start_synced.min(self.start);
         self.epoch += 1;

@@ -17,7 +17,9 @@ fn subscribe(log: &Log) -> Subscription {
 #[test]
 fn memory_has_the_bytes_of_the_file_or_none() {
     let (_, mut log) = new_log(LogSettings { segment_bytes: 200_000, ..LogSettings::default() });
-    let (_reader, mut random, mut hits) = (subscribe(&log), Random::new(1), 0);
+    let _reader = subscribe(&log);
+    let mut random = Random::new(1);
+    let mut hits = 0;
     for step in 0..2_000 {
         let end = log.log_end_offset();
         match random.below(60) {

@@ -53,7 +53,8 @@ fn after_a_snapshot_of_kafka() {
     let (files, mut log) = written();
     log.close(NOW).unwrap();
     let mut newest = ProducerEntry::default();
-    (newest.epoch, newest.last_timestamp) = (0, NOW);
+    newest.epoch = 0;
+    newest.last_timestamp = NOW;
     newest.remember(*log.producers().get(7).unwrap().last_batch().unwrap());
     let path = dir().join(names::file(8, names::SNAPSHOT));
     let of_kafka = snapshot::encode([(7, &newest)].into_iter());

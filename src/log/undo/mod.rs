@@ -179,8 +179,8 @@ fn is_needed(files: &dyn Files, dir: &Path, base: Offset, end: Offset) -> bool {
 
 impl Log {
     fn note(&self, since: Millis, end: Offset, cause: Cause) -> Note {
-        let (topic, partition) =
-            (self.topic_partition.topic.clone(), self.topic_partition.partition);
+        let topic = self.topic_partition.topic.clone();
+        let partition = self.topic_partition.partition;
         Note {
             topic,
             partition,

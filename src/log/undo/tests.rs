@@ -24,10 +24,8 @@ fn open(logs: &LogManager, topic: &str, id: TopicId) -> Result<Log, Error> {
         undo: Some(Settings::default()),
         ..LogSettings::default()
     };
-    let (view, owner) = (
-        PartitionView::new(TopicPartition::new(topic, 0)),
-        Owner { topic_id: Some(id), ..Owner::default() },
-    );
+    let view = PartitionView::new(TopicPartition::new(topic, 0));
+    let owner = Owner { topic_id: Some(id), ..Owner::default() };
     logs.open_log(0, view, Arc::new(settings), owner, 0)
 }
 
@@ -47,7 +45,8 @@ fn filled(logs: &LogManager) -> Log {
 #[test]
 fn an_act_finds_its_records_in_later_folders_and_in_the_log() {
     // The files in memory have no hard links.
-    let (files, dir) = (crate::files::disk::Disk, tempfile::tempdir().unwrap());
+    let files = crate::files::disk::Disk;
+    let dir = tempfile::tempdir().unwrap();
     let logs = LogManager::open(
         Arc::new(crate::files::disk::Disk),
         &[dir.path().into()],
@@ -108,7 +107,8 @@ fn a_short_disk_takes_the_oldest_segments_and_counts_those_that_are_about_to_go(
     let mut log = filled(&logs);
     log.delete_records_for("User:a", 10, 5).unwrap();
     log.retain(0).unwrap();
-    let (at, dir) = (log.topic_partition().clone(), log.dir());
+    let at = log.topic_partition().clone();
+    let dir = log.dir();
     let left = || Front::of(&files, &dir, &folders(&files, &dir).unwrap(), 10).unwrap().offsets;
     let give_up = |bytes| {
         logs.note_folders(0, &at);

@@ -34,7 +34,9 @@ fn with_whole(note: Note) -> Option<(Note, Whole)> {
 }
 
 fn copy(files: &dyn Files, from: &Path, to: &Path) -> io::Result<()> {
-    let (from, to, mut buffer) = (files.open(from)?, files.create(to)?, Vec::new());
+    let from = files.open(from)?;
+    let to = files.create(to)?;
+    let mut buffer = Vec::new();
     let size = from.len()?;
     for done in (0..size).step_by(CHUNK as usize) {
         buffer.resize((size - done).min(CHUNK) as usize, 0);
@@ -97,14 +99,16 @@ impl LogManager {
         whole: Whole,
         now: Millis,
     ) -> Result<PathBuf, Error> {
-        let (files, dir) = (&**self.files(), self.path_of(log_dir, at)?);
+        let files = &**self.files();
+        let dir = self.path_of(log_dir, at)?;
         // A crash may have come between the note and the new name.
         if whole_note(files, &dir)?.is_none_or(|(_, known)| known.topic_id != whole.topic_id) {
             let LogOffsets { recovery_point, log_start_offset, high_watermark } =
                 self.offsets_at_rest(log_dir, at);
             let cause = Cause::Topic(Whole { recovery_point, high_watermark, ..whole });
-            let (topic, partition, start) =
-                (at.topic.clone(), at.partition, log_start_offset.unwrap_or(0));
+            let topic = at.topic.clone();
+            let partition = at.partition;
+            let start = log_start_offset.unwrap_or(0);
             write_note(
                 files,
                 &dir,
@@ -179,8 +183,8 @@ impl LogManager {
             now,
             ..Default::default()
         };
-        let (view, settings) =
-            (PartitionView::new(kept.partition.clone()), Arc::new(LogSettings::default()));
+        let view = PartitionView::new(kept.partition.clone());
+        let settings = Arc::new(LogSettings::default());
         let mut log =
             self.open_aside(kept.log_dir, &name.to_string_lossy(), view, settings, options)?;
         log.close_synced(now)?;
@@ -241,7 +245,8 @@ impl LogManager {
         (log_dir, at): (usize, &TopicPartition),
         topic_id: TopicId,
     ) -> Result<(), Error> {
-        let (files, dir) = (&**self.files(), self.path_of(from_dir, from)?);
+        let files = &**self.files();
+        let dir = self.path_of(from_dir, from)?;
         let offsets = offsets.unwrap_or_else(|| self.offsets_at_rest(from_dir, from));
         let new = self.path_of(log_dir, at)?.with_file_name(names::deleted(at, self.incarnation()));
         let look = || {
@@ -270,7 +275,9 @@ impl LogManager {
                 is_complete: true,
                 ..Whole::default()
             });
-            let (topic, partition, start) = (at.topic.clone(), at.partition, front.offsets.start);
+            let topic = at.topic.clone();
+            let partition = at.partition;
+            let start = front.offsets.start;
             write_note(
                 files,
                 &new,
@@ -342,7 +349,8 @@ fn gather(files: &dyn Files, front: &Front, dir: &Path, new: &Path) -> io::Resul
     let last = front.segments.keys().next_back();
     for (base, folder) in &front.segments {
         let name = names::file(*base, names::LOG);
-        let (from, to) = (folder.join(&name), new.join(&name));
+        let from = folder.join(&name);
+        let to = new.join(&name);
         if folder == dir || Some(base) == last || files.link(&from, &to).is_err() {
             copy(files, &from, &to)?;
         }

@@ -58,7 +58,9 @@ impl<'a> BatchWalk<'a> {
                 self.from = placed.end();
                 return Ok(Some(placed));
             }
-            (self.at, self.from, self.piece) = (self.at + 1, 0, 0..0);
+            self.at = self.at + 1;
+            self.from = 0;
+            self.piece = 0..0;
         }
     }
 

@@ -242,7 +242,8 @@ impl PartitionView {
     /// The position of a reader that has all records below `offset`: the end of the final gap if `offset` is in it,
     /// otherwise `offset`.
     pub fn behind_gap(&self, offset: Offset) -> Offset {
-        let (first, end) = (&self.final_gap.0, self.final_gap.1.load(Ordering::SeqCst));
+        let first = &self.final_gap.0;
+        let end = self.final_gap.1.load(Ordering::SeqCst);
         if offset < end && offset >= first.load(Ordering::SeqCst) { end } else { offset }
     }
 
@@ -379,7 +380,8 @@ impl PartitionView {
         struct Held<'a>(&'a PartitionView);
         impl Drop for Held<'_> {
             fn drop(&mut self) {
-                let (view, waiters) = (self.0, &self.0.waiters);
+                let view = self.0;
+                let waiters = &self.0.waiters;
                 waiters.release();
                 waiters.moved(Watch::LogEnd, view.log_end_offset());
                 waiters.moved(Watch::HighWatermark, view.high_watermark());

@@ -97,7 +97,8 @@ impl FetchData {
             len = usize::try_from(sound.end - position).unwrap_or(usize::MAX);
             next_offset = sound.next_offset;
         }
-        let (place, file) = (segment.place(), segment.file()?);
+        let place = segment.place();
+        let file = segment.file()?;
         let form = match place.data_keys.in_use() {
             true => Form::Encrypted(file, place.clone()),
             false => Form::Plain(file),
@@ -127,7 +128,9 @@ impl PartitionView {
         min_one_message: bool,
         up_to_offset: Offset,
     ) -> Result<FetchData, Error> {
-        let (from, up_to, min_one) = (start_offset, up_to_offset, min_one_message);
+        let from = start_offset;
+        let up_to = up_to_offset;
+        let min_one = min_one_message;
         self.read_range(ReadRange { from, up_to, max_bytes, min_one }, true)
     }
 
@@ -140,7 +143,8 @@ impl PartitionView {
         } else {
             range.up_to
         };
-        let (begin, stop) = (ends.find(range.from)?, ends.find(up_to)?);
+        let begin = ends.find(range.from)?;
+        let stop = ends.find(up_to)?;
         let len = stop.position.checked_sub(begin.position).filter(|len| *len > 0)?;
         let segments = self.segments.load_full();
         let active = segments.last()?;
@@ -171,7 +175,8 @@ impl PartitionView {
         let ends = self.ends.lock();
         let end = ends.now;
         let up_to = range.up_to.min(end.offset);
-        let (begin, stop) = (ends.find(start_offset), ends.find(up_to));
+        let begin = ends.find(start_offset);
+        let stop = ends.find(up_to);
         // Load the segments under the `ends` lock: the cleaner and a log reopening change both together.
         let segments = self.segments.load();
         drop(ends);

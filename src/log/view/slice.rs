@@ -151,7 +151,8 @@ pub fn decrypt(slices: Vec<RecordsSlice>) -> Result<Vec<RecordsSlice>, Error> {
             plain.push(slice);
             continue;
         };
-        let (mut stored, mut bytes) = (Vec::new(), Vec::with_capacity(slice.len));
+        let mut stored = Vec::new();
+        let mut bytes = Vec::with_capacity(slice.len);
         slice.read_file(&mut stored)?;
         let decrypted = place.decrypt(&stored, &mut bytes);
         let has_some = !bytes.is_empty() || !plain.is_empty();

@@ -223,7 +223,8 @@ fn features_producers_quotas_and_the_rest() {
     let entity =
         vec![EntityData { entity_type: "user".into(), entity_name: None, ..Default::default() }];
     let quota = |value, remove| {
-        let (entity, key) = (entity.clone(), "request_percentage".to_owned());
+        let entity = entity.clone();
+        let key = "request_percentage".to_owned();
         MetadataRecord::ClientQuota(ClientQuotaRecord {
             entity,
             key,

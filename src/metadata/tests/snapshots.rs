@@ -95,7 +95,8 @@ fn the_backup_does_not_grow_with_each_snapshot() {
 fn a_backup_of_the_first_release_is_read_and_its_blobs_are_removed() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join(store::STORE_DIR);
-    let (at, bytes) = (SnapshotId { offset: 10, epoch: 2 }, vec![7; 600 << 10]);
+    let at = SnapshotId { offset: 10, epoch: 2 };
+    let bytes = vec![7; 600 << 10];
     // Format 1: pieces of 256 KiB, which also contain the ACLs.
     let db = sled::Config::new().path(&path).mode(sled::Mode::LowSpace).open().unwrap();
     let tree = db.open_tree("image").unwrap();

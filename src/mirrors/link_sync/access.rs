@@ -37,8 +37,10 @@ async fn wanted_acls(round: &mut Round<'_>) -> Result<(Vec<Acl>, Vec<Acl>, bool)
     let names_groups = theirs.iter().any(|acl| is_group_or_role(&acl.principal));
     let groups_count =
         has_groups || names_groups && Box::pin(may_have_groups(&mut round.source)).await?;
-    let (image, filter) = (round.context.image(), round.link.filter("acls"));
-    let (mut wanted, mut left_out) = (Vec::new(), Vec::new());
+    let image = round.context.image();
+    let filter = round.link.filter("acls");
+    let mut wanted = Vec::new();
+    let mut left_out = Vec::new();
     let lacking =
         theirs.iter().filter(|acl| acl.permission_type != DENY && !image.acls.contains(acl));
     let incomplete_roles: BTreeSet<String> =
@@ -76,7 +78,8 @@ async fn differences<T>(
 
 pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
     let (wanted, left_out, groups_count) = wanted_acls(round).await.map_err(at_source)?;
-    let (image, filter) = (round.context.image(), round.link.filter("acls"));
+    let image = round.context.image();
+    let filter = round.link.filter("acls");
     let ours = image.acls.by_id().values().filter(|acl| machine::is_acl_wanted(acl, &filter));
     let name = |acl: &Acl| encode(&(acl.codes(), [&acl.resource_name, &acl.principal, &acl.host]));
     let [missing, mut gone] =

@@ -193,7 +193,8 @@ async fn read_share(cluster: &mut Cluster, name: &str) -> Result<Offsets, Client
     let mut offsets = Offsets::new();
     for (place, one) in groups::share_offsets(cluster, name).await? {
         ClientError::check(one.error_code, one.error_message)?;
-        let (offset, metadata) = (one.start_offset, String::new());
+        let offset = one.start_offset;
+        let metadata = String::new();
         offsets.insert(place, Committed { offset, metadata, leader_epoch: NONE });
     }
     Ok(offsets)
@@ -214,7 +215,8 @@ pub(super) async fn write(
             refused.and_then(|all| all.into_iter().try_for_each(|(_, error)| Err(error)))
         }
         Kind::Consumer => {
-            let (mut positions, mut texts) = (Positions::new(), BTreeMap::new());
+            let mut positions = Positions::new();
+            let mut texts = BTreeMap::new();
             for (place, one) in offsets {
                 positions.insert(place.clone(), (one.offset, one.leader_epoch));
                 texts.insert(place.clone(), one.metadata.clone());

@@ -38,7 +38,8 @@ pub(super) struct Fence {
 impl Fence {
     /// Fails unless the controller has all `topics` in the same mirror states as at the start of the sync round.
     pub(super) async fn pass(&mut self, context: &Context, topics: &[&Mirrored]) -> Ended {
-        let (now, mut due) = (Instant::now(), BTreeMap::new());
+        let now = Instant::now();
+        let mut due = BTreeMap::new();
         for (topic, mirror) in topics.iter().copied() {
             if self.valid_until.get(&topic.id).is_none_or(|end| *end <= now) {
                 due.entry(topic.id).or_insert_with(|| mirror.encode());

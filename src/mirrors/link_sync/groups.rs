@@ -90,8 +90,11 @@ pub(super) async fn rewind(
     topics: &[Mirrored],
     written: &Written,
 ) -> Ended {
-    let (image, filter, mut listed) = (context.image(), link.filter("groups"), Listed::new());
-    let (ceilings, known) = (ceilings(&image, topics), by_name(topics));
+    let image = context.image();
+    let filter = link.filter("groups");
+    let mut listed = Listed::new();
+    let ceilings = ceilings(&image, topics);
+    let known = by_name(topics);
     if !ceilings.is_empty() && !filter.is_empty() {
         coordinators::list(here, &filter, &mut listed).await.map_err(in_this_cluster)?;
     }
@@ -139,7 +142,8 @@ async fn arrived(
     topics: &[Mirrored],
     is_back: bool,
 ) -> Result<BTreeMap<TopicPartition, Arrived>, String> {
-    let (image, mut all) = (round.context.image(), BTreeMap::new());
+    let image = round.context.image();
+    let mut all = BTreeMap::new();
     for some in topics.chunks(BATCH) {
         let names: Vec<_> = some.iter().map(|(topic, _)| topic.name.to_string()).collect();
         round.here.metadata(Some(&names), false).await.map_err(in_this_cluster)?;
@@ -217,8 +221,10 @@ pub(super) async fn copy(round: &mut Round<'_>, all: &[Mirrored], written: &mut 
     {
         round.outcome.problem = Some(why);
     }
-    let (topics, filter) = (round.confirmed(all).await?, round.link.filter("groups"));
-    let (is_stable, mut listed) = (round.occasion == RoundReason::GracefulStop, Listed::new());
+    let topics = round.confirmed(all).await?;
+    let filter = round.link.filter("groups");
+    let is_stable = round.occasion == RoundReason::GracefulStop;
+    let mut listed = Listed::new();
     let mut outcome =
         coordinators::list(&mut round.source, &filter, &mut listed).await.map_err(at_source);
     if is_stable {
@@ -233,8 +239,8 @@ pub(super) async fn copy(round: &mut Round<'_>, all: &[Mirrored], written: &mut 
     for (topics, is_back) in
         [(&topics, false), (&own, true)].into_iter().filter(|it| !it.0.is_empty())
     {
-        let (arrived, origin) =
-            (arrived(round, topics, is_back).await?, coordinators::origin(&source, is_back));
+        let arrived = arrived(round, topics, is_back).await?;
+        let origin = coordinators::origin(&source, is_back);
         let renamed = topics.iter().map(|one| (name_at_source(one), &*one.0.name)).collect_map();
         let scope = Scope { renamed, topics: by_name(topics), arrived, is_back, origin };
         let names: BTreeSet<_> = topics.iter().map(|(topic, _)| topic.name.to_string()).collect();
@@ -293,10 +299,8 @@ async fn copy_some(
     written: &mut Written,
 ) -> Ended {
     let topics = &scope.renamed.keys().cloned().collect();
-    let (found, mut theirs) = (
-        coordinators::read(&mut round.source, names, Wanted { topics, ..wanted }).await,
-        BTreeMap::new(),
-    );
+    let found = coordinators::read(&mut round.source, names, Wanted { topics, ..wanted }).await;
+    let mut theirs = BTreeMap::new();
     for (group, offsets) in found.map_err(at_source)? {
         match offsets {
             Ok(offsets) if offsets.is_empty() => {}

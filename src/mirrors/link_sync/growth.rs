@@ -31,7 +31,8 @@ mod tests {
 
     #[test]
     fn a_refusal_counts_until_the_topic_has_grown() {
-        let (topic, mut refused) = (TopicId::default(), Refused::default());
+        let topic = TopicId::default();
+        let mut refused = Refused::default();
         refused.note(topic, 2, Some("No brokers.".to_owned()));
         assert_eq!(
             (refused.reason(topic, 2), refused.reason(topic, 3)),

@@ -185,7 +185,8 @@ mod tests {
         assert_eq!(rewound(&at(10, 4), false, ceiling), None);
         assert_eq!(rewound(&at(11, 4), true, ceiling), None);
         assert_eq!(rewound(&at(21, 4), true, ceiling), Some(at(20, NONE)));
-        let (mut written, place) = (Written::default(), TopicPartition::new("t", 0));
+        let mut written = Written::default();
+        let place = TopicPartition::new("t", 0);
         written.set("g", &place, 1, 11);
         assert_eq!((written.get("g", &place, 1), written.get("g", &place, 2)), (Some(11), None));
     }
@@ -199,7 +200,8 @@ mod tests {
             operation,
             ..Acl::default()
         };
-        let (of_group, of_user) = (acl("*", 3, "Group:g", 3), acl("orders", 3, "User:b", 3));
+        let of_group = acl("*", 3, "Group:g", 3);
+        let of_user = acl("orders", 3, "User:b", 3);
         assert!(narrows(&of_group, &of_user, true) && !narrows(&of_group, &of_user, false));
         let grant = acl("orders", PREFIXED, "User:*", 3);
         assert!(narrows(&acl("*", 3, "User:a", ALL), &grant, true));

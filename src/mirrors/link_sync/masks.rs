@@ -40,7 +40,8 @@ pub(super) async fn settle(
     reading: &mut Reading,
     doubts: Vec<Doubt>,
 ) -> Ended {
-    let (context, image) = (round.context, round.context.image());
+    let context = round.context;
+    let image = round.context.image();
     let [source, ours] = schemas::copy(round, reading).await?;
     let ids: BTreeSet<_> = doubts.iter().map(|(id, _)| id.topic_id).collect();
     let here = BTreeMap::from_iter(ids.into_iter().filter_map(|id| {
@@ -55,8 +56,9 @@ pub(super) async fn settle(
     }));
     let names = Vec::from_iter(here.keys().cloned());
     let answer = topic_settings::ask(&mut round.source, &names).await.map_err(at_source)?;
-    let (rules, mut complete, mut ended) =
-        (Rules::new(&context.config.load(), round.link), BTreeSet::new(), Ok(()));
+    let rules = Rules::new(&context.config.load(), round.link);
+    let mut complete = BTreeSet::new();
+    let mut ended = Ok(());
     for (name, theirs) in answer.topics {
         let name = here.get(&name).cloned().unwrap_or(name);
         let Some(own) = masks::settings_of(&image, &name) else { continue };

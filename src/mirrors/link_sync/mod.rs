@@ -197,7 +197,8 @@ impl<'a> LinkSync<'a> {
 
     /// Records, for each topic that was compared with the source, why it cannot get more partitions, if so.
     pub(super) fn note_growth(&self, outcomes: Vec<(&TopicImage, Option<String>)>) {
-        let (image, mut refused) = (self.context.image(), self.refused.lock());
+        let image = self.context.image();
+        let mut refused = self.refused.lock();
         for (topic, why) in outcomes {
             refused.note(topic.id, topic.partitions.len(), why);
         }
@@ -241,7 +242,8 @@ impl<'a> LinkSync<'a> {
     /// Runs a sync round at each interval, for ever.
     pub(super) async fn run(&self) {
         let interval = Duration::from_millis(self.link.number(SYNC_MS).unsigned_abs());
-        let (mut last, mut pause) = (None::<Instant>, Duration::ZERO);
+        let mut last = None::<Instant>;
+        let mut pause = Duration::ZERO;
         loop {
             sleep(std::mem::replace(&mut pause, interval.min(TICK))).await;
             let image = self.context.image();
@@ -297,7 +299,8 @@ impl<'a> LinkSync<'a> {
     pub(super) async fn before_fail_over(&self, topics: &[Mirrored]) -> bool {
         if !topics.is_empty() {
             // A sync round stuck on a dead source may hold the lock. It writes no more offsets for these topics.
-            let (written, none) = (self.written.try_lock().ok(), machine::Written::default());
+            let written = self.written.try_lock().ok();
+            let none = machine::Written::default();
             if !self.rewind(topics, written.as_deref().unwrap_or(&none)).await {
                 return false;
             }
@@ -344,7 +347,8 @@ impl<'a> LinkSync<'a> {
 
     /// Rewinds group offsets beyond a truncation or a stop. Needs no source. False unless the controller confirms.
     async fn rewind(&self, topics: &[Mirrored], written: &machine::Written) -> bool {
-        let (mut here, mut fence) = (self.here(), Fence::default());
+        let mut here = self.here();
+        let mut fence = Fence::default();
         let home = (&mut here, &mut fence);
         let work = Box::pin(groups::rewind(self.context, self.link, home, topics, written));
         if let Err(why) = until(Instant::now() + FAIL_OVER_MAX, work).await {
@@ -354,7 +358,9 @@ impl<'a> LinkSync<'a> {
     }
 
     fn begin(&self, occasion: RoundReason, source: Cluster) -> Round<'a> {
-        let (context, link, (fence, outcome)) = (self.context, self.link, Default::default());
+        let context = self.context;
+        let link = self.link;
+        let (fence, outcome) = Default::default();
         Round {
             context,
             link,
@@ -369,7 +375,8 @@ impl<'a> LinkSync<'a> {
 
     /// Runs one sync round. Returns whether nothing holds up a graceful stop.
     async fn round(&self, occasion: RoundReason, topics: &[Mirrored]) -> bool {
-        let (link, began) = (self.link, Instant::now());
+        let link = self.link;
+        let began = Instant::now();
         let is_wanted = |part: &Part| match occasion {
             RoundReason::Interval => is_on(link, *part),
             RoundReason::Alignment => *part == Part::Settings,
@@ -424,7 +431,8 @@ impl<'a> LinkSync<'a> {
     pub(super) fn note(&self, part: Part, mut outcome: Outcome) {
         outcome.problem = outcome.problem.as_deref().map(plain_reason);
         outcome.at = self.context.clock.now();
-        let (links, name) = (mirrors::links(&self.context.image()), &self.link.name);
+        let links = mirrors::links(&self.context.image());
+        let name = &self.link.name;
         let mut all = Mirrors::of(self.context).copied.lock();
         all.retain(|(known, _), _| links.iter().any(|link| link.name == *known));
         let (last, failures) = all.entry((name.clone(), part)).or_default();

@@ -88,10 +88,13 @@ impl Round<'_> {
         ours: &BTreeSet<String>,
     ) -> Result<[BTreeSet<String>; 2], String> {
         let OriginsAnswer { side, mut origins } = self.origins_at_source(part).await?;
-        let (image, has_handed_over) = (self.context.image(), self.has_handed_over());
+        let image = self.context.image();
+        let has_handed_over = self.has_handed_over();
         origins.retain(|_, origin| !has_handed_over || *origin != self.context.cluster_id);
         let known = BTreeMap::from_iter(of_link(&image, &self.link.name, part));
-        let (mut missing, mut gone, mut changes) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+        let mut missing = BTreeSet::new();
+        let mut gone = BTreeSet::new();
+        let mut changes = Vec::new();
         for item in
             theirs.iter().filter(|item| origins.get(*item) != Some(&self.context.cluster_id))
         {

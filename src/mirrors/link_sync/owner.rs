@@ -22,7 +22,8 @@ pub(crate) fn stamp(call: &Call, resource: &mut AlterConfigsResource) {
     }
     let value = format!("{} {}", call.session.peer.ip(), call.session.principal().as_str());
     resource.configs.retain(|config| config.name != OWNER);
-    let (name, value) = (OWNER.to_owned(), Some(value));
+    let name = OWNER.to_owned();
+    let value = Some(value);
     resource.configs.push(AlterableConfig { name, value, ..Default::default() });
 }
 

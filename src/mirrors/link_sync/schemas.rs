@@ -82,13 +82,15 @@ impl Reading {
                     Err(ClientError::Unsupported(_)) => return Err(denial),
                     answer => answer?,
                 };
-                (self.cluster, self.key_bytes) = (answer.side.id, answer.schemas.len());
+                self.cluster = answer.side.id;
+                self.key_bytes = answer.schemas.len();
                 self.check_size(Instant::now())?;
                 State::of_listing(&answer.schemas).map_err(ClientError::Protocol)?
             }
             caught_up => caught_up.map(|()| self.state.clone())?,
         };
-        let (image, filter) = (context.image(), link.filter("schemas"));
+        let image = context.image();
+        let filter = link.filter("schemas");
         // Another cluster may have taken the source's address, and its ids mean other schemas.
         let mut own = mirrors::mirrors(&image)
             .map(|it| it.1)
@@ -113,8 +115,8 @@ impl Reading {
             }
         }
         self.cluster = metadata.cluster_id.unwrap_or_default();
-        let (leader, place) =
-            (source.connect_to_leader(name, 0).await?, TopicPartition::new(name, 0));
+        let leader = source.connect_to_leader(name, 0).await?;
+        let place = TopicPartition::new(name, 0);
         loop {
             self.check_size(Instant::now())?;
             let request = fetch::request([Target::from(&place).read_from(self.next, FETCH_BYTES)]);
@@ -185,11 +187,13 @@ pub(super) async fn copy(
     round: &mut Round<'_>,
     reading: &mut Reading,
 ) -> Result<[State; 2], String> {
-    let (context, link) = (round.context, round.link);
+    let context = round.context;
+    let link = round.link;
     let theirs = reading.read(context, link, &mut round.source, Names::new()).await;
     let theirs = theirs.map_err(|error| format!("'{}': {}", topic_of(link), at_source(error)))?;
     round.outcome.skipped = reading.unreadable;
-    let (mut name, mut only) = (context_of(&link.name), None);
+    let mut name = context_of(&link.name);
+    let mut only = None;
     if link.prefix().is_none() {
         let ours = Registry::of(context.clone()).state().await.ok_or(UNREADABLE)?;
         let lacking =
@@ -198,7 +202,8 @@ pub(super) async fn copy(
         if !missing.is_empty() {
             [missing, _] = round.trace(Part::Schemas, &missing, &BTreeSet::new()).await?;
         }
-        (name, only) = (reading.cluster.clone(), Some(missing));
+        name = reading.cluster.clone();
+        only = Some(missing);
     }
     let ours = store(context, link, (&theirs, &name), only, &mut round.outcome).await?;
     Ok([theirs, ours])

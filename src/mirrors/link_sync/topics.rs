@@ -32,7 +32,8 @@ pub(super) async fn start_new(round: &mut Round<'_>) -> Ended {
     names.retain(|(name, _)| !own.contains_key(name));
     let renamed = live_names(&round.context.image(), &round.link.name);
     for some in names.chunks(BATCH) {
-        let (image, mut missing) = (round.context.image(), Vec::new());
+        let image = round.context.image();
+        let mut missing = Vec::new();
         for (theirs, their_id) in some {
             round.outcome.seen += 1;
             let name = renamed.get(theirs).cloned().unwrap_or_else(|| round.link.name_here(theirs));
@@ -86,9 +87,12 @@ pub(super) async fn copy_settings(round: &mut Round<'_>, topics: &[Mirrored]) ->
     let confirmed = round.confirmed(topics).await?;
     let names: Vec<_> = confirmed.iter().map(name_at_source).collect();
     let mut answer = topic_settings::ask(&mut round.source, &names).await.map_err(at_source)?;
-    let (context, rules) = (round.context, Rules::new(&round.context.config.load(), round.link));
+    let context = round.context;
+    let rules = Rules::new(&round.context.config.load(), round.link);
     for some in confirmed.chunks(BATCH) {
-        let (image, mut resources, mut touched) = (context.image(), Vec::new(), Vec::new());
+        let image = context.image();
+        let mut resources = Vec::new();
+        let mut touched = Vec::new();
         // Skips topics whose mirror state has changed since the sync round began, such as by a stop.
         for one in some.iter().filter(|one| is_current(context, one)) {
             let name = &*one.0.name;

@@ -211,8 +211,8 @@ fn topics<'a>(
             || name == vltava_protocol::types::APPLIED_TOPIC
             || name == config.schema_registry_topic()
             || name == config.audit_log_topic();
-        let (is_mirrored, fence) =
-            (mirrors::is_mirrored(image, name), switches::fence_of(image, topic.id));
+        let is_mirrored = mirrors::is_mirrored(image, name);
+        let fence = switches::fence_of(image, topic.id);
         (!is_own).then(|| {
             (name.to_owned(), Topic { partitions: topic.partitions.len(), is_mirrored, fence })
         })

@@ -143,7 +143,8 @@ impl Rules {
     ) -> Changes {
         let mut changes = Changes::new();
         for (key, setting) in self.copied(theirs) {
-            let (value, own) = (&setting.value, ours.and_then(|ours| ours.get(key)));
+            let value = &setting.value;
+            let own = ours.and_then(|ours| ours.get(key));
             if key == MASKED_TAGS {
                 let more = with_more_tags(own.map_or("", String::as_str), value);
                 changes
@@ -216,7 +217,8 @@ impl Rules {
 fn mask_details(theirs: &Theirs, ours: &ConfigMap) -> Changes {
     let there =
         |key| theirs.get(key).map(|it| it.value.as_str()).filter(|it| !it.trim().is_empty());
-    let (shown, lacks_key) = (masks::listed(ours, EXCEPT), masks::listed(ours, KEY_TAG).is_empty());
+    let shown = masks::listed(ours, EXCEPT);
+    let lacks_key = masks::listed(ours, KEY_TAG).is_empty();
     let fewer = there(EXCEPT).and_then(|theirs| {
         let both = Vec::from_iter(
             shown.iter().copied().filter(|it| list_items(theirs).any(|one| one == *it)),

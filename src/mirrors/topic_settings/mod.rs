@@ -89,7 +89,8 @@ async fn widen_defaults(
     samples: &BTreeSet<String>,
     defaults: &mut ConfigMap,
 ) -> bool {
-    let (ids, request): (Vec<_>, _) = (source.nodes().map(|it| it.id).collect(), request(samples));
+    let ids: Vec<_> = source.nodes().map(|it| it.id).collect();
+    let request = request(samples);
     let mut is_complete = true;
     if samples.is_empty() || ids.len() < 2 {
         return true;

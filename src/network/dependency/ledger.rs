@@ -118,7 +118,8 @@ mod tests {
     #[test]
     fn an_ended_refusal_does_not_come_back_from_another_node() {
         for account in [7, ALL] {
-            let (mut ahead, mut other) = (Ledger::default(), Ledger::default());
+            let mut ahead = Ledger::default();
+            let mut other = Ledger::default();
             ahead.refuse(7, 1, NOW + 5_000);
             other.merge(&ahead.text(), NOW);
             assert_eq!([NOW, NOW + 5_000 + PAUSE_MS].map(|now| marks(&other, now).len()), [1, 0]);

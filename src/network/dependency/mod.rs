@@ -76,7 +76,8 @@ pub struct Dependency {
 impl Dependency {
     /// `service` is one word: its name in reports and metrics.
     pub fn on(service: &'static str) -> Arc<Self> {
-        let (new, mut all) = (Arc::new(Self { service, events: Mutex::default() }), ALL.lock());
+        let new = Arc::new(Self { service, events: Mutex::default() });
+        let mut all = ALL.lock();
         all.retain(|one| one.strong_count() > 0);
         all.push(Arc::downgrade(&new));
         new
@@ -125,7 +126,8 @@ impl Dependency {
     /// Notes that the service works, whatever it thinks of the credential.
     pub fn answered(&self) {
         let mut events = self.events.lock();
-        (events.has_answered, events.unavailable) = (true, None);
+        events.has_answered = true;
+        events.unavailable = None;
     }
 
     /// Notes that the service cannot be reached, or is busy.
@@ -215,8 +217,8 @@ pub fn reports() -> Vec<Report> {
     let report = |one: Arc<Dependency>| {
         let (events, now) = (one.events.lock(), now());
         let (state, why) = events.state(now);
-        let (why, is_expiring) =
-            (why.replace(char::is_control, " "), events.near_end(now).is_some());
+        let why = why.replace(char::is_control, " ");
+        let is_expiring = events.near_end(now).is_some();
         Report { service: one.service, state, why, failures: events.failures, is_expiring }
     };
     let mut all: Vec<_> = ALL.lock().iter().filter_map(Weak::upgrade).map(report).collect();

@@ -76,12 +76,14 @@ fn merge(text: &str) -> String {
 
 /// Keeps the file equal to the ledger. It is not synced: a lost entry costs one more failure.
 fn keep_file(path: &Path) {
-    let (mut written, mut exists) = (String::new(), false);
+    let mut written = String::new();
+    let mut exists = false;
     loop {
         if exists && matches!(path.try_exists(), Ok(false)) {
             tracing::info!("{FILE} was deleted, so refused credentials may be sent again");
             update(|ledger| ledger.end(ALL, Clock::System.now()));
-            (written, exists) = (String::new(), false);
+            written = String::new();
+            exists = false;
         }
         let text = merge("");
         if text.is_empty() && exists {
@@ -208,7 +210,8 @@ impl Attempt {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let end = Instant::now() + Duration::from_millis(TURN_MS.unsigned_abs());
         let own = Fingerprint::of(&[COUNT.fetch_add(1, Ordering::Relaxed).to_be_bytes()]);
-        let (holder, mut pauses) = (hash(&[&own.0]), WAITING);
+        let holder = hash(&[&own.0]);
+        let mut pauses = WAITING;
         while !self.is_held_back() && !IS_SILENT.load(Ordering::Relaxed) && Instant::now() < end {
             self.holder = Some(holder);
             if ask(&format!("take {:x} {holder:x}", self.account)).await != Some(false) {

@@ -104,8 +104,10 @@ mod tests {
 
     #[test]
     fn a_page_cannot_hide_its_browser() {
-        let (agent, language) = (("User-Agent", "node"), ("Accept-Language", "*"));
-        let (mode, site) = (("Sec-Fetch-Mode", "cors"), ("Sec-Fetch-Site", "same-origin"));
+        let agent = ("User-Agent", "node");
+        let language = ("Accept-Language", "*");
+        let mode = ("Sec-Fetch-Mode", "cors");
+        let site = ("Sec-Fetch-Site", "same-origin");
         assert!(is_browser(&[agent, language]) && is_browser(&[agent, language, mode, site]));
         assert!(!is_browser(&[agent]) && !is_browser(&[agent, language, mode]));
     }

@@ -127,7 +127,8 @@ mod tests {
     #[tokio::test]
     async fn a_user_with_endless_work_leaves_a_thread_to_others() {
         let budget = Budget::new(UNIT_BYTES);
-        let (busy, other) = (budget.share("busy"), budget.share("other"));
+        let busy = budget.share("busy");
+        let other = budget.share("other");
         let endless = || {
             busy.work(|job| {
                 while !job.is_over() {

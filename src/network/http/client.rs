@@ -161,7 +161,8 @@ impl Endpoint {
         request: &Request<'_>,
         times: [Duration; 2],
     ) -> Result<Response, String> {
-        let (mut url, mut headers) = (self.url.clone(), request.headers.to_vec());
+        let mut url = self.url.clone();
+        let mut headers = request.headers.to_vec();
         let body = request.body.map(Bytes::copy_from_slice);
         for _ in 0..=REDIRECTIONS_MAX {
             let message = Message {
@@ -274,7 +275,8 @@ fn outgoing(url: &Url, message: &Message<'_>, proxy: Option<&Proxy>) -> Result<O
     let mut request = hyper::Request::builder().method(message.method).uri(target);
     let is_given =
         |name: &str| message.headers.iter().any(|(given, _)| given.eq_ignore_ascii_case(name));
-    let (host, length) = (url.host(), message.body.as_ref().map(|body| body.len().to_string()));
+    let host = url.host();
+    let length = message.body.as_ref().map(|body| body.len().to_string());
     let own = [
         Some(("Host", host.as_str())),
         length.as_deref().map(|length| ("Content-Length", length)),

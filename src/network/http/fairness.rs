@@ -69,11 +69,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_does_not_wait_for_all_those_of_another_user() {
-        let (turns, order) = (Rc::new(FairScheduler::default()), Rc::new(RefCell::new(Vec::new())));
+        let turns = Rc::new(FairScheduler::default());
+        let order = Rc::new(RefCell::new(Vec::new()));
         let tasks = LocalSet::new();
         let all = tasks.run_until(async {
             let start = |user: &'static str| {
-                let (turns, order) = (turns.clone(), order.clone());
+                let turns = turns.clone();
+                let order = order.clone();
                 spawn_local(async move {
                     turns.take(user, async { order.borrow_mut().push(user) }).await;
                 })

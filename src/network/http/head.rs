@@ -17,7 +17,9 @@ impl Head {
     /// A head without headers. `target` is the path with the query.
     pub fn new(method: &str, target: &str) -> Self {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let (method, path, query) = (method.to_owned(), path.to_owned(), query.to_owned());
+        let method = method.to_owned();
+        let path = path.to_owned();
+        let query = query.to_owned();
         Self { method, path, query, headers: Vec::new() }
     }
 

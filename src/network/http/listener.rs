@@ -76,11 +76,14 @@ impl Listener {
     /// Serves until the socket fails. The connections run in the caller's `LocalSet`, and end with this future.
     pub async fn run(self, service: Rc<dyn Service>) -> io::Result<()> {
         let socket = tokio::net::TcpListener::from_std(self.socket.try_clone()?)?;
-        let (name, places) = (self.name, Arc::new(Semaphore::new(self.connections_max)));
+        let name = self.name;
+        let places = Arc::new(Semaphore::new(self.connections_max));
         let addresses = Pool::new(self.per_address_max, self.connections_max);
-        let (long_heads, reloads) = (Pool::new(LONG_HEADS_MAX, 2), watch::Sender::new(()));
+        let long_heads = Pool::new(LONG_HEADS_MAX, 2);
+        let reloads = watch::Sender::new(());
         let shared = Rc::new(Shared { listener: self, service, long_heads, reloads });
-        let (mut visits, mut tasks) = (UnauthenticatedConnections::default(), JoinSet::new());
+        let mut visits = UnauthenticatedConnections::default();
+        let mut tasks = JoinSet::new();
         tasks.spawn_local(shared.clone().reload());
         loop {
             while tasks.try_join_next().is_some() {}
@@ -103,7 +106,8 @@ impl Listener {
             if places.available_permits() == 0 {
                 visits.dismiss_one();
             }
-            let (shared, visit) = (shared.clone(), visits.add(address));
+            let shared = shared.clone();
+            let visit = visits.add(address);
             tasks.spawn_local(async move {
                 let _places = (place, counted);
                 shared.attend(stream, peer, &visit).await;

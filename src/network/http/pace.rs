@@ -65,7 +65,8 @@ impl Pace {
     }
 
     pub(super) const fn handle(&mut self) {
-        (self.phase, self.head_bytes) = (Phase::Handling, 0);
+        self.phase = Phase::Handling;
+        self.head_bytes = 0;
     }
 
     pub(super) fn send(&mut self, deadline: Instant, time_limit: Duration) {

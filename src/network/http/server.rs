@@ -65,7 +65,8 @@ pub struct Body {
 impl Body {
     /// A body of known length.
     pub fn whole(bytes: Vec<u8>) -> Self {
-        let (length, mut at) = (bytes.len(), 0);
+        let length = bytes.len();
+        let mut at = 0;
         let next = move |_: &mut Context<'_>| {
             let from = at;
             at = length.min(from + PIECE_BYTES);
@@ -88,7 +89,8 @@ impl Body {
     /// Signals `sent` when the last piece of a body of known length is sent.
     pub fn reporting(self, sent: oneshot::Sender<()>) -> Self {
         let Self { mut next, left } = self;
-        let (mut sent, mut unsent) = (Some(sent), left.unwrap_or(usize::MAX));
+        let mut sent = Some(sent);
+        let mut unsent = left.unwrap_or(usize::MAX);
         let next = move |cx: &mut Context<'_>| {
             let piece = ready!(next(cx));
             unsent -= piece.len();

@@ -195,7 +195,8 @@ impl Gzip {
             return Ok(Bytes::new());
         }
         let member = self.member.get_or_insert_with(|| Decompress::new_gzip(WINDOW_BITS));
-        let (before, mut unpacked) = (member.total_in(), Vec::with_capacity(UNPACKED_BYTES));
+        let before = member.total_in();
+        let mut unpacked = Vec::with_capacity(UNPACKED_BYTES);
         let status = member.decompress_vec(&self.packed, &mut unpacked, FlushDecompress::None);
         let has_ended = status.map_err(|_| NOT_GZIP)? == Status::StreamEnd;
         self.packed.advance((member.total_in() - before) as usize);

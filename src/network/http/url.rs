@@ -78,7 +78,8 @@ impl Url {
 
     /// Resolves the `Location` header of a response against this URL.
     pub(super) fn join(&self, location: &str) -> Option<Self> {
-        let (origin, path) = (self.origin(), self.path.split('?').next()?);
+        let origin = self.origin();
+        let path = self.path.split('?').next()?;
         let is_whole = location.split(['/', '?']).next()?.ends_with(':');
         Self::parse(&match location.as_bytes() {
             _ if is_whole => location.to_owned(),
@@ -86,9 +87,11 @@ impl Url {
             [b'/', ..] => format!("{origin}{location}"),
             [b'?', ..] => format!("{origin}{path}{location}"),
             _ => {
-                let (mut folder, mut rest) = (path.rsplit_once('/')?.0, location);
+                let mut folder = path.rsplit_once('/')?.0;
+                let mut rest = location;
                 while let Some(inner) = rest.strip_prefix("../") {
-                    (folder, rest) = (folder.rsplit_once('/').unwrap_or_default().0, inner);
+                    folder = folder.rsplit_once('/').unwrap_or_default().0;
+                    rest = inner;
                 }
                 format!("{origin}{folder}/{}", rest.trim_start_matches("./"))
             }

@@ -65,8 +65,9 @@ impl Workers {
         }
         let known = self.idle.lock().pop();
         let thread = known.or_else(start)?;
-        let (idle, again, (reply, result)) =
-            (self.idle.clone(), thread.clone(), oneshot::channel());
+        let idle = self.idle.clone();
+        let again = thread.clone();
+        let (reply, result) = oneshot::channel();
         let task = move || {
             let done = work(&job);
             idle.lock().push(again);
@@ -95,7 +96,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_job_ends_when_nobody_waits_for_it() {
-        let (workers, (place, freed)) = (Workers::default(), oneshot::channel::<()>());
+        let workers = Workers::default();
+        let (place, freed) = oneshot::channel::<()>();
         let (begin, begun) = oneshot::channel();
         let endless = workers.run(place, LONG, move |job| {
             begin.send(()).expect("the test waits");

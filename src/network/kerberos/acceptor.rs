@@ -178,7 +178,8 @@ impl AcceptorExchange {
         // With a fresh subkey, an attacker who only replays a client's messages cannot complete the exchange.
         let own_key = Key::random(context.key.encryption());
         proof.subkey = Some(own_key.clone());
-        (context.key, context.is_own_key) = (own_key, true);
+        context.key = own_key;
+        context.is_own_key = true;
         self.state = State::Proven(Box::new(context));
         Ok(Step::Challenge(gss::frame(Kind::ApRep, &proof.write(&ticket_key))))
     }

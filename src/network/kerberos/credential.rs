@@ -87,14 +87,17 @@ impl Fields<'_> {
         &mut self,
         has_type_twice: bool,
     ) -> Option<(Principal, Result<Credential, String>)> {
-        let (client, server) = (self.principal()?, self.principal()?);
+        let client = self.principal()?;
+        let server = self.principal()?;
         let encryption = self.number16()?;
         if has_type_twice {
             self.number16()?;
         }
         let key = self.counted32()?;
-        let (authenticated_at_ms, starts_at_ms) = (self.time()?, self.time()?);
-        let (ends_at_ms, renewable_until_ms) = (self.time()?, self.time()?);
+        let authenticated_at_ms = self.time()?;
+        let starts_at_ms = self.time()?;
+        let ends_at_ms = self.time()?;
+        let renewable_until_ms = self.time()?;
         // Skips the user-to-user marker and the ticket flags.
         self.take(5)?;
         // Addresses and authorization data: a type and bytes each.

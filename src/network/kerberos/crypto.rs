@@ -331,7 +331,8 @@ fn fold(label: [u8; 5]) -> [u8; BLOCK] {
     const BITS: usize = 40;
     let mut sums = [0_u32; BLOCK];
     for at in 0..5 * BLOCK {
-        let (copy, byte) = (at / 5, at % 5);
+        let copy = at / 5;
+        let byte = at % 5;
         let start = (byte * 8 + BITS * 13 - 13 * copy) % BITS;
         let pair = u16::from_be_bytes([label[start / 8], label[(start / 8 + 1) % 5]]);
         sums[at % BLOCK] += u32::from((pair >> (8 - start % 8)) & 0xff);

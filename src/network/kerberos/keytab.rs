@@ -60,7 +60,8 @@ fn parse_entry(mut rest: Fields<'_>) -> Option<Entry> {
     // Skips the entry's name type and timestamp, which are not needed.
     rest.take(8)?;
     let short_version = rest.take(1)?[0];
-    let (encryption, bytes) = (i64::from(rest.number16()?), rest.counted16()?);
+    let encryption = i64::from(rest.number16()?);
+    let bytes = rest.counted16()?;
     let long_version = rest.number32();
     let version = long_version.filter(|version| *version != 0).unwrap_or(short_version.into());
     let key =
@@ -146,7 +147,8 @@ fn open(entries: &[Entry], principal: &Principal, ticket: &Sealed<'_>) -> Result
         keys.iter().take(TRIED_KEYS_MAX).find_map(|(_, key)| ticket.open(key, usage::TICKET));
     opened.ok_or_else(|| {
         let versions: Vec<_> = keys.iter().map(|(version, _)| version.to_string()).collect();
-        let (name, versions) = (encryption.name(), versions.join(", "));
+        let name = encryption.name();
+let versions = versions.join(", ");
         let has = if keys.is_empty() { "no such key".to_owned() } else { format!("another key version {versions}") };
         format!("the ticket needs key version {wanted} of {principal} ({name}), and the keytab has {has}")
     })

@@ -208,7 +208,8 @@ impl Krb5Conf {
         let above = |realm: &str| -> Vec<String> {
             realm.match_indices('.').map(|(at, _)| realm[at + 1..].to_owned()).collect()
         };
-        let (mut up, mut down) = (above(from), above(to));
+        let mut up = above(from);
+        let mut down = above(to);
         let mut common = None;
         while !up.is_empty() && up.last() == down.last() {
             common = up.pop();

@@ -325,7 +325,8 @@ impl Login {
     async fn names_of_service(&self, host: &str, own_realm: &str) -> Vec<Principal> {
         let mut hosts = vec![host.to_owned()];
         if self.conf.completes_hosts() {
-            let (full_name, short) = (self.full_name, host.to_owned());
+            let full_name = self.full_name;
+            let short = host.to_owned();
             let full = blocking::spawn_blocking(move || full_name(&short)).await.ok().flatten();
             let full = full.map(|full| full.trim_end_matches('.').to_ascii_lowercase());
             // DNS responses are not authenticated, so they may only append a domain.

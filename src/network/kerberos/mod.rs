@@ -76,7 +76,8 @@ pub type Options = BTreeMap<String, String>;
 
 /// A file of at most `bytes_max`. The settings of a cluster mirror may name a device, which has no length.
 fn read_file(path: &Path, bytes_max: u64) -> io::Result<(Metadata, Vec<u8>)> {
-    let (file, mut bytes) = (fs::metadata(path)?, Vec::new());
+    let file = fs::metadata(path)?;
+    let mut bytes = Vec::new();
     if file.len() > bytes_max {
         return Err(io::Error::other("it is too long"));
     }

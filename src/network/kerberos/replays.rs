@@ -47,7 +47,8 @@ impl Replays {
         keep_ms: Millis,
     ) -> Result<(), Refusal> {
         self.forget(now_ms);
-        let (client, request) = (fingerprint(client.as_bytes()), fingerprint(request));
+        let client = fingerprint(client.as_bytes());
+        let request = fingerprint(request);
         if self.seen.contains(&request) {
             return Err(Refusal::Replayed);
         }

@@ -189,7 +189,8 @@ fn errors_of_the_configuration_name_their_cause() {
 #[test]
 fn a_new_keytab_is_read_when_a_key_is_missing() {
     let logins = logins();
-    let (old, new) = (&logins[0], &logins[2]);
+    let old = &logins[0];
+    let new = &logins[2];
     let folder = tempfile::tempdir().expect("there is room");
     let path = folder.path().join("keytab");
     std::fs::write(&path, &old.keytab).expect("there is room");

@@ -202,7 +202,8 @@ impl Connection {
             filter: LdapFilter::And(conditions.cloned().collect()),
             attrs: attributes.map(str::to_owned).collect(),
         };
-        let (mut entries, mut cookie) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut cookie = Vec::new();
         loop {
             let paging = LdapControl::SimplePagedResults { size, cookie };
             self.send(LdapOp::SearchRequest(request.clone()), vec![paging]).await?;

@@ -171,7 +171,8 @@ impl Directory {
 
     /// Finds a user, on the `open` connection or else on any server. Leaves the connection there if it is still usable.
     async fn look_up(&self, open: &mut Option<Connection>, name: &str) -> Result<Answer, Trouble> {
-        let (mut attempts, mut unusable) = (self.servers.attempts(&self.settings), None);
+        let mut attempts = self.servers.attempts(&self.settings);
+        let mut unusable = None;
         loop {
             let mut connection = match open.take() {
                 Some(connection) => connection,
@@ -293,7 +294,8 @@ impl Directory {
     }
 
     async fn check(&self, known: &Known, name: &str, password: &str) -> Result<bool, Failure> {
-        let (entry, passwords) = (account(&known.entry, name)?, &known.passwords);
+        let entry = account(&known.entry, name)?;
+        let passwords = &known.passwords;
         let right = in_time(async { Ok(passwords.right.lock().await) }).await;
         let mut right = right.map_err(|trouble| unknown(name, &trouble))?;
         let credential = Fingerprint::of(&[entry, password]);
@@ -354,7 +356,8 @@ impl Directory {
             Some(known) => known,
             None => self.keep(name, self.ask(name).await?)?,
         };
-        let (entry, own) = (&known.entry, user.groups());
+        let entry = &known.entry;
+        let own = user.groups();
         if is_listed || entry.bar.is_some() {
             account(entry, name)?;
         }
@@ -431,7 +434,8 @@ impl Directory {
             Ok((entry, password)) if entry == known.entry => {
                 known.passwords.follow(&password);
                 let mut times = known.times.lock();
-                (times.confirmed, times.retry_at) = (Instant::now(), None);
+                times.confirmed = Instant::now();
+                times.retry_at = None;
             }
             Ok(answer) => {
                 tracing::info!(user = name, "a user has changed in the directory; its logins end");

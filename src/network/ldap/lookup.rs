@@ -106,7 +106,8 @@ pub(super) async fn user(
     settings: &Settings,
     name: &str,
 ) -> Result<(Entry, Password), Trouble> {
-    let (attribute, filter) = (&settings.users.name_attribute, settings.users.filter.as_ref());
+    let attribute = &settings.users.name_attribute;
+    let filter = settings.users.filter.as_ref();
     let named = LdapFilter::Equality(attribute.clone(), name.to_owned());
     let wanted =
         [&STATES[..], &VERSIONS, &FAILURES, &[SID, PRIMARY_GROUP, MODIFIED, FLAGS_NOW]].concat();
@@ -122,7 +123,8 @@ pub(super) async fn user(
         [] => {}
         [entry] => match values(entry, attribute)?[..] {
             [own] => {
-                (user.name, user.distinguished_name) = (own.to_owned(), Some(entry.dn.clone()));
+                user.name = own.to_owned();
+                user.distinguished_name = Some(entry.dn.clone());
                 user.bar = is_disabled(entry)?.then_some("a disabled user");
             }
             // With two names a user could choose the one without a denial.
@@ -185,8 +187,10 @@ async fn climb(
     mut open: Vec<LdapFilter>,
     passes_all: bool,
 ) -> Result<Groups, Trouble> {
-    let (mut seen, mut names) = (BTreeSet::new(), BTreeSet::new());
-    let (place, filter) = ((search, settings.page_size), search.filter.as_ref());
+    let mut seen = BTreeSet::new();
+    let mut names = BTreeSet::new();
+    let place = (search, settings.page_size);
+    let filter = search.filter.as_ref();
     while !open.is_empty() {
         let some = LdapFilter::Or(open.split_off(open.len().saturating_sub(MEMBERS_MAX)));
         let mut found = connection.search(place, &[Some(&some), filter], &[]).await?;

@@ -11,7 +11,8 @@ pub(super) struct Members {
 
 /// The only text that a part of a pattern is meant to match. A dot stands for itself, as in a domain's name.
 fn literal(part: &str) -> Option<String> {
-    let (mut letters, mut text) = (part.chars(), String::new());
+    let mut letters = part.chars();
+    let mut text = String::new();
     while let Some(letter) = letters.next() {
         text.push(match letter {
             '\\' => letters.next().filter(|next| !next.is_alphanumeric())?,

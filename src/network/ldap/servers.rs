@@ -99,7 +99,8 @@ impl Attempts<'_> {
     pub(super) async fn for_searches(&mut self) -> Result<Connection, Trouble> {
         let Some((name, secret)) = &self.settings.account else { return self.connect(None).await };
         let dependency = &self.servers.dependency;
-        let (start, mut is_first) = (self.tried, true);
+        let start = self.tried;
+        let mut is_first = true;
         loop {
             let password = secret.value(dependency).await;
             let account = (&**name, &*password, Fingerprint::of(&[PASSWORD, name, &password]));

@@ -151,7 +151,8 @@ pub struct Identity {
 
 impl Identity {
     pub(crate) fn of_user(user: &str) -> Self {
-        let (principal, groups) = (format!("User:{user}"), Groups::default());
+        let principal = format!("User:{user}");
+        let groups = Groups::default();
         Self { principal, expires_at_ms: None, by_token: None, groups }
     }
 }
@@ -230,7 +231,10 @@ const HANDLERS: [&str; 3] = [
 impl Server {
     /// Reads and checks the settings of `mechanisms`.
     pub fn load(mechanisms: &[Mechanism], settings: Lookup<'_>) -> Result<Self, String> {
-        let (mut plain, mut oauth, mut kerberos, mut groups_claim) = (Vec::new(), None, None, None);
+        let mut plain = Vec::new();
+        let mut oauth = None;
+        let mut kerberos = None;
+        let mut groups_claim = None;
         for &mechanism in mechanisms {
             let modules = jaas::load(mechanism, settings, jaas::Side::Server)?;
             if mechanism == Mechanism::OAuthBearer {
@@ -262,7 +266,8 @@ impl Server {
         let token_key = mechanisms
             .first()
             .and_then(|mechanism| settings(*mechanism, "delegation.token.secret.key"));
-        let (plain, scram) = (plain::Accounts::new(&plain), scram::server::Keys::new(token_key));
+        let plain = plain::Accounts::new(&plain);
+        let scram = scram::server::Keys::new(token_key);
         Ok(Self {
             mechanisms: mechanisms.to_vec(),
             plain: Arc::new(plain),

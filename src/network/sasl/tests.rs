@@ -332,7 +332,8 @@ async fn a_node_logs_in_by_the_section_of_its_listener() {
         let own = if user.is_empty() { "" } else { own.as_str() };
         format!("{name} {{ {PLAIN_MODULE} required {own} user_a=x user_b=x user_c=x; }};")
     };
-    let (server, client) = (section("KafkaServer", "a"), section("KafkaClient", "c"));
+    let server = section("KafkaServer", "a");
+    let client = section("KafkaClient", "c");
     for (text, is_node, user) in [
         (format!("{server} Client {{}};"), true, "a"),
         (format!("{client}{server}"), true, "a"),

@@ -109,8 +109,8 @@ impl<'a> Certificate<'a> {
         parts.read(der::SEQUENCE)?;
         let issuer = parts.read(der::SEQUENCE)?;
         let mut validity = parts.read(der::SEQUENCE)?.inside();
-        let (not_before, not_after) =
-            (time::read(&validity.next()?)?, time::read(&validity.next()?)?);
+        let not_before = time::read(&validity.next()?)?;
+        let not_after = time::read(&validity.next()?)?;
         let subject = parts.read(der::SEQUENCE)?;
         let public_key = parts.read(der::SEQUENCE)?;
         let extensions = parts.find(|part| part.tag == der::field(3));
@@ -175,7 +175,8 @@ impl<'a> Certificate<'a> {
     /// Refuses extensions that might hide a constraint: damaged, duplicate, and unknown critical ones.
     pub(super) fn check_extensions(&self) -> Result<(), String> {
         let damaged = || "has a damaged extension".to_owned();
-        let (mut all, mut seen) = (self.extensions.clone(), BTreeSet::new());
+        let mut all = self.extensions.clone();
+        let mut seen = BTreeSet::new();
         for element in all.by_ref() {
             let one = Extension::read(&element).filter(|one| seen.insert(one.id));
             let one = one.ok_or_else(damaged)?;

@@ -81,7 +81,8 @@ fn is_within(name: &Element<'_>, limit: &[u8], in_part: bool) -> Option<bool> {
     Some(match name.tag {
         DNS => is_in_domain(&text(name.content)?, &text(limit)?, in_part),
         EMAIL => {
-            let (address, limit) = (text(name.content)?, text(limit)?);
+            let address = text(name.content)?;
+            let limit = text(limit)?;
             address == limit || is_host(address.rsplit_once('@')?.1, &limit)
         }
         URI => is_host(host_of(&text(name.content)?)?, &text(limit)?),

@@ -39,7 +39,8 @@ pub(super) fn check(certificate: &Certificate<'_>, host: &ServerName<'_>) -> Res
 const NAMES_SHOWN_MAX: usize = 10;
 
 fn fits(host: &str, pattern: &str) -> bool {
-    let (host, pattern) = (host.trim_end_matches('.'), pattern.trim_end_matches('.'));
+    let host = host.trim_end_matches('.');
+    let pattern = pattern.trim_end_matches('.');
     // A wildcard in the last label of a host name would match whole top-level domains.
     let is_wide = pattern.rfind('*').is_some_and(|last| !pattern[last..].contains('.'));
     let mut parts = pattern.split('.');
@@ -49,7 +50,8 @@ fn fits(host: &str, pattern: &str) -> bool {
 }
 
 fn part_fits(part: &str, pattern: &str) -> bool {
-    let (part, pattern) = (part.to_ascii_lowercase(), pattern.to_ascii_lowercase());
+    let part = part.to_ascii_lowercase();
+    let pattern = pattern.to_ascii_lowercase();
     let Some((first, rest)) = pattern.split_once('*') else { return part == pattern };
     let Some(mut part) = part.strip_prefix(first) else { return false };
     let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));

@@ -73,7 +73,8 @@ impl Identities {
         alternative_names: bool,
     ) -> Result<(), String> {
         if !(subjects && alternative_names) && self.0.len() != newer.0.len() {
-            let (old, new) = (self.0.len(), newer.0.len());
+            let old = self.0.len();
+            let new = newer.0.len();
             return Err(format!("the key store had {old} keys, and the new one has {new}"));
         }
         for (old, new) in self.0.iter().zip(&newer.0) {
@@ -87,7 +88,8 @@ impl Identities {
                 let subject = certificate.and_then(|one| name::java_text(&one.subject));
                 (subject.unwrap_or_default(), names)
             };
-            let ((old_subject, old_names), (new_subject, new_names)) = (read(old), read(new));
+            let (old_subject, old_names) = read(old);
+            let (new_subject, new_names) = read(new);
             let alias = &old.alias;
             if !subjects && !old_subject.eq_ignore_ascii_case(&new_subject) {
                 return Err(format!(

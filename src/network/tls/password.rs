@@ -177,7 +177,8 @@ fn rc4(key: &[u8], data: &[u8]) -> Vec<u8> {
         j = j.wrapping_add(state[i]).wrapping_add(key[i % key.len()]);
         state.swap(i, usize::from(j));
     }
-    let (mut i, mut j) = (0_u8, 0_u8);
+    let mut i = 0_u8;
+    let mut j = 0_u8;
     let mut next = || {
         i = i.wrapping_add(1);
         j = j.wrapping_add(state[usize::from(i)]);

@@ -113,7 +113,8 @@ impl List {
             return Err("delta and indirect revocation lists are not supported".to_owned());
         }
         let Parsed { issuer, serials, next, .. } = parsed;
-        let (path, issuer) = (path.to_owned(), Name::of(&issuer));
+        let path = path.to_owned();
+        let issuer = Name::of(&issuer);
         Ok(Self { path, bytes, issuer, serials, next, signer: OnceLock::new() })
     }
 

@@ -55,7 +55,8 @@ impl Rules {
                     let pattern = Pattern::new(expression).map(Box::new);
                     let pattern = pattern
                         .ok_or_else(|| format!("`{expression}` is not a regular expression"))?;
-                    let (expression, replacement) = (expression.to_owned(), replacement.to_owned());
+                    let expression = expression.to_owned();
+                    let replacement = replacement.to_owned();
                     rules.push(Rule::Replace { pattern, expression, replacement, letters });
                 }
                 None if rule == "DEFAULT" => rules.push(Rule::Default),

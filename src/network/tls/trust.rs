@@ -94,7 +94,8 @@ impl Trust {
             return Ok(());
         }
         Err(search.refusal.unwrap_or_else(|| {
-            let (subject, issuer) = (certificate.subject_text(), name::shown(&certificate.issuer));
+            let subject = certificate.subject_text();
+let issuer = name::shown(&certificate.issuer);
             let text = format!(
                 "the certificate of {subject} is signed by {issuer}, which is not in the trust store"
             );

@@ -50,7 +50,8 @@ impl AsyncRead for Buffered {
             return Poll::Ready(Ok(()));
         }
         if this.ahead.is_empty() && this.poll_fill(cx)?.is_pending() {
-            (this.ahead, this.has_more) = (BytesMut::new(), false);
+            this.ahead = BytesMut::new();
+            this.has_more = false;
             return Poll::Pending;
         }
         let len = this.ahead.len().min(room.remaining());

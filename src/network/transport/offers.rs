@@ -33,7 +33,8 @@ struct Offer {
 impl Offer {
     /// The other side sends nothing before it is asked, so anything to read is the connection's end.
     fn is_open(&mut self) -> bool {
-        let (mut byte, mut cx) = ([0], Context::from_waker(Waker::noop()));
+        let mut byte = [0];
+        let mut cx = Context::from_waker(Waker::noop());
         self.made_at.elapsed() < OFFER_LIFETIME
             && Pin::new(&mut self.stream)
                 .poll_read(&mut cx, &mut ReadBuf::new(&mut byte))

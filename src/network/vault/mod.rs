@@ -140,7 +140,8 @@ fn not_kv(path: &str) -> Failure {
 pub fn read_secret(settings: &Map, path: &str) -> Result<Map, String> {
     let vault = Vault::of(settings)?;
     wait_for(async {
-        let (deadline, mut backoff) = (Instant::now() + vault.session.settings.retry_time, BACKOFF);
+        let deadline = Instant::now() + vault.session.settings.retry_time;
+        let mut backoff = BACKOFF;
         loop {
             let why = match vault.secret(path).await {
                 Err(Failure::Unknown(why)) => why,

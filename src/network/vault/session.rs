@@ -92,7 +92,8 @@ struct State {
 impl State {
     fn lasts(&mut self, left: Option<Duration>) {
         if let Some(left) = left {
-            (self.ends_at, self.life) = (Some(Instant::now() + left), self.life.max(left));
+            self.ends_at = Some(Instant::now() + left);
+            self.life = self.life.max(left);
         }
     }
 
@@ -270,8 +271,8 @@ impl Session {
 
     /// Asks for the end of a secret id that has just given the token in `login`.
     async fn look_up_secret_id(&self, id: &str, login: &Answer) {
-        let (role, token) =
-            (login.text("/auth/metadata/role_name"), login.text("/auth/client_token"));
+        let role = login.text("/auth/metadata/role_name");
+        let token = login.text("/auth/client_token");
         let mut told = Value::Null;
         // A token with counted uses has none to spare.
         if let (Ok(role), Ok(token), None) = (role, token, login.time("/auth/num_uses")) {
@@ -325,8 +326,10 @@ impl Session {
     fn keep(&self, token: String, renew_at: Option<Instant>, life: Option<Duration>) -> String {
         let mut state = self.state.lock();
         if state.token.replace(token.clone()).as_ref() != Some(&token) {
-            (state.renew_at, state.tried_at) = (renew_at, None);
-            (state.ends_at, state.life) = (None, Duration::ZERO);
+            state.renew_at = renew_at;
+            state.tried_at = None;
+            state.ends_at = None;
+            state.life = Duration::ZERO;
             state.lasts(life);
         }
         token
@@ -337,7 +340,8 @@ impl Session {
         if let Some(endpoint) = known {
             return Ok(endpoint);
         }
-        let (url, mut trust) = (self.url.clone(), BTreeMap::new());
+        let url = self.url.clone();
+        let mut trust = BTreeMap::new();
         if let Some(file) = &self.settings.authorities {
             trust.insert("ssl.truststore.type".to_owned(), "PEM".to_owned());
             trust.insert("ssl.truststore.location".to_owned(), file.clone());

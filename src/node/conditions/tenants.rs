@@ -12,7 +12,8 @@ use vltava_requests::api::tenants;
 const PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) async fn watch(parts: &NodeParts) {
-    let (context, mut had_problems) = (&parts.context, false);
+    let context = &parts.context;
+    let mut had_problems = false;
     while parts.config.is_broker() {
         tenants::look(context).await;
         let found = Vec::from_iter(context.tenants.usage().iter().filter_map(problem));

@@ -15,7 +15,8 @@ pub fn advice(files: &dyn Files, directory: &Path) -> Option<String> {
     if is_formatted(directory) || !is_formatted(&misread) {
         return None;
     }
-    let (wanted, found) = (directory.display(), misread.to_string_lossy());
+    let wanted = directory.display();
+    let found = misread.to_string_lossy();
     // Replaces the control characters that the Latin-1 reading of the directory name may contain.
     let shown: String =
         found.chars().map(|one| if one.is_control() { '\u{fffd}' } else { one }).collect();

@@ -198,7 +198,8 @@ impl Request {
         files: &dyn Files,
         out: &mut dyn Write,
     ) -> Result<Vec<&Path>, Failure> {
-        let (mut empty, mut failed) = (Vec::new(), Vec::new());
+        let mut empty = Vec::new();
+        let mut failed = Vec::new();
         let mut first = None;
         for directory in &self.directories {
             let Ok(found) = MetaProperties::read(files, directory) else {
@@ -233,7 +234,8 @@ impl Request {
 
     fn verify(&self, directory: &Path, found: &MetaProperties) -> Result<(), Failure> {
         let path = directory.join("meta.properties");
-        let (path, expected) = (path.display(), &self.cluster_id);
+        let path = path.display();
+        let expected = &self.cluster_id;
         if let Some(read) = found.cluster_id.as_ref().filter(|read| *read != expected) {
             return Err(Failure::new(format!(
                 "Invalid cluster.id in: {path}. Expected {expected}, but read {read}"
@@ -354,7 +356,8 @@ fn bootstrap_text(all: &[MetadataRecord], version: MetadataVersion) -> String {
         format!("ApiMessageAndVersion({body} at version {at})")
     };
     let texts: Vec<_> = all.iter().map(text).collect();
-    let (texts, level) = (texts.join(", "), version.level());
+    let texts = texts.join(", ");
+    let level = version.level();
     format!(
         "BootstrapMetadata(records=[{texts}], metadataVersionLevel={level}, source=format command)"
     )
@@ -376,7 +379,8 @@ pub(crate) fn stored_cluster_in(
     files: &dyn Files,
     config: &Config,
 ) -> Result<Option<String>, Error> {
-    let (mut stored, mut failed) = (None, None);
+    let mut stored = None;
+    let mut failed = None;
     for directory in config.log_dirs().into_iter().chain([config.metadata_log_dir()]) {
         match MetaProperties::read(files, &directory) {
             Ok(found) => stored = stored.or(found.and_then(|found| found.cluster_id)),

@@ -100,11 +100,9 @@ fn iterations(mechanism: Mechanism, text: Option<String>) -> Result<i32, Failure
     let Ok(iterations) = text.trim().parse::<i32>() else {
         return Err(terse(format!("Failed to parse iterations count: {text}")));
     };
-    let (name, min, max) = (
-        mechanism.name().replace('-', "_"),
-        mechanism.min_iterations(),
-        mechanism.max_iterations(),
-    );
+    let name = mechanism.name().replace('-', "_");
+    let min = mechanism.min_iterations();
+    let max = mechanism.max_iterations();
     if iterations < min {
         return Err(terse(format!("{name} needs at least {min} iterations")));
     }

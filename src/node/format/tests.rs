@@ -77,7 +77,8 @@ fn a_static_quorum_is_formatted() {
 fn the_directory_of_the_metadata_comes_first() {
     let config = config("controller.quorum.voters=7@127.0.0.1:9\nmetadata.log.dir=/d/b");
     let out = run(&Request::new(&config, ID, 5), &MemoryFiles::new()).unwrap();
-    let (metadata, data) = (out.find("metadata directory /d/b"), out.find("data directory /d/a"));
+    let metadata = out.find("metadata directory /d/b");
+    let data = out.find("data directory /d/a");
     assert!(metadata.is_some() && metadata < data, "{out}");
 }
 

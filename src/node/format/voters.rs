@@ -79,7 +79,8 @@ pub fn standalone(config: &Config) -> Result<Vec<InitialVoter>, Failure> {
         return Err(Failure::new("No controller listeners found."));
     };
     let host = if listener.host.is_empty() { "localhost" } else { &listener.host };
-    let (id, directory_id) = (config.node_id(), Uuid::random());
+    let id = config.node_id();
+    let directory_id = Uuid::random();
     Ok(vec![InitialVoter { id, directory_id, host: host.to_owned(), port: listener.port }])
 }
 

@@ -142,7 +142,8 @@ impl Reporter {
 
 /// The series of kafka_exporter. A partition is reported by its leader, if it has one.
 pub(super) fn topics(here: &Here<'_>, image: &Image, reporter: Reporter) -> Page {
-    let (node_id, mut table) = (reporter.node_id, Table::new(PARTITIONS));
+    let node_id = reporter.node_id;
+    let mut table = Table::new(PARTITIONS);
     // Checks the metadata too: a replica becomes leader a moment before the published metadata says so.
     for One { known, view, end, .. } in here.led().filter(|one| one.known.leader == node_id) {
         table.add_text(
@@ -180,7 +181,8 @@ pub(super) fn topics(here: &Here<'_>, image: &Image, reporter: Reporter) -> Page
 /// Adds the partitions of a topic that have no leader. None of their replicas is in sync with anything.
 fn add_leaderless(table: &mut Table, topic: &TopicImage) {
     for (partition, state) in topic.partitions.iter().filter(|(_, one)| one.leader().is_none()) {
-        let (leader, replicas) = (f64::from(state.leader), state.replicas.len() as f64);
+        let leader = f64::from(state.leader);
+        let replicas = state.replicas.len() as f64;
         table.add(
             &[("topic", &topic.name), ("partition", &partition)],
             [Some(leader), Some(0.0), Some(replicas), Some(0.0), Some(1.0), None, None],

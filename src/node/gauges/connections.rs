@@ -81,10 +81,8 @@ impl Rates {
         let (mut rates, bound) = (self.0.lock(), parts.bound.lock());
         let read = |bound: &crate::binding::Bound| {
             let name = bound.listener.name.clone();
-            let (count, totals) = (
-                parts.features.listeners.limits.count_of(&name),
-                parts.features.listeners.limits.totals_of(&name),
-            );
+            let count = parts.features.listeners.limits.count_of(&name);
+            let totals = parts.features.listeners.limits.totals_of(&name);
             let closed = totals.accepted.saturating_sub(count as u64);
             let [accepting, closing] = rates.entry(name.clone()).or_default();
             Listener {

@@ -45,7 +45,8 @@ pub(super) fn topics(
     // For each topic the offsets of partitions led here, and the bytes of all replicas.
     let mut sums: Vec<(&str, [Option<f64>; 3])> = Vec::new();
     let of_cluster = |name: &str| labels(&[(name, cluster)]) + ",";
-    let (lag_exporter, burrow) = (of_cluster("cluster_name"), of_cluster("cluster"));
+    let lag_exporter = of_cluster("cluster_name");
+    let burrow = of_cluster("cluster");
     for One { known, replica, view, size, end } in &here.all {
         let topic = &*replica.name.topic;
         // A topic's partitions are adjacent in the list.

@@ -144,11 +144,13 @@ impl<'a, F: FnMut(&Position) -> Result<Lag, NoLag>> Progress<'a, F> {
     }
 
     fn add(&mut self, group: &Group) {
-        let (cluster, id) = (&self.cluster, &group.surveyed.group_id);
+        let cluster = &self.cluster;
+        let id = &group.surveyed.group_id;
         let [partitions, lag_exporter, burrow, topics, kminion, worst, incomplete] =
             &mut self.tables;
         let mut sums: BTreeMap<Arc<str>, (f64, Option<f64>)> = BTreeMap::new();
-        let (mut most, mut oldest) = (None::<f64>, None::<f64>);
+        let mut most = None::<f64>;
+        let mut oldest = None::<f64>;
         let mut is_incomplete = group.shared.is_none();
         for position in group.positions() {
             let lag = (self.lag_of)(&position);
@@ -156,7 +158,8 @@ impl<'a, F: FnMut(&Position) -> Result<Lag, NoLag>> Progress<'a, F> {
             let (Position { topic, partition, offset, .. }, lag) = (&position, lag.ok());
             let records = lag.map(|lag| lag.records as f64);
             let ms = lag.and_then(|lag| lag.ms).map(|ms| ms as f64);
-            let (offset, seconds) = (*offset as f64, ms.map(|ms| ms / 1e3));
+            let offset = *offset as f64;
+            let seconds = ms.map(|ms| ms / 1e3);
             let of: [(&str, &dyn Display); 2] = [("topic", topic), ("partition", partition)];
             partitions.add(&[("consumergroup", id), of[0], of[1]], [Some(offset), records, ms]);
             lag_exporter.add(
@@ -173,7 +176,8 @@ impl<'a, F: FnMut(&Position) -> Result<Lag, NoLag>> Progress<'a, F> {
             oldest = oldest.into_iter().chain(seconds).reduce(f64::max);
         }
         for (topic, (offset, lag)) in &sums {
-            let (offset, lag) = (*offset, *lag);
+            let offset = *offset;
+            let lag = *lag;
             topics.add(&[("consumergroup", id), ("topic", topic)], [Some(offset), lag]);
             kminion.add(&[("group_id", id), ("topic_name", topic)], [Some(offset), lag]);
         }

@@ -50,7 +50,8 @@ where
     A::Context: ToEnvelope<A, Ping>,
 {
     let Some(address) = actor.get() else { return Box::pin(std::future::ready(None)) };
-    let (began, answer) = (Instant::now(), address.send(Ping));
+    let began = Instant::now();
+    let answer = address.send(Ping);
     Box::pin(async move {
         match timeout_at(until, answer).await {
             Ok(Err(_)) => None,

@@ -32,10 +32,13 @@ const SYNC_FAILURES: &[Column] = &[(
 
 /// The series of the mirrored partitions that this broker leads; none without mirrors.
 pub(super) fn page(context: &Context) -> Page {
-    let (mut lags, mut bytes) = (Table::new(COLUMNS), Table::of_counters(COUNTERS));
+    let mut lags = Table::new(COLUMNS);
+    let mut bytes = Table::of_counters(COUNTERS);
     let mut states: BTreeMap<(String, &str), u32> = BTreeMap::new();
     for one in described(context) {
-        let (link, topic, phase) = (&one.mirror.link, &one.topic, one.mirror.phase);
+        let link = &one.mirror.link;
+        let topic = &one.topic;
+        let phase = one.mirror.phase;
         for status in one.partitions.iter().filter(|status| status.leader.is_some()) {
             *states.entry((link.clone(), status.state(phase).name())).or_default() += 1;
             if phase != Phase::Stopped {

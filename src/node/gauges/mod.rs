@@ -42,7 +42,8 @@ pub(crate) const LATE_MS: Millis = 5 * 60_000;
 
 /// Registers the collectors that read the node's state at each scrape.
 pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
-    let (quotas, clock) = (parts.context.quotas.clone(), parts.clock.clone());
+    let quotas = parts.context.quotas.clone();
+    let clock = parts.clock.clone();
     metrics.on_scrape(move || quotas.families(clock.monotonic()));
     if let Some(policy) = parts.context.policy.clone() {
         metrics.on_scrape(move || policy.families());
@@ -54,7 +55,8 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     metrics.on_scrape(reading(parts, |parts| {
         parts.features.tiering.as_ref().map(|tiering| tiering.shared.page()).unwrap_or_default()
     }));
-    let (replica_list, connections) = (Mutex::default(), connections::Rates::default());
+    let replica_list = Mutex::default();
+    let connections = connections::Rates::default();
     let threads = threads::Threads::watch(&parts.threads, &parts.clock);
     metrics.on_scrape(reading(parts, move |parts| partitions(parts, &replica_list)));
     metrics.on_scrape(reading(parts, move |parts| connections.families(parts)));
@@ -87,7 +89,8 @@ fn reading<P: Default, F: Fn(&NodeParts) -> P>(
 
 /// Series of the partitions here, and of the cluster as its metadata has it.
 fn partitions(parts: &NodeParts, replica_list: &Mutex<replica_list::ReplicaList>) -> Page {
-    let (node_id, image) = (parts.config.node_id(), parts.image.load_full());
+    let node_id = parts.config.node_id();
+    let image = parts.image.load_full();
     let mut replica_list = replica_list.lock();
     replica_list.update(&parts.table, &image.topics);
     let here = replicas::Here::read(&replica_list, &parts.logs, &parts.clock);
@@ -141,10 +144,11 @@ fn restarts(status: &StatusTree) -> Family {
 
 /// Series of the coordinators, which come from the actors of their shards.
 fn coordinators(metrics: &Metrics, parts: &Arc<NodeParts>) {
-    let (groups, transactions) =
-        (parts.context.groups.metrics().clone(), parts.context.transactions.metrics().clone());
+    let groups = parts.context.groups.metrics().clone();
+    let transactions = parts.context.transactions.metrics().clone();
     let share_state = parts.context.share_coordinator.shards.metrics().clone();
-    let (clock, table) = (parts.clock.clone(), parts.table.clone());
+    let clock = parts.clock.clone();
+    let table = parts.table.clone();
     metrics.on_scrape(move || {
         let now = clock.monotonic();
         share_state.keep_pruned(|at| table.find(at).is_some_and(|replica| replica.leads()));
@@ -166,10 +170,13 @@ fn coordinators(metrics: &Metrics, parts: &Arc<NodeParts>) {
             Box::new(move || transactions::families(&surveyed).into()) as Found
         })
     });
-    let (shards, lags) = (parts.context.groups.clone(), lags::Lags::new(parts));
+    let shards = parts.context.groups.clone();
+    let lags = lags::Lags::new(parts);
     let parts = Arc::downgrade(parts);
     metrics.on_scrape_ask(move || {
-        let (shards, parts, lags) = (shards.clone(), parts.clone(), lags.clone());
+        let shards = shards.clone();
+        let parts = parts.clone();
+        let lags = lags.clone();
         Box::pin(async move {
             let answers = shards.ask_all(|| GroupRequest::Survey).await;
             let surveyed = answers.into_iter().filter_map(|answer| match answer {

@@ -55,8 +55,11 @@ fn disks(logs: &LogManager) -> Vec<Family> {
     let labelled = |label: &'static str, path: &std::path::Path, value: f64| {
         Sample::of(label, path.display(), value)
     };
-    let (mut offline, mut free, mut total) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut hung, mut waits) = (Vec::new(), Vec::new());
+    let mut offline = Vec::new();
+    let mut free = Vec::new();
+    let mut total = Vec::new();
+    let mut hung = Vec::new();
+    let mut waits = Vec::new();
     for dir in logs.dirs() {
         let (device, Waits { read, write, long }) = (dir.device(), dir.device().waits());
         hung.push(labelled("log_dir", dir.path(), super::flag(device.health() != Health::Healthy)));

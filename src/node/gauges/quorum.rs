@@ -9,7 +9,8 @@ use vltava_protocol::types::{Millis, NONE};
 type Row = (&'static str, &'static str, f64);
 
 pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
-    let (quorum, now) = (&parts.quorum, parts.clock.monotonic());
+    let quorum = &parts.quorum;
+    let now = parts.clock.monotonic();
     let known = quorum.leader_and_epoch();
     let (end, end_epoch) = quorum.view().map_or((-1, -1), |view| {
         (view.log_end_offset(), view.latest_epoch().map_or(-1, |latest| latest.epoch))

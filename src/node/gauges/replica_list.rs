@@ -58,7 +58,8 @@ impl Known {
     /// The replica's labels under KMinion's names: `topic_name` and `partition_id`.
     pub(super) fn kminion_labels(&self) -> [&str; 4] {
         let (topic, partition) = self.labels.split_at(self.topic_bytes);
-        let (topic, partition) = (&topic["topic".len()..], &partition[",partition".len()..]);
+        let topic = &topic["topic".len()..];
+        let partition = &partition[",partition".len()..];
         ["topic_name", topic, ",partition_id", partition]
     }
 }
@@ -90,7 +91,8 @@ impl ReplicaList {
                 self.known.push(Known::new(&replica, state, size));
             }
         }
-        (self.topics, self.count) = (topics.clone(), count);
+        self.topics = topics.clone();
+        self.count = count;
     }
 }
 

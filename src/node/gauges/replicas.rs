@@ -81,7 +81,9 @@ impl<'a> Here<'a> {
 
     /// Kafka's replica series. A transaction is late if its producer has not written since `late_before`.
     pub(super) fn page(&self, node_id: NodeId, late_before: Millis) -> Page {
-        let (mut logs, mut sync, mut sums) = (Table::new(LOGS), Table::new(SYNC), [0usize; 4]);
+        let mut logs = Table::new(LOGS);
+        let mut sync = Table::new(SYNC);
+        let mut sums = [0usize; 4];
         for One { known, replica, view, size, .. } in &self.all {
             let of_view =
                 |value: fn(&PartitionView) -> Offset| view.as_ref().map(|view| value(view) as f64);
@@ -97,7 +99,8 @@ impl<'a> Here<'a> {
             if known.leader != node_id {
                 continue;
             }
-            let (replicas, in_sync) = (known.replicas, known.in_sync);
+            let replicas = known.replicas;
+            let in_sync = known.in_sync;
             // Caps `min.insync.replicas` at the number of replicas, as the check of a produce request does.
             let least = min_isr(replica).min(replicas);
             let told =

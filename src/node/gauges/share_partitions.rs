@@ -17,10 +17,14 @@ const TIMEOUTS: &[Column] = &[(
 
 /// The series of the share partitions that are open.
 pub(super) fn page(partitions: &SharePartitions) -> Page {
-    let (mut in_flight, mut timeouts) = (Table::new(COLUMNS), Table::of_counters(TIMEOUTS));
+    let mut in_flight = Table::new(COLUMNS);
+    let mut timeouts = Table::of_counters(TIMEOUTS);
     for partition in partitions.all() {
-        let (name, counts) = (partition.name(), partition.counts());
-        let (group, topic, number) = (partition.group(), &name.topic, name.partition);
+        let name = partition.name();
+        let counts = partition.counts();
+        let group = partition.group();
+        let topic = &name.topic;
+        let number = name.partition;
         let labels = labels(&[("group", &group), ("topic", topic), ("partition", &number)]);
         in_flight
             .add_text(&[&labels], [counts.records, counts.batches].map(|count| Some(count as f64)));

@@ -52,7 +52,8 @@ impl Answering {
         routes: &Routes,
         (stage, obstacle): (Stage, watch::Receiver<String>),
     ) -> Result<Self, Error> {
-        let (config, clock) = (Arc::new(config.clone()), &environment.clock);
+        let config = Arc::new(config.clone());
+        let clock = &environment.clock;
         let nowhere = [PathBuf::from("/empty")];
         let logs = LogManager::open(Arc::new(MemoryFiles::new()), &nowhere, Limits::default())?;
         let stored = ("", &Arc::new(logs), None);
@@ -89,8 +90,10 @@ impl Answering {
                     Box::pin(async { vec![cause] })
                 }),
             };
-            let (metrics, status) = (context.metrics.clone(), root.status());
-            let (host_names, clock) = (known_names(&config), clock.clone());
+            let metrics = context.metrics.clone();
+            let status = root.status();
+            let host_names = known_names(&config);
+            let clock = clock.clone();
             let spec = MetricsSpec {
                 socket,
                 metrics,

@@ -135,7 +135,8 @@ impl Machine {
                     format!("is node {}, and so is another address", empty.node_id)
                 }
                 Ok(Stage::Empty(empty)) => {
-                    let (id, directory_id) = (empty.node_id, empty.directory_id);
+                    let id = empty.node_id;
+                    let directory_id = empty.directory_id;
                     let (host, port) = address.clone();
                     voters.push(InitialVoter { id, directory_id, host, port });
                     continue;
@@ -235,7 +236,8 @@ mod tests {
     #[test]
     fn a_new_disk_joins_only_its_own_cluster_and_only_under_a_leader() {
         let with = |id, second, third| twice(me(1, 2), id, &[empty(1, 2), second, third]);
-        let (ours, foreign) = (|| member("X", "c", true), || member("Y", "elsewhere", true));
+        let ours = || member("X", "c", true);
+        let foreign = || member("Y", "elsewhere", true);
         assert_eq!(with(None, ours(), Err(String::new())), "join X as a voter: false");
         assert!(with(None, member("X", "c", false), empty(3, 1)).contains("has no leader"));
         assert!(with(None, foreign(), empty(3, 1)).contains("advertise none of the addresses"));

@@ -57,7 +57,8 @@ pub async fn format_for_cluster(
     environment: &Environment,
     first: FirstStart,
 ) -> Result<(), Error> {
-    let (files, dir) = (&*environment.files, config.metadata_log_dir());
+    let files = &*environment.files;
+    let dir = config.metadata_log_dir();
     let known = match stored_cluster_in(files, config)? {
         Some(stored) => Some(first.cluster_id.clone().unwrap_or(stored)),
         None => first.cluster_id.clone().filter(|_| !config.is_controller()),
@@ -77,7 +78,8 @@ pub async fn format_for_cluster(
         let in_use = || Error::Config(format!("another process uses {}", dir.display()));
         _lock = Some(lock.ok_or_else(in_use)?);
         let me = promise(files, config, controllers.first().map(text).unwrap_or_default())?;
-        (request.directory_id, request.scram) = (Some(me.directory_id), first.users);
+        request.directory_id = Some(me.directory_id);
+        request.scram = first.users;
         (request.cluster_id, request.initial_voters) =
             find_cluster(config, environment, (me, first.cluster_id), &controllers).await?;
     }
@@ -113,7 +115,8 @@ fn check_unused(files: &dyn Files, config: &Config) -> Result<(), Error> {
 
 /// The identity that this node shows while it is empty: the stored one, or a new one that is stored first.
 fn promise(files: &dyn Files, config: &Config, founder: String) -> Result<Empty, Error> {
-    let (node_id, dir) = (config.node_id(), config.metadata_log_dir());
+    let node_id = config.node_id();
+    let dir = config.metadata_log_dir();
     let path = dir.join(PROMISE);
     let head = format!("node.id={node_id}\nfounder={founder}\ndirectory.id=");
     let stored = match files.read(&path) {

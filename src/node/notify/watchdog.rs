@@ -63,7 +63,8 @@ mod tests {
     #[test]
     fn a_thread_that_hangs_does_not_answer() {
         System::new().block_on(async {
-            let (well, hanging) = (Arbiter::new(), Arbiter::new());
+            let well = Arbiter::new();
+            let hanging = Arbiter::new();
             let threads = [well.handle(), hanging.handle()];
             assert!(all_answer(&threads).await);
             let (free, freed) = mpsc::channel::<()>();

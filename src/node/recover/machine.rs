@@ -64,7 +64,8 @@ impl Lane {
 
     /// The lane's first number above `used`.
     const fn above(&self, used: i64, scale: Scale) -> i64 {
-        let (own, round) = (self.number * scale.width, LANES * scale.width);
+        let own = self.number * scale.width;
+        let round = LANES * scale.width;
         (used.saturating_sub(own).div_euclid(round) + 1).saturating_mul(round).saturating_add(own)
     }
 
@@ -192,7 +193,8 @@ fn depose(
         |id: &NodeId| image.cluster.broker(*id).is_none() || RECOVERY.is_on_broker(image, *id);
     if partition.replicas.len() > 1 && partition.replicas.iter().all(can_describe) {
         partition.isr.clear();
-        (partition.eligible_leader_replicas, partition.last_known_elr) = (None, None);
+        partition.eligible_leader_replicas = None;
+        partition.last_known_elr = None;
     } else if leader != NONE && image.features.level(ELR_VERSION) > 0 {
         // The fallback if all in-sync replicas return from a crash.
         partition.last_known_elr = Some(vec![leader]);

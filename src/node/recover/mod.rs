@@ -170,7 +170,8 @@ fn lane(config: &Config, voters: Option<&[InitialVoter]>, source: &MetadataCopy)
     if ids.len() + directories.len() == 1 {
         return Lane::of_one(config.node_id(), checksum(Uuid::random().as_bytes()), directories);
     }
-    let (epoch, offset) = (source.end.epoch, source.end.offset);
+    let epoch = source.end.epoch;
+    let offset = source.end.offset;
     Lane::of_several(
         checksum(format!("{ids:?} {directories:?} {epoch} {offset}").as_bytes()),
         directories,

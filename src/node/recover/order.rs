@@ -69,7 +69,8 @@ async fn check(config: &Config, environment: &Environment, text: &str) -> Result
 
 /// Carries out the stored order, if there is one. After an error of the disk it stays for the next start.
 pub(crate) async fn carry_out(config: &Config, environment: &Environment) -> Result<(), Error> {
-    let (files, dir) = (&*environment.files, config.metadata_log_dir());
+    let files = &*environment.files;
+    let dir = config.metadata_log_dir();
     let path = dir.join(FILE);
     // Opening the directories reports a disk that cannot be read.
     let Ok(bytes) = files.read(&path) else { return Ok(()) };

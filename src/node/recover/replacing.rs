@@ -44,7 +44,8 @@ pub fn is_in_use(files: &dyn Files, config: &Config) -> bool {
 
 /// Keeps the node from starting, and makes the directory of its metadata log.
 pub(super) fn lock(files: &dyn Files, config: &Config) -> Result<Arc<dyn File>, Error> {
-    let (outer, dir) = (config.metadata_log_dir(), log_dir(config));
+    let outer = config.metadata_log_dir();
+    let dir = log_dir(config);
     let locked = files.create_dir(&outer).and_then(|()| files.lock(&outer.join(LOCK)));
     let Some(lock) = locked.map_err(Error::io(outer.display()))? else {
         return refuse(format!("another process uses {}", outer.display()));
@@ -98,8 +99,10 @@ pub(super) fn highest_named(files: &dyn Files, dir: &Path) -> Result<SnapshotId,
 }
 
 fn copy_file(files: &dyn Files, from: &Path, to: &Path) -> io::Result<()> {
-    let (from, to) = (files.open(from)?, files.create(to)?);
-    let (mut piece, mut position) = (vec![0; PIECE_BYTES], 0);
+    let from = files.open(from)?;
+    let to = files.create(to)?;
+    let mut piece = vec![0; PIECE_BYTES];
+    let mut position = 0;
     while let read @ 1.. = from.read_at(&mut piece, position)? {
         to.write_at(&piece[..read], position)?;
         position += read as u64;
@@ -114,7 +117,8 @@ fn remove_folder(files: &dyn Files, path: &Path) -> io::Result<()> {
 /// Copies the node's metadata into a new folder that `--from` accepts. None if there is nothing to save.
 pub(super) fn save(files: &dyn Files, config: &Config) -> Result<Option<PathBuf>, Error> {
     let dir = log_dir(config);
-    let (all, unfinished) = (file_names(files, &dir)?, dir.join("replacing"));
+    let all = file_names(files, &dir)?;
+    let unfinished = dir.join("replacing");
     if all.is_empty() {
         return Ok(None);
     }

@@ -35,7 +35,8 @@ pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
 
 async fn run(parts: Arc<NodeParts>) {
     let pool = pool(&parts.config, &parts.routes.controllers);
-    let (mut suspects, mut reported) = (BTreeSet::new(), None);
+    let mut suspects = BTreeSet::new();
+    let mut reported = None;
     loop {
         let leads = parts.quorum.leader_and_epoch().leader_id == Some(parts.config.node_id());
         let found = if leads { find(&parts, &pool).await } else { BTreeSet::new() };
@@ -48,7 +49,8 @@ async fn run(parts: Arc<NodeParts>) {
             tracing::error!("{text}");
         }
         parts.quorum.set_rivals(problem.clone());
-        (suspects, reported) = (found, problem);
+        suspects = found;
+        reported = problem;
         tokio::time::sleep(ASK_EVERY).await;
     }
 }

@@ -28,7 +28,8 @@ impl Survivor {
     /// # Errors
     /// `Config` if it is none of these; `Corrupt`; `Io`.
     pub fn read(files: &dyn Files, path: &Path) -> Result<Self, Error> {
-        let (name, shown) = (format!("{METADATA_TOPIC}-0"), path.display());
+        let name = format!("{METADATA_TOPIC}-0");
+        let shown = path.display();
         let is_outer = files.list(&path.join(&name)).is_ok();
         let dir = if is_outer { path.join(&name) } else { path.to_owned() };
         let copy = match MetadataCopy::read(files, &dir) {

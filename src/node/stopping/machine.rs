@@ -72,7 +72,8 @@ fn note_serving(serving: &mut BTreeMap<NodeId, Millis>, peers: &Peers, now: Mill
 
 impl Machine {
     pub(super) fn new(me: NodeId) -> Self {
-        let (serving_voters, serving_brokers) = (BTreeMap::new(), BTreeMap::new());
+        let serving_voters = BTreeMap::new();
+        let serving_brokers = BTreeMap::new();
         Self { me, has_claimed: false, has_company: false, serving_voters, serving_brokers }
     }
 
@@ -141,7 +142,8 @@ mod tests {
         let all = 0..stages.len() as NodeId;
         let others = all.clone().zip(stages).filter(|(id, _)| *id != me as NodeId);
         let peers: Peers = others.filter_map(|(id, stage)| Some((id, stage.clone()?))).collect();
-        let (isr, replicas) = (all.clone().collect(), stages.len());
+        let isr = all.clone().collect();
+        let replicas = stages.len();
         Survey {
             voters: Some(peers.clone()),
             voter_count: stages.len(),
@@ -163,7 +165,8 @@ mod tests {
 
     #[test]
     fn a_node_waits_only_if_that_can_help() {
-        let (up, waiting) = (|| Some(Stage::Serving), || Some(Stage::Waiting));
+        let up = || Some(Stage::Serving);
+        let waiting = || Some(Stage::Waiting);
         assert_eq!(outcome(&survey(0, &[up(), up(), up()], 2)), "Stop");
         let one_down = survey(0, &[up(), up(), None], 2);
         assert_eq!(outcome(&one_down), "the quorum would keep only 1 of its 3 voters");
@@ -185,7 +188,8 @@ mod tests {
 
     #[test]
     fn a_peer_that_misses_a_question_does_not_end_the_wait() {
-        let (up, mut machine) = (|| Some(Stage::Serving), Machine::new(0));
+        let up = || Some(Stage::Serving);
+        let mut machine = Machine::new(0);
         let mut waits = |stages: &[Option<Stage>], now| {
             matches!(machine.step(&survey(0, stages, 2), now), Step::Wait(_))
         };

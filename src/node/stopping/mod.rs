@@ -46,7 +46,8 @@ async fn await_turn(parts: &NodeParts) {
     let show = |stage| *parts.context.stage.lock() = stage;
     let controllers = pool(&parts.config, &parts.routes.controllers);
     let brokers = pool(&parts.config, &parts.routes.brokers);
-    let (mut machine, mut log_at) = (Machine::new(parts.config.node_id()), Instant::now());
+    let mut machine = Machine::new(parts.config.node_id());
+    let mut log_at = Instant::now();
     show(Stage::Waiting);
     loop {
         let survey = survey(parts, &controllers, &brokers).await;
@@ -89,8 +90,10 @@ pub(super) async fn leaderless(parts: &NodeParts) {
 /// Asks the peers first, and reads the metadata last. In the other order, a peer that has restarted meanwhile would
 /// seem to be both serving and in sync.
 async fn survey(parts: &NodeParts, controllers: &Arc<Pool>, brokers: &Arc<Pool>) -> Survey {
-    let (config, image) = (&parts.config, parts.image.load_full());
-    let (me, voters) = (config.node_id(), parts.quorum.voters());
+    let config = &parts.config;
+    let image = parts.image.load_full();
+    let me = config.node_id();
+    let voters = parts.quorum.voters();
     let has_vote = voters.get(me).is_some() && !parts.quorum.is_joining();
     let listener = config.controller_listener_name();
     let registered = image.cluster.controllers.values().filter(|_| voters.len() <= 2);
@@ -150,7 +153,8 @@ async fn caught_up(parts: &NodeParts, controllers: &Pool) -> Option<BTreeSet<Nod
 
 /// The partitions for which this node is in sync.
 fn partitions(parts: &NodeParts, image: &Image) -> Vec<Partition> {
-    let (me, usual) = (parts.config.node_id(), parts.current.load().min_insync_replicas());
+    let me = parts.config.node_id();
+    let usual = parts.current.load().min_insync_replicas();
     let mut found = Vec::new();
     for topic in image.topics.iter() {
         let own = image.configs.topic(&topic.name).and_then(|all| all.get("min.insync.replicas"));

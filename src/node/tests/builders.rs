@@ -109,7 +109,8 @@ pub(super) fn describe_brokers(ids: &[&str]) -> DescribeConfigsRequest {
 
 /// Sets these quotas of the client `c` to `value`.
 pub(super) fn set_quotas(names: &[&str], value: f64) -> AlterClientQuotasRequest {
-    let (entity_type, entity_name) = (keys::CLIENT_ID.into(), Some("c".into()));
+    let entity_type = keys::CLIENT_ID.into();
+    let entity_name = Some("c".into());
     let entity = vec![EntityData { entity_type, entity_name, ..Default::default() }];
     let ops = names.iter().map(|&key| OpData { key: key.into(), value, ..Default::default() });
     let entries = vec![EntryData { entity, ops: ops.collect(), ..Default::default() }];
@@ -126,7 +127,8 @@ pub(super) fn alter_share_offsets(
         start_offset,
         ..Default::default()
     };
-    let (topic_name, partitions) = ("t".into(), partitions.map(partition).collect());
+    let topic_name = "t".into();
+    let partitions = partitions.map(partition).collect();
     let topic = AlterShareGroupOffsetsRequestTopic { topic_name, partitions, ..Default::default() };
     AlterShareGroupOffsetsRequest {
         group_id: "s".into(),

@@ -27,7 +27,8 @@ fn responses(address: &str, bytes: &[u8], closes_its_side: bool) -> Vec<u32> {
     }
     let mut received = Vec::new();
     stream.read_to_end(&mut received).expect("the end of the stream, not a reset");
-    let (mut rest, mut ids) = (received.as_slice(), Vec::new());
+    let mut rest = received.as_slice();
+    let mut ids = Vec::new();
     while let Some((length, more)) = rest.split_first_chunk::<4>() {
         let frame;
         (frame, rest) = more.split_at(u32::from_be_bytes(*length) as usize);

@@ -42,7 +42,8 @@ fn packed() -> ProduceRequest {
 fn a_produce_of_many_compressed_batches_yields_to_others() {
     with_node(&[], async |node| {
         node.create_topic("t", PARTITIONS).await;
-        let (session, request) = (session(ListenerKind::Broker, "User:ANONYMOUS"), packed());
+        let session = session(ListenerKind::Broker, "User:ANONYMOUS");
+        let request = packed();
         let (answer, is_long) = tokio::join!(biased; node.ask_as(&session, &request, PRODUCE), async {
             session.is_long.load(Ordering::Relaxed)
         });
@@ -103,9 +104,12 @@ fn a_follower_with_unreachable_min_bytes_gets_its_response_in_time() {
                 assert_eq!(node.try_append("t", partition, "a").await.0, ErrorCode::None);
             }
             let mut request = fetch("t", 0, 0);
-            (request.replica_id, request.min_bytes, request.max_wait_ms) = (0, i32::MAX, 100);
+            request.replica_id = 0;
+            request.min_bytes = i32::MAX;
+            request.max_wait_ms = 100;
             let mut second = request.topics[0].partitions[0].clone();
-            (second.partition, second.partition_max_bytes) = (1, 0);
+            second.partition = 1;
+            second.partition_max_bytes = 0;
             request.topics[0].partitions.push(second);
             sender.send(0).expect("the test waits");
             let answer = node.answer(&request, 11).await;
@@ -125,7 +129,8 @@ fn a_fetch_does_not_wait_once_a_partition_has_reached_its_limit() {
             assert_eq!(node.try_append("t", 0, &"v".repeat(400_000)).await.0, ErrorCode::None);
         }
         let mut request = fetch("t", 0, 0);
-        (request.min_bytes, request.max_wait_ms) = (1_000_000, 600_000);
+        request.min_bytes = 1_000_000;
+        request.max_wait_ms = 600_000;
         request.topics[0].partitions[0].partition_max_bytes = 1_000_000;
         let answer = node.ask(&request, FETCH);
         let answer = tokio::time::timeout(Duration::from_secs(60), answer).await.expect("in time");

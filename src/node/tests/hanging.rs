@@ -45,7 +45,8 @@ async fn write(node: &Node, partition: i32) -> i16 {
 
 async fn write_to(node: &Node, topic: &str, partition: i32) -> i16 {
     let mut request = produce(topic, partition, batch(&["record".to_owned()], None));
-    (request.acks, request.timeout_ms) = (-1, 60_000);
+    request.acks = -1;
+    request.timeout_ms = 60_000;
     produced(&node.answer(&request, PRODUCE).await).error_code
 }
 
@@ -136,8 +137,8 @@ fn a_leader_whose_disk_is_full_hands_over() {
     run(async {
         let (split, controller) = Split::start(&[]).await;
         let (config, files) = split.format("2", &[("metadata.log.dir", "/meta")]);
-        let (full, other) =
-            (Node::start(config, environment(&files)).await, split.broker("3", &[]).await);
+        let full = Node::start(config, environment(&files)).await;
+        let other = split.broker("3", &[]).await;
         create_on(&full, "t", &[&[2, 3]]).await;
         assert_eq!(write(&full, 0).await, 0);
         files.fill_under(Some(Path::new("/data")));
@@ -187,7 +188,8 @@ fn old_records_on_a_hung_disk_do_not_hold_up_the_rest_of_a_session() {
             let connection = node.connect("reader").await;
             let mut request = fetch("t", 0, 0);
             request.topics.extend(fetch("t", 1, 0).topics);
-            (request.session_epoch, request.max_wait_ms) = (0, 0);
+            request.session_epoch = 0;
+            request.max_wait_ms = 0;
             let session_id = connection.send(&request, FETCH).await.expect("an answer").session_id;
             // A small record would come from memory.
             let large = "record".repeat(3_000);
@@ -200,8 +202,9 @@ fn old_records_on_a_hung_disk_do_not_hold_up_the_rest_of_a_session() {
             let cold = cold.expect("each disk has one");
             // While a disk fault is injected, no read of that disk is served from the page cache.
             node.set_disk_fault(Path::new("/more"), Fault::Hang);
-            (request.session_id, request.session_epoch, request.max_wait_ms) =
-                (session_id, 1, 60_000);
+            request.session_id = session_id;
+            request.session_epoch = 1;
+            request.max_wait_ms = 60_000;
             request.topics.clear();
             let answer = connection.send(&request, FETCH).await.expect("an answer");
             let with_records = answer.responses.iter().flat_map(|topic| &topic.partitions);
@@ -209,7 +212,8 @@ fn old_records_on_a_hung_disk_do_not_hold_up_the_rest_of_a_session() {
                 with_records.filter(|one| one.records.as_ref().is_some_and(|it| !it.is_empty()));
             assert_eq!(with_records.map(|one| one.partition_index).collect::<Vec<_>>(), [1 - cold]);
 
-            (request.session_epoch, request.topics) = (2, fetch("t", 1 - cold, 1).topics);
+            request.session_epoch = 2;
+            request.topics = fetch("t", 1 - cold, 1).topics;
             let waiting = connection.start(&request, FETCH).expect("it is sent");
             node.end_disk_faults();
             let answer = waiting.wait().await.expect("an answer");

@@ -42,7 +42,8 @@ impl Cluster {
         let mut nodes = vec![controller];
         let acl = allow(ResourceType::Cluster, CLUSTER_NAME, "User:node", Operation::ClusterAction);
         entries(&nodes[0], &[acl]).await;
-        let (keys, authority) = (certificate("node.pem"), certificate("house.pem"));
+        let keys = certificate("node.pem");
+        let authority = certificate("house.pem");
         for id in ["2", "3", "4"] {
             let protocols = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,NODES:SASL_SSL";
             let own = [

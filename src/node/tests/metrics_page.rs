@@ -130,7 +130,8 @@ fn with_tables(page: &str, series: &Series) -> String {
 
 /// Gives a value to each series that a new node lacks.
 async fn use_everything(node: &Node) {
-    let (context, now) = (&node.parts.context, node.parts.clock.monotonic());
+    let context = &node.parts.context;
+    let now = node.parts.clock.monotonic();
     node.answer(&create("t", 1, &[("retention.bytes", "1000000")]), CREATE).await;
     node.append_value("t", 0, "value").await;
     node.answer(&create("r", 1, &[("remote.storage.enable", "true")]), CREATE).await;
@@ -160,7 +161,8 @@ async fn use_everything(node: &Node) {
     })
     .await;
 
-    let (metrics, listener) = (&context.metrics, "SSL".into());
+    let metrics = &context.metrics;
+    let listener = "SSL".into();
     metrics.authentication.succeeded(&listener);
     metrics.authentication.handshake(&listener);
     metrics.authentication.failed_handshake(&listener, "expired");
@@ -214,7 +216,8 @@ async fn mirror(node: &Node) -> Node {
 fn the_page_has_the_series_of_a_node() {
     let series = actix_rt::System::new().block_on(async {
         // Free disk space is read from the operating system, even if the files are in memory.
-        let (disk, keys) = (tempfile::tempdir().expect("a folder"), certificate("node.pem"));
+        let disk = tempfile::tempdir().expect("a folder");
+        let keys = certificate("node.pem");
         let bucket = disk.path().to_str().expect("a plain path");
         let master_keys = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(master_keys.path(), "k = vault:v1:AAAA").expect("written");

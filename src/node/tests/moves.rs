@@ -156,7 +156,8 @@ fn a_queued_move_continues_after_a_restart() {
     actix_rt::System::new().block_on(async {
         let extra = [TWO_DISKS[0], TWO_DISKS[1], ("num.replica.alter.log.dirs.threads", "1")];
         let (node, files) = Node::with_files(&extra).await;
-        let (dirs, mut from) = (["/data", "/more"], 0);
+        let dirs = ["/data", "/more"];
+        let mut from = 0;
         let held = hold("swap", "ahead");
         for name in ["ahead", "topic"] {
             node.create_topic(name, 1).await;

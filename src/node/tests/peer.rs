@@ -83,7 +83,8 @@ pub(super) trait Peer {
 
     /// Asks to move the first partition of a topic to a log directory. Returns the error.
     async fn move_replica(&self, topic: &str, path: &str) -> i16 {
-        let (name, path) = (topic.to_owned(), path.to_owned());
+        let name = topic.to_owned();
+        let path = path.to_owned();
         let topic = AlterReplicaLogDirTopic { name, partitions: vec![0], ..Default::default() };
         let dirs = vec![AlterReplicaLogDir { path, topics: vec![topic], ..Default::default() }];
         let answer =

@@ -23,7 +23,8 @@ fn a_producer_beyond_its_quota_is_muted() {
     with_node(&[], async |node| {
         node.create_topic("t", 1).await;
         bound(node, keys::PRODUCER_BYTE_RATE, 4_000.0).await;
-        let (bounded, free) = (node.connect("c").await, node.connect("d").await);
+        let bounded = node.connect("c").await;
+        let free = node.connect("d").await;
         let records = || batch(&["x".repeat(15_000)], None);
         let began = Instant::now();
         let told = bounded.send(&produce("t", 0, records()), PRODUCE).await.expect("an answer");

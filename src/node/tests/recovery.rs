@@ -23,7 +23,8 @@ async fn add_topic(files: &MemoryFiles, name: &str) {
 
 /// Puts the metadata of one disk into `/copy` of another.
 fn copy(from: &MemoryFiles, to: &MemoryFiles) {
-    let (data, copy) = (Path::new("/data"), Path::new("/copy"));
+    let data = Path::new("/data");
+    let copy = Path::new("/copy");
     to.create_dir(&copy.join(LOG)).expect("made");
     let entries = from.list(&data.join(LOG)).expect("listed").into_iter().filter(|one| !one.is_dir);
     for name in entries.map(|one| Path::new(LOG).join(one.name)).chain(["meta.properties".into()]) {
@@ -54,7 +55,8 @@ fn assert_refused(files: &MemoryFiles, why: &str) {
 #[test]
 fn a_damaged_older_or_foreign_copy_is_refused() {
     run(async {
-        let (files, foreign) = (formatted(&config(&[])), formatted(&config(&[])));
+        let files = formatted(&config(&[]));
+        let foreign = formatted(&config(&[]));
         let formatted_again = files.after_kill();
         assert_refused(&files, "has no metadata");
         add_topic(&files, "first").await;
@@ -83,8 +85,9 @@ fn a_damaged_older_or_foreign_copy_is_refused() {
 #[test]
 fn a_recovery_that_is_interrupted_at_any_step_can_be_run_again() {
     run(async {
-        let (own, foreign, empty) =
-            (formatted(&config(&[])), formatted(&config(&[])), MemoryFiles::new());
+        let own = formatted(&config(&[]));
+        let foreign = formatted(&config(&[]));
+        let empty = MemoryFiles::new();
         add_topic(&own, "kept").await;
         add_topic(&foreign, "given-up").await;
         copy(&own, &foreign);
@@ -96,7 +99,8 @@ fn a_recovery_that_is_interrupted_at_any_step_can_be_run_again() {
         let content = |survivor: &Survivor| {
             let mut image = vltava_metadata::Image::clone(&survivor.copy.image);
             assert!(image.provenance.epoch > 1_000_000 && image.next_producer_id > 1_000_000);
-            (image.provenance, image.next_producer_id) = (wanted.copy.image.provenance, 0);
+            image.provenance = wanted.copy.image.provenance;
+            image.next_producer_id = 0;
             let topics = std::mem::take(&mut image.topics);
             let partitions = topics.iter().flat_map(|topic| topic.registrations());
             (image, Vec::from_iter(partitions.map(|(id, it)| (id, it.replicas.clone(), it.leader))))

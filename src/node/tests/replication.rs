@@ -109,7 +109,8 @@ fn followers_get_the_records_of_their_leaders() {
             compare([&one, &other], topic, 10).await;
         }
         for node in [&one, &other] {
-            let (name, partition_indexes) = ("a".to_owned(), (0..PARTITIONS).collect());
+            let name = "a".to_owned();
+            let partition_indexes = (0..PARTITIONS).collect();
             let topics = vec![TopicRequest { name, partition_indexes, ..Default::default() }];
             let request = DescribeProducersRequest { topics, ..Default::default() };
             let answer = node.answer(&request, 0).await;
@@ -191,7 +192,8 @@ fn metadata_has_the_leader_epoch_that_the_leader_expects() {
 
         // Reassigns to the leader alone. The new leader epoch tells the follower that its replica is removed.
         let partition = ReassignablePartition { replicas: Some(vec![id]), ..Default::default() };
-        let (name, partitions) = ("a".to_owned(), vec![partition]);
+        let name = "a".to_owned();
+        let partitions = vec![partition];
         let topics = vec![ReassignableTopic { name, partitions, ..Default::default() }];
         let request =
             AlterPartitionReassignmentsRequest { topics, timeout_ms: 60_000, ..Default::default() };
@@ -250,8 +252,8 @@ fn a_broker_that_has_not_registered_keeps_the_epoch_of_its_last_clean_stop() {
     actix_rt::System::new().block_on(async {
         let own = [("listeners", "PLAINTEXT://10.0.0.2:9092")];
         let (config, files) = Split::at("10.0.0.1:9093").format("2", &own);
-        let (marker, text) =
-            (Path::new("/data").join(CLEAN_SHUTDOWN), b"{\"version\":0,\"brokerEpoch\":7}");
+        let marker = Path::new("/data").join(CLEAN_SHUTDOWN);
+        let text = b"{\"version\":0,\"brokerEpoch\":7}";
         files.create(&marker).and_then(|file| file.write_at(text, 0)).expect("memory has room");
         let host = Network::new(1).host([10, 0, 0, 2].into());
         let transport = Transport::Memory(host);

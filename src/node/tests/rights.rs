@@ -100,8 +100,8 @@ fn deleting_a_topic_by_name_needs_the_right_to_describe_it() {
             timeout_ms: 20_000,
             ..Default::default()
         };
-        let (denied, unknown) =
-            (ErrorCode::TopicAuthorizationFailed, ErrorCode::UnknownTopicOrPartition);
+        let denied = ErrorCode::TopicAuthorizationFailed;
+        let unknown = ErrorCode::UnknownTopicOrPartition;
         for who in ["User:a", "User:b"] {
             let who = session(ListenerKind::Broker, who);
             let answer = node.ask_as(&who, &request, 5).await.expect("an answer");
@@ -210,7 +210,8 @@ fn settings_of_brokers_are_validated_only_for_authorized_users() {
     with_node(&ACLS, async |node| {
         entries(node, &[nodes_may_replicate()]).await;
         let request = setting("log.dirs", "/x");
-        let (denied, wrong) = (ErrorCode::ClusterAuthorizationFailed, ErrorCode::InvalidRequest);
+        let denied = ErrorCode::ClusterAuthorizationFailed;
+        let wrong = ErrorCode::InvalidRequest;
         for (who, code) in [("User:b", denied), ("User:admin", wrong)] {
             let who = session(ListenerKind::Broker, who);
             let answer = node.ask_as(&who, &request, 1).await.expect("an answer");
@@ -248,7 +249,8 @@ fn a_transactional_batch_without_a_transactional_id_fails_its_request() {
             batch.build()
         };
         let mut request = produce("t", 0, batch(false));
-        let (mut first, second) = (request.topic_data, produce("t", 1, batch(true)).topic_data);
+        let mut first = request.topic_data;
+        let second = produce("t", 1, batch(true)).topic_data;
         for topic in first.iter_mut() {
             let others = second.iter().flat_map(|topic| topic.partition_data.iter()).cloned();
             others.for_each(|partition| topic.partition_data.push(partition));

@@ -43,7 +43,8 @@ fn run<T: Future<Output = ()>>(test: impl FnOnce(Node, MemoryFiles) -> T) {
             ("transaction.state.log.num.partitions", "1"),
         ];
         let files = formatted(&config(&settings));
-        let (clock, threads) = (ticking_clock(10), Some([Arbiter::current()].into()));
+        let clock = ticking_clock(10);
+        let threads = Some([Arbiter::current()].into());
         let environment = Environment { clock, threads, ..environment(&files) };
         let node = Node::start(config(&settings), environment).await;
         for topic in ["topic", "other"] {
@@ -88,7 +89,8 @@ async fn commit_in_transaction(node: &Node) -> (i64, i16) {
         (code_of(answer.error_code), (answer.producer_id, answer.producer_epoch))
     })
     .await;
-    let (transactional_id, group_id) = ("id".to_owned(), "group".to_owned());
+    let transactional_id = "id".to_owned();
+    let group_id = "group".to_owned();
     let add = AddOffsetsToTxnRequest {
         transactional_id: transactional_id.clone(),
         producer_id,

@@ -19,7 +19,8 @@ use vltava_protocol::wire::messages::metadata::MetadataRequest;
 /// A JoinGroup request with long timeouts and `metadata_bytes` of metadata.
 fn long_join(metadata_bytes: usize) -> JoinGroupRequest {
     let mut request = join("g", "");
-    (request.session_timeout_ms, request.rebalance_timeout_ms) = (600_000, 600_000);
+    request.session_timeout_ms = 600_000;
+    request.rebalance_timeout_ms = 600_000;
     request.protocols[0].metadata = vec![0; metadata_bytes].into();
     request
 }
@@ -35,7 +36,8 @@ fn members_that_wait_for_others_hold_no_memory_for_requests() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             // These two members wait, because the first member never rejoins for the rebalance.
-            let (one, other) = (node.connect("one").await, node.connect("other").await);
+            let one = node.connect("one").await;
+            let other = node.connect("other").await;
             let waiting = [&one, &other]
                 .map(|member| member.start(&long_join(900 << 10), JOIN).expect("sent"));
             let describe = DescribeGroupsRequest { groups: vec!["g".into()], ..Default::default() };
@@ -74,7 +76,8 @@ fn a_client_that_reads_no_responses_gets_few_requests_started() {
         let mut stream = narrow(node).await;
         stream.write_all(&frame.repeat(200)).await.expect("sent");
         let other = node.connect("other").await;
-        let (mut before, mut begun) = (0, 0);
+        let mut before = 0;
+        let mut begun = 0;
         // Loops until this client's requests stall: none is started while another client makes many requests.
         while begun == 0 || begun > before {
             for _ in 0..50 {

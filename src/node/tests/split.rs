@@ -41,8 +41,8 @@ impl Split {
         // The voters must be known before the controller starts.
         let address =
             TcpListener::bind((HOST, 0)).and_then(|free| free.local_addr()).expect("a free port");
-        let (split, listeners) =
-            (Self::at(&address.to_string()), format!("CONTROLLER://{address}"));
+        let split = Self::at(&address.to_string());
+        let listeners = format!("CONTROLLER://{address}");
         let own = [("process.roles", "controller"), ("listeners", &listeners)];
         let node = split.broker("1", &[&own, extra].concat()).await;
         (split, node)
@@ -66,8 +66,8 @@ impl Split {
             ("offsets.topic.num.partitions", "1"),
         ];
         let config = Config::from_map(common.iter().chain(own).copied()).expect("a configuration");
-        let (format, files) =
-            (Format::new(&config, self.cluster_id.as_str(), 1), MemoryFiles::new());
+        let format = Format::new(&config, self.cluster_id.as_str(), 1);
+        let files = MemoryFiles::new();
         format.run(&files, &mut std::io::sink()).expect("memory can be formatted");
         (config, files)
     }

@@ -20,11 +20,15 @@ fn a_waiting_fetch_looks_only_at_the_partitions_with_records() {
         let connection = node.connect("reader").await;
         let mut request = fetch("t", 0, 0);
         request.topics.extend((1..PARTITIONS as i32).flat_map(|at| fetch("t", at, 0).topics));
-        (request.session_epoch, request.max_wait_ms) = (0, 0);
+        request.session_epoch = 0;
+        request.max_wait_ms = 0;
         request.session_id = connection.send(&request, FETCH).await.expect("an answer").session_id;
         let looks = || node.parts.context.metrics.fetched_partitions.load(Ordering::Relaxed);
-        let (before, begun) = (looks(), Instant::now());
-        (request.max_wait_ms, request.min_bytes, request.topics) = (60_000, 1, Vec::new());
+        let before = looks();
+        let begun = Instant::now();
+        request.max_wait_ms = 60_000;
+        request.min_bytes = 1;
+        request.topics = Vec::new();
         for partition in 0..RECORDS {
             request.session_epoch += 1;
             let waiting = connection.start(&request, FETCH).expect("it is sent");

@@ -62,7 +62,8 @@ pub(crate) fn lifecycle(parts: &Arc<NodeParts>, name: &str) -> Child {
         previous_epoch: previous_epoch(parts),
         registration: registration(parts),
         listeners: Arc::new({
-            let (bound, config) = (parts.bound.clone(), parts.current.clone());
+            let bound = parts.bound.clone();
+            let config = parts.current.clone();
             move || advertised(&bound, &config.load())
         }),
         controller: controller_client(parts),
@@ -80,7 +81,8 @@ pub(crate) fn lifecycle(parts: &Arc<NodeParts>, name: &str) -> Child {
             move || device.as_ref().is_some_and(|device| device.health() == Health::Hung)
         }),
         cordoned_dirs: Arc::new({
-            let (logs, config) = (parts.logs.clone(), parts.current.clone());
+            let logs = parts.logs.clone();
+            let config = parts.current.clone();
             move |image| crate::directories::cordoned(&logs, &config.load(), image)
         }),
         clock: parts.clock.clone(),

@@ -62,10 +62,13 @@ pub(crate) fn listener(parts: &Arc<NodeParts>, name: &str) -> Child {
     let named = parts.config.console_host_names().iter().cloned().chain(gate.sign_on_host());
     let users_of = gate.needs_login().then_some(&*gate.listener);
     let spec = endpoint.spec(parts, users_of, named.chain(own_host).collect());
-    let (gate, status) = (gate.clone(), parts.status.clone());
+    let gate = gate.clone();
+    let status = parts.status.clone();
     let route = parts.routes.brokers.clone();
     Child::new(name, 16, &Handle::default(), move |watch| {
-        let (gate, status, route) = (gate.clone(), status.clone(), route.clone());
+        let gate = gate.clone();
+        let status = status.clone();
+        let route = route.clone();
         HttpListenerActor::new(spec.clone(), |spec| serve_console(spec, gate, status, route), watch)
     })
 }

@@ -44,13 +44,15 @@ pub(crate) fn build(
     policy: Option<Arc<Policy>>,
 ) -> Arc<Context> {
     let current = Arc::new(ArcSwap::new(config.clone()));
-    let (image, quorum) = (Arc::<ArcSwap<Image>>::default(), Quorum::default());
+    let image = Arc::<ArcSwap<Image>>::default();
+    let quorum = Quorum::default();
     let metrics = metrics(config);
     let partitions = partition_table(remote, cluster_id, &current, (clock, &metrics));
     let share_coordinator = share::coordinator(&current, clock, &metrics);
     Arc::new_cyclic(|context| {
         let peers = || connections::to_brokers(&current, &image, routes);
-        let (cluster, sources) = ((config.node_id(), &image), (&current, &image));
+        let cluster = (config.node_id(), &image);
+        let sources = (&current, &image);
         let keeper = share::persister(cluster, &share_coordinator, context, peers);
         let share_partitions =
             share::partitions(context, &partitions, sources, &keeper, (clock, &metrics), peers());

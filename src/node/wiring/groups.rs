@@ -15,7 +15,8 @@ use vltava_runtime::supervision::Child;
 
 pub(crate) fn manager(parts: &Arc<NodeParts>, name: &str) -> Child {
     let settings = live_settings(&parts.current, GroupSettings::of);
-    let (metrics, member_count) = (parts.context.metrics.groups.clone(), MemberCount::default());
+    let metrics = parts.context.metrics.groups.clone();
+    let member_count = MemberCount::default();
     let events = parts.context.history.recorder.clone();
     let place = (OFFSETS_TOPIC, &parts.context.groups);
     let note = notes::keeper(parts, OFFSETS_TOPIC);

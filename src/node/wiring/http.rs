@@ -36,7 +36,8 @@ impl Endpoint {
         host_names: Vec<String>,
     ) -> HttpListenerSpec {
         let users = users_of.map(|name| -> Users {
-            let (bound, name) = (parts.bound.clone(), name.to_owned());
+            let bound = parts.bound.clone();
+            let name = name.to_owned();
             Arc::new(move || {
                 let bound = bound.lock();
                 Some(bound.iter().find(|one| one.listener.name == name)?.security.load_full())

@@ -50,11 +50,13 @@ vltava_runtime::stops_at_once!(Unwrapper);
 
 async fn run(config: Arc<Config>, keys: MasterKeys) {
     let interval = Duration::from_millis(config.vault_refresh_interval_ms().unsigned_abs().into());
-    let (mut all_at, mut retry_at, mut backoff) =
-        (Instant::now() + interval, Instant::now(), BACKOFF);
+    let mut all_at = Instant::now() + interval;
+    let mut retry_at = Instant::now();
+    let mut backoff = BACKOFF;
     loop {
         sleep(TICK).await;
-        let (now, mut due) = (Instant::now(), keys.wrapped());
+        let now = Instant::now();
+        let mut due = keys.wrapped();
         if due.is_empty() {
             continue;
         }

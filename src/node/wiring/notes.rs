@@ -21,8 +21,11 @@ pub(super) fn keeper(
     parts: &NodeParts,
     topic: &'static str,
 ) -> impl Fn(&str, Cause) -> Weak<()> + use<> {
-    let (logs, table, clock) = (parts.logs.clone(), parts.table.clone(), parts.clock.clone());
-    let (config, image) = (parts.current.clone(), parts.image.clone());
+    let logs = parts.logs.clone();
+    let table = parts.table.clone();
+    let clock = parts.clock.clone();
+    let config = parts.current.clone();
+    let image = parts.image.clone();
     let waiting = Arc::new(Semaphore::new(WAITING_MAX));
     let turn = Arc::new(Semaphore::new(1));
     move |key, cause| {
@@ -39,10 +42,14 @@ pub(super) fn keeper(
         };
         let guards = (Arc::new(()), place, table.keeping());
         let waits = Arc::downgrade(&guards.0);
-        let (logs, table, turn, image) = (logs.clone(), table.clone(), turn.clone(), image.clone());
+        let logs = logs.clone();
+        let table = table.clone();
+        let turn = turn.clone();
+        let image = image.clone();
         task::spawn(async move {
             let _guards = (guards, turn.acquire().await);
-            let (device, missing) = (replica.device().clone(), table.notes_from());
+            let device = replica.device().clone();
+            let missing = table.notes_from();
             let kept = device.run(move || keep_note(&logs, &replica, cause, now, missing)).await;
             if let Err(error) = kept.unwrap_or_else(|code| Err(std::io::Error::other(code.name())))
             {

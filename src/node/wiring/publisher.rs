@@ -78,7 +78,8 @@ fn requests_port(parts: &NodeParts) -> Port<Published> {
 
 /// Wraps `to` so that it gets no metadata images from before this process registered: those start no replicas.
 fn with_replicas(parts: &NodeParts, to: Port<Published>) -> Port<Published> {
-    let (node_id, incarnation_id) = (parts.config.node_id(), parts.incarnation_id);
+    let node_id = parts.config.node_id();
+    let incarnation_id = parts.incarnation_id;
     let table = parts.table.clone();
     Port::from_fn(move |published: Published| {
         let me = published.image.cluster.broker(node_id);
@@ -109,10 +110,8 @@ where
 /// The receivers of each new configuration that keep something from it. All others read the current configuration when
 /// they need it.
 fn reconfigured(parts: &NodeParts) -> Vec<Reconfigured> {
-    let (updater, listeners) = (
-        Arc::new(ConnectionBoundsUpdater::new(parts.features.listeners.limits.clone())),
-        parts.features.listeners.manager.clone(),
-    );
+    let updater = Arc::new(ConnectionBoundsUpdater::new(parts.features.listeners.limits.clone()));
+    let listeners = parts.features.listeners.manager.clone();
     vec![
         Arc::new(move |config| updater.update(config)),
         Arc::new(move |_| {

@@ -104,7 +104,8 @@ pub(crate) fn check_exposure(
 
 /// The actor that reads and writes the topic of the schemas.
 pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
-    let (context, admission) = (parts.context.clone(), parts.admission.subscribe());
+    let context = parts.context.clone();
+    let admission = parts.admission.subscribe();
     Child::new(name, 16, &Handle::default(), move |watch| {
         Task::new(vltava_registry_actor::actor::run(context.clone(), admission.clone()), watch)
     })
@@ -140,9 +141,10 @@ mod tests {
                 ("sasl.mechanism.inter.broker.protocol", mechanism),
             ]
         };
-        let (scram, kerberos) = (sasl("SCRAM-SHA-512"), sasl("GSSAPI"));
-        let (local, open) =
-            ([("schema.registry.listener", ":0")], [("schema.registry.listener", "0.0.0.0:0")]);
+        let scram = sasl("SCRAM-SHA-512");
+        let kerberos = sasl("GSSAPI");
+        let local = [("schema.registry.listener", ":0")];
+        let open = [("schema.registry.listener", "0.0.0.0:0")];
         assert_eq!(prepare(&[&scram]), Ok(None));
         assert!(prepare(&[&scram, &local]).unwrap().unwrap().starts_with("http://127.0.0.1:"));
         assert!(prepare(&[&scram, &open]).unwrap_err().contains("plaintext.passwords=true"));

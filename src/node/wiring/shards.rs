@@ -46,9 +46,11 @@ pub(super) fn live_settings<S>(
 where
     S: Clone + Send + 'static,
 {
-    let (current, known) = (current.clone(), Mutex::new(None::<(Arc<Config>, S)>));
+    let current = current.clone();
+    let known = Mutex::new(None::<(Arc<Config>, S)>);
     Arc::new(move || {
-        let (config, mut known) = (current.load_full(), known.lock());
+        let config = current.load_full();
+        let mut known = known.lock();
         match &*known {
             Some((from, settings)) if Arc::ptr_eq(from, &config) => settings.clone(),
             _ => known.insert((config.clone(), of(&config))).1.clone(),

@@ -96,7 +96,8 @@ pub(super) fn partitions(
 
 pub(crate) fn manager(parts: &Arc<NodeParts>, name: &str) -> Child {
     let coordinator = &parts.context.share_coordinator;
-    let (settings, metrics) = (coordinator.settings.clone(), coordinator.metrics.clone());
+    let settings = coordinator.settings.clone();
+    let metrics = coordinator.metrics.clone();
     let place = (SHARE_TOPIC, &coordinator.shards);
     shards::manager(parts, (name, &parts.features.share), place, move |image| {
         ShareMachine::new(settings(), image.clone())

@@ -80,7 +80,8 @@ impl Opened {
         clock: &Clock,
         metrics: &Arc<Metrics>,
     ) -> Arc<Tier> {
-        let (storage, partitions) = (self.storage.clone(), self.settings.partitions);
+        let storage = self.storage.clone();
+        let partitions = self.settings.partitions;
         Arc::new(Tier::new(
             storage,
             cluster_id,
@@ -140,6 +141,7 @@ where
         .tiering
         .as_ref()
         .expect("the tree has these children where tiered storage is on");
-    let (shared, thread) = (own.shared.clone(), own.thread.clone());
+    let shared = own.shared.clone();
+    let thread = own.thread.clone();
     Child::on_arbiter(name, thread, 16, &Handle::default(), move |watch| new(shared.clone(), watch))
 }

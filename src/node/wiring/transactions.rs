@@ -27,7 +27,8 @@ pub(crate) fn manager(parts: &Arc<NodeParts>, name: &str) -> Child {
 }
 
 pub(crate) fn markers(parts: &Arc<NodeParts>, name: &str) -> Child {
-    let (sink, ids) = (parts.context.clone(), parts.context.clone());
+    let sink = parts.context.clone();
+    let ids = parts.context.clone();
     let spec = MarkerSpec {
         shards: parts.context.transactions.clone(),
         image: parts.image.clone(),

@@ -115,8 +115,8 @@ impl Chunks {
     ) -> Result<Bytes, Error> {
         let piece = self.piece(number);
         let base = self.in_object(&piece).start;
-        let (mut stored, mut plain) =
-            (Vec::from(stored), vec![0; (piece.end - piece.start) as usize]);
+        let mut stored = Vec::from(stored);
+        let mut plain = vec![0; (piece.end - piece.start) as usize];
         let mut start = piece.start;
         for target in plain.chunks_mut(self.chunk_bytes as usize) {
             let place = self.in_object(&(start..start + target.len() as u64));
@@ -199,7 +199,8 @@ mod tests {
         let expected = [0, 0, 0, 3, 0, 0, 3, 0xe8, 1, 0, 0x0a, 0, 0, 1, 0xf4];
         assert_eq!(zstd::bulk::decompress(&text, 100).expect("zstd"), expected);
         for sizes in [&[][..], &[7], &[7, 7], &[1, 257, 3], &[70_000, 1, 2], &[u32::MAX, 0, 5]] {
-            let (text, count) = (encode_sizes(sizes), sizes.len() as u64);
+            let text = encode_sizes(sizes);
+            let count = sizes.len() as u64;
             assert_eq!(decode_sizes(&text, count).as_deref(), Some(sizes));
             assert_eq!(
                 (decode_sizes(&text, count + 1), decode_sizes(&text, u64::MAX)),

@@ -15,7 +15,8 @@ const AZURE: Names<'static> = Names {
 };
 
 pub(super) fn read_azure(keys: &mut Unread<'_>) -> Result<Place, String> {
-    let (prefix, place) = (keys.prefix, keys.bucket("storage.azure.container.name")?);
+    let prefix = keys.prefix;
+    let place = keys.bucket("storage.azure.container.name")?;
     let account = match keys.text(CONNECTION_STRING) {
         Some(text) => {
             let mut excluded = [AZURE.account, AZURE.key, AZURE.endpoint].into_iter();
@@ -41,7 +42,8 @@ pub(super) fn read_azure(keys: &mut Unread<'_>) -> Result<Place, String> {
 }
 
 pub(super) fn read_gcs(keys: &mut Unread<'_>) -> Result<Place, String> {
-    let (prefix, url) = (keys.prefix, "storage.gcs.endpoint.url");
+    let prefix = keys.prefix;
+    let url = "storage.gcs.endpoint.url";
     Ok(Place::Gcs(Box::new(gcs::Settings {
         place: keys.bucket("storage.gcs.bucket.name")?,
         endpoint: gcs::endpoint(&format!("{prefix}{url}"), keys.text(url).as_deref())?,

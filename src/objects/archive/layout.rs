@@ -115,9 +115,11 @@ fn tagged(fields: &[(u32, Bytes)]) -> Option<Bytes> {
 }
 
 fn fields_in(bytes: &Bytes) -> Option<Vec<(u32, Bytes)>> {
-    let (mut reader, mut fields) = (Reader::new(bytes.clone()), Vec::new());
+    let mut reader = Reader::new(bytes.clone());
+    let mut fields = Vec::new();
     for _ in 0..reader.uvarint().ok()? {
-        let (tag, size) = (reader.uvarint().ok()?, reader.uvarint().ok()?);
+        let tag = reader.uvarint().ok()?;
+        let size = reader.uvarint().ok()?;
         fields.push((tag, reader.bytes(size as usize).ok()?));
     }
     Some(fields)

@@ -15,7 +15,8 @@ impl Archive {
         if !self.0.settings.deletes {
             return vec![Ok(()); keys.len()];
         }
-        let (shared, owned) = (self.0.clone(), keys.to_vec());
+        let shared = self.0.clone();
+        let owned = keys.to_vec();
         let outcomes = self.0.worker.run(async move { Ok(shared.delete(&owned).await) }).await;
         outcomes.unwrap_or_else(|error| vec![Err(error); keys.len()])
     }
@@ -27,7 +28,8 @@ impl Archive {
         topic_id: TopicId,
         partition: PartitionId,
     ) -> Result<Vec<Listed>, Error> {
-        let (shared, topic) = (self.0.clone(), topic.to_owned());
+        let shared = self.0.clone();
+        let topic = topic.to_owned();
         self.0.worker.run(async move { shared.list(&topic, topic_id, partition).await }).await
     }
 
@@ -41,7 +43,8 @@ impl Archive {
 
     /// Whether any topic of this name has a remote segment, or a part of one.
     pub async fn has_topic(&self, topic: &str) -> Result<bool, Error> {
-        let (shared, topic) = (self.0.clone(), topic.to_owned());
+        let shared = self.0.clone();
+        let topic = topic.to_owned();
         let search = async move {
             for (name, id, partition) in shared.partitions(Some(&topic)).await? {
                 if name == topic && !shared.list(&name, id, partition).await?.is_empty() {
@@ -118,7 +121,8 @@ impl Shared {
         &self,
         prefix: Option<&str>,
     ) -> Result<Vec<(String, TopicId, PartitionId)>, Error> {
-        let (layout, mut found) = (&self.settings.layout, Vec::new());
+        let layout = &self.settings.layout;
+        let mut found = Vec::new();
         for folder in self.store.list(layout.prefix()).await?.folders {
             let Some((front, id)) = folder.strip_prefix(layout.prefix()).and_then(split_id) else {
                 continue;

@@ -44,7 +44,8 @@ pub(super) struct Written {
 
 /// The manifest, with its fields in the plug-in's order.
 pub(super) fn encode(copy: &SegmentUpload, written: &Written) -> Vec<u8> {
-    let (size, chunk_bytes) = (copy.size, written.chunk_bytes);
+    let size = copy.size;
+    let chunk_bytes = written.chunk_bytes;
     let kind = if written.sizes.is_some() { "variable" } else { "fixed" };
     let mut chunks =
         json!({"type": kind, "originalChunkSize": chunk_bytes, "originalFileSize": size});
@@ -55,7 +56,8 @@ pub(super) fn encode(copy: &SegmentUpload, written: &Written) -> Vec<u8> {
         chunks["transformedChunkSize"] = (chunk_bytes + more).into();
         chunks["finalTransformedChunkSize"] = (last_chunk(size, chunk_bytes) + more).into();
     }
-    let (mut indexes, mut position) = (Map::new(), 0);
+    let mut indexes = Map::new();
+    let mut position = 0;
     for (name, size) in INDEXES.into_iter().zip(written.indexes) {
         let place = size.map(|size| json!({"position": position, "size": size}));
         indexes.insert(name.to_owned(), place.into());
@@ -102,15 +104,16 @@ fn key_in<'a>(
     manifest: &Value,
     keys: Option<&'a KeyRing>,
 ) -> Result<Option<(Wrapped, &'a KeyRing)>, Error> {
-    let (encryption, text) =
-        (&manifest["encryption"], |text: &Value| text.as_str().unwrap_or_default().to_owned());
+    let encryption = &manifest["encryption"];
+    let text = |text: &Value| text.as_str().unwrap_or_default().to_owned();
     if encryption.is_null() {
         return Ok(None);
     }
     let why = "it is encrypted, but encryption.enabled=true and its key pair are not configured";
     let keys = keys.ok_or_else(|| Error::Refused(why.to_owned()))?;
     let master = encryption.get("masterKey").map(|key| (text(&key["name"]), text(&key["share"])));
-    let (data_key, aad) = (text(&encryption["dataKey"]), text(&encryption["aad"]));
+    let data_key = text(&encryption["dataKey"]);
+    let aad = text(&encryption["aad"]);
     Ok(Some((Wrapped { data_key, aad, master }, keys)))
 }
 
@@ -164,7 +167,8 @@ pub(super) fn decode(
     for (place, name) in indexes.iter_mut().zip(INDEXES) {
         let index = &manifest["segmentIndexes"][name];
         if name != "transaction" || !index.is_null() {
-            let (position, size) = (number(index, "position")?, number(index, "size")?);
+            let position = number(index, "position")?;
+            let size = number(index, "size")?;
             if size > INDEX_BYTES_MAX as u64 {
                 return Err(damaged(format!("its index {name} claims {size} bytes")));
             }
@@ -178,8 +182,8 @@ pub(super) fn decode(
 
 fn chunks_of(manifest: &Value, is_sealed: bool, piece_bytes: u64) -> Result<Chunks, Error> {
     let index = &manifest["chunkIndex"];
-    let (size, chunk_bytes) =
-        (number(index, "originalFileSize")?, number(index, "originalChunkSize")?);
+    let size = number(index, "originalFileSize")?;
+    let chunk_bytes = number(index, "originalChunkSize")?;
     let wrong = || damaged("the chunks in its manifest do not fit together");
     match (index["type"].as_str(), manifest["compression"].as_bool()) {
         _ if chunk_bytes == 0 => Err(wrong()),

@@ -211,7 +211,8 @@ impl Archive {
             None => (Store::open(&settings.place, settings.retry_policy)?, Worker::start()?),
         };
         let cache = Cache::new(&settings.cache, dependencies, worker.clone());
-        let (settings, uploads_free_at) = (settings.clone(), Mutex::default());
+        let settings = settings.clone();
+        let uploads_free_at = Mutex::default();
         let address = store.address();
         Ok(Self(Arc::new(Shared {
             settings,

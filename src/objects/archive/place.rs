@@ -34,7 +34,8 @@ impl Archive {
     }
 
     fn place_line(&self) -> String {
-        let (address, prefix) = (&self.0.address, self.0.settings.layout.prefix());
+        let address = &self.0.address;
+        let prefix = self.0.settings.layout.prefix();
         format!("place {address}{}", prefix.escape_debug())
     }
 
@@ -44,7 +45,8 @@ impl Archive {
         if note.lines().next().is_none_or(|line| line == self.place_line()) {
             return Ok(());
         }
-        let (archive, note) = (self.clone(), note.to_owned());
+        let archive = self.clone();
+        let note = note.to_owned();
         let found = self.0.worker.block_on(WAIT_MAX, async move { archive.lacks(&note).await });
         match found {
             Some(Ok(None)) => Ok(()),

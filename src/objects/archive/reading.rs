@@ -46,10 +46,12 @@ impl Archive {
         if position >= end {
             return Ok(Vec::new());
         }
-        let (first, last) = (position / chunks.piece_bytes, (end - 1) / chunks.piece_bytes);
+        let first = position / chunks.piece_bytes;
+        let last = (end - 1) / chunks.piece_bytes;
         let mut parts = Vec::new();
         for number in first..=last {
-            let (piece, cached) = (chunks.piece(number), piece_key(key, chunks, number));
+            let piece = chunks.piece(number);
+            let cached = piece_key(key, chunks, number);
             let range = position.max(piece.start) - piece.start..end.min(piece.end) - piece.start;
             let before = piece_key(key, chunks, number.saturating_sub(1));
             // A single lookup in a segment, as for an offset by time, reads only one piece ahead.
@@ -80,7 +82,8 @@ impl Archive {
     /// once.
     pub fn prefetch(&self, key: &SegmentKey) {
         let Some(turn) = self.0.cache.turn_to_prefetch(key) else { return };
-        let (archive, key) = (self.clone(), key.clone());
+        let archive = self.clone();
+        let key = key.clone();
         self.0.worker.spawn(async move {
             if let Ok(manifest) = archive.manifest(&key).await {
                 archive.read_ahead(&key, &manifest, 0, AHEAD_MAX);

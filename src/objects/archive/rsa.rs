@@ -37,7 +37,8 @@ fn numbers(key: &[u8]) -> Option<Vec<&[u8]>> {
 impl KeyPair {
     /// Parses a key pair from its public and private keys in DER.
     pub(super) fn new(public: &[u8], private: &[u8]) -> Result<Self, String> {
-        let (public, private) = (numbers(public), numbers(private));
+        let public = numbers(public);
+        let private = numbers(private);
         let Some(&[modulus, exponent]) = public.as_deref() else {
             return Err("the public key is not an RSA key".to_owned());
         };

@@ -89,7 +89,8 @@ impl KeyRing {
         masters: &MasterKeys,
         master: Option<&str>,
     ) -> Result<(DataKey, Wrapped), Error> {
-        let (key, aad) = (secret(), secret());
+        let key = secret();
+        let aad = secret();
         Ok((
             DataKey::new(&key, aad.to_vec()),
             self.wrap(key, STANDARD.encode(aad), masters, master)?,
@@ -104,11 +105,13 @@ impl KeyRing {
         master: Option<&str>,
     ) -> Result<Wrapped, Error> {
         let pair = self.pairs.get(&self.active).expect("the settings have checked the id");
-        let (mut id, mut second) = (self.active.clone(), None);
+        let mut id = self.active.clone();
+        let mut second = None;
         if let Some(name) = master {
             let share = secret();
             let wrapped = masters.wrap(name, &aad, &share).map_err(Error::Refused)?;
-            (key, second) = (xor(key, share), Some((name.to_owned(), STANDARD.encode(wrapped))));
+            key = xor(key, share);
+            second = Some((name.to_owned(), STANDARD.encode(wrapped)));
             id += SPLIT;
         }
         let wrapped = pair.wrap(&key, [secret(), secret()].as_flattened());
@@ -173,7 +176,8 @@ impl DataKey {
         let mut sealed = Vec::with_capacity(plain.len() + SEAL_BYTES);
         sealed.extend_from_slice(&nonce);
         sealed.extend_from_slice(plain);
-        let (nonce, aad) = (Nonce::assume_unique_for_key(nonce), Aad::from(&self.aad));
+        let nonce = Nonce::assume_unique_for_key(nonce);
+        let aad = Aad::from(&self.aad);
         let tag = self.key.seal_in_place_separate_tag(nonce, aad, &mut sealed[NONCE_LEN..]);
         sealed.extend_from_slice(tag.expect("a chunk is far below the limit of GCM").as_ref());
         sealed

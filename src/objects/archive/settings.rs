@@ -170,7 +170,8 @@ impl Settings {
     /// Aiven's format for a store in memory, with downloads of one chunk and uploads in parts of four.
     pub fn for_tests(chunk_size: usize, is_compressed: bool) -> Self {
         let place = Place::Directory { root: PathBuf::new(), must_exist: true };
-        let (chunk_bytes, part_bytes) = (chunk_size as u64, 4 * chunk_size);
+        let chunk_bytes = chunk_size as u64;
+        let part_bytes = 4 * chunk_size;
         let compression = if is_compressed { Compression::Always } else { Compression::Never };
         let usual = Self::new(place, Layout::Aiven(String::new()));
         let cache = Limits { read_ahead: 4 * chunk_bytes, ..Limits::USUAL };
@@ -251,8 +252,9 @@ impl Settings {
         let retry_policy = &mut settings.retry_policy;
         let time = |ms: i64| Duration::from_millis(ms.min(TIME_MAX_MS).unsigned_abs());
         if let Some(ms) = keys.number("storage.s3.api.call.timeout", 1..=i64::MAX)? {
-            (retry_policy.total, retry_policy.attempt, retry_policy.grows_with_size) =
-                (time(ms), time(ms), false);
+            retry_policy.total = time(ms);
+            retry_policy.attempt = time(ms);
+            retry_policy.grows_with_size = false;
         }
         if let Some(ms) = keys.number("storage.s3.api.call.attempt.timeout", 1..=i64::MAX)? {
             if std::mem::take(&mut retry_policy.grows_with_size) {
@@ -285,9 +287,12 @@ fn read_place(keys: &mut Unread<'_>) -> Result<Place, String> {
 }
 
 fn read_bucket(keys: &mut Unread<'_>) -> Result<s3::Settings, String> {
-    let (name, url, class) =
-        ("storage.s3.bucket.name", "storage.s3.endpoint.url", "storage.s3.storage.class");
-    let (place, endpoint, storage_class) = (keys.bucket(name)?, keys.text(url), keys.text(class));
+    let name = "storage.s3.bucket.name";
+    let url = "storage.s3.endpoint.url";
+    let class = "storage.s3.storage.class";
+    let place = keys.bucket(name)?;
+    let endpoint = keys.text(url);
+    let storage_class = keys.text(class);
     if endpoint.as_ref().is_some_and(|endpoint| Url::parse(endpoint).is_none()) {
         return Err(keys.wrong(url, "must be http(s)://HOST[:PORT], without a user or a password"));
     }
@@ -319,8 +324,10 @@ fn read_bucket(keys: &mut Unread<'_>) -> Result<s3::Settings, String> {
 }
 
 fn read_source(keys: &mut Unread<'_>) -> Result<Source, String> {
-    let (id, secret) = ("storage.aws.access.key.id", "storage.aws.secret.access.key");
-    let (file, class) = ("storage.aws.credentials.file", "storage.aws.credentials.provider.class");
+    let id = "storage.aws.access.key.id";
+    let secret = "storage.aws.secret.access.key";
+    let file = "storage.aws.credentials.file";
+    let class = "storage.aws.credentials.provider.class";
     let token = keys.text("storage.aws.session.token");
     let fixed = match (keys.text(id), keys.text(secret)) {
         (Some(id), Some(secret)) => Some(Keys { id, secret, token }),
@@ -376,7 +383,8 @@ fn read_key_pairs(keys: &mut Unread<'_>) -> Result<Option<KeyFiles>, String> {
         keys.keys.retain(|key, _| !key.starts_with("encryption.key."));
         return Ok(None);
     }
-    let (active, mut pairs) = (keys.needed("encryption.key.pair.id")?, BTreeMap::new());
+    let active = keys.needed("encryption.key.pair.id")?;
+    let mut pairs = BTreeMap::new();
     for id in keys.list("encryption.key.pairs") {
         let mut file =
             |half: &str| keys.needed(&format!("encryption.key.pairs.{id}.{half}.key.file"));
@@ -402,14 +410,16 @@ fn read_cache(keys: &mut Unread<'_>, limits: &mut Limits) -> Result<(), String> 
             keys.keys.insert(key, value);
         }
     }
-    let (class, size) = ("fetch.chunk.cache.class", "fetch.chunk.cache.size");
+    let class = "fetch.chunk.cache.class";
+    let size = "fetch.chunk.cache.size";
     limits.dir = keys.text("fetch.chunk.cache.path").map(PathBuf::from);
     match keys.text(class).as_deref().map(|name| name.strip_prefix(CACHES)) {
         None | Some(Some("DiskChunkCache" | "DiskBasedChunkCache")) => {
             limits.disk = keys.limit(size, u64::MAX / 2)?.unwrap_or(limits.disk);
         }
         Some(Some("MemoryChunkCache" | "InMemoryChunkCache")) => {
-            (limits.memory, limits.disk) = (keys.limit(size, 1 << 30)?.unwrap_or(limits.memory), 0);
+            limits.memory = keys.limit(size, 1 << 30)?.unwrap_or(limits.memory);
+            limits.disk = 0;
         }
         Some(_) => {
             let why = format!("must be {CACHES}DiskChunkCache or {CACHES}MemoryChunkCache");

@@ -28,28 +28,32 @@ impl Archive {
 
     /// Writes an object.
     pub async fn put_shared(&self, path: &str, bytes: Bytes) -> Result<(), Error> {
-        let (store, key) = (self.0.store.clone(), self.shared_key(path));
+        let store = self.0.store.clone();
+        let key = self.shared_key(path);
         let done = self.0.worker.run(async move { store.put(&key, bytes).await }).await;
         done.map_err(|error| error.about(path))
     }
 
     /// Reads a whole object of at most `bytes_max`.
     pub async fn get_shared(&self, path: &str, bytes_max: usize) -> Result<Bytes, Error> {
-        let (store, key) = (self.0.store.clone(), self.shared_key(path));
+        let store = self.0.store.clone();
+        let key = self.shared_key(path);
         let done = self.0.worker.run(async move { store.get(&key, bytes_max).await }).await;
         done.map_err(|error| error.about(path))
     }
 
     /// Reads exactly the bytes of a range.
     pub async fn get_shared_range(&self, path: &str, range: Range<u64>) -> Result<Bytes, Error> {
-        let (store, key) = (self.0.store.clone(), self.shared_key(path));
+        let store = self.0.store.clone();
+        let key = self.shared_key(path);
         let done = self.0.worker.run(async move { store.get_range(&key, range).await }).await;
         done.map_err(|error| error.about(path))
     }
 
     /// The content of a folder, whose path has no slash at its end.
     pub async fn list_shared(&self, path: &str) -> Result<Names, Error> {
-        let (store, folder) = (self.0.store.clone(), self.shared_key(path) + "/");
+        let store = self.0.store.clone();
+        let folder = self.shared_key(path) + "/";
         let listing = async move {
             let page = store.list(&folder).await?;
             let name =
@@ -67,7 +71,8 @@ impl Archive {
         if !self.0.settings.deletes {
             return Ok(());
         }
-        let (store, folder) = (self.0.store.clone(), self.shared_key(path));
+        let store = self.0.store.clone();
+        let folder = self.shared_key(path);
         self.0.worker.run(async move { store.remove_folder(&folder).await }).await
     }
 
@@ -77,7 +82,8 @@ impl Archive {
             return Ok(0);
         }
         let keys: Vec<_> = paths.iter().map(|path| self.shared_key(path)).collect();
-        let (store, count) = (self.0.store.clone(), keys.len());
+        let store = self.0.store.clone();
+        let count = keys.len();
         let deleting =
             async move { store.delete(keys).await.into_values().next().map_or(Ok(count), Err) };
         self.0.worker.run(deleting).await

@@ -36,8 +36,10 @@ struct Packing {
 impl SegmentUpload {
     /// The segment's indexes, in the order of [`IndexKind`].
     fn indexes(&self) -> [Option<&Bytes>; 5] {
-        let (offsets, times) = (Some(&self.offset_index), Some(&self.time_index));
-        let (producers, epochs) = (Some(&self.producers), Some(&self.leader_epoch_checkpoint));
+        let offsets = Some(&self.offset_index);
+        let times = Some(&self.time_index);
+        let producers = Some(&self.producers);
+        let epochs = Some(&self.leader_epoch_checkpoint);
         [offsets, times, producers, epochs, self.transactions.as_ref()]
     }
 }
@@ -80,8 +82,10 @@ impl Archive {
     /// Rewraps the key of an encrypted remote segment with another master key, or with none. Only its manifest is
     /// written.
     pub async fn rewrap(&self, key: &SegmentKey, master: Option<String>) -> Result<(), Error> {
-        let (shared, layout) = (self.0.clone(), &self.0.settings.layout);
-        let (store, object) = (shared.store.clone(), layout.stem(key)? + MANIFEST);
+        let shared = self.0.clone();
+        let layout = &self.0.settings.layout;
+        let store = shared.store.clone();
+        let object = layout.stem(key)? + MANIFEST;
         let task = async move {
             let old = store.get(&object, manifest::BYTES_MAX).await?;
             let new = aside(move || {
@@ -131,8 +135,9 @@ impl Shared {
         feed: Option<Feed>,
         master: Option<Arc<str>>,
     ) -> Result<u64, Error> {
-        let (shared, log, chunk_bytes) =
-            (self.clone(), copy.log.clone(), self.settings.chunk_bytes);
+        let shared = self.clone();
+        let log = copy.log.clone();
+        let chunk_bytes = self.settings.chunk_bytes;
         let indexes = copy.indexes().map(Option::<&Bytes>::cloned);
         let may_compress = copy.size.div_ceil(chunk_bytes) <= CHUNKS_MAX;
         let prepared = aside(move || {
@@ -166,7 +171,8 @@ impl Shared {
         packing: &Packing,
         feed: Option<Feed>,
     ) -> Result<(u64, Vec<u32>), Error> {
-        let (chunk_bytes, mut step) = (self.settings.chunk_bytes, self.settings.piece_bytes);
+        let chunk_bytes = self.settings.chunk_bytes;
+        let mut step = self.settings.piece_bytes;
         if packing.compresses || packing.key.is_some() {
             step = chunk_bytes * (step / chunk_bytes).max(1);
         }
@@ -174,7 +180,8 @@ impl Shared {
         let mut upload = Upload::new(&self.store, &key, self.settings.part_bytes);
         let mut sizes = Vec::new();
         for start in (0..copy.size).step_by(step as usize) {
-            let (log, packing) = (copy.log.clone(), packing.clone());
+            let log = copy.log.clone();
+            let packing = packing.clone();
             let range = start..copy.size.min(start + step);
             let (bytes, more) = match &feed {
                 Some(feed) => {
@@ -236,7 +243,8 @@ impl Packing {
         if !self.compresses && self.key.is_none() {
             return (plain, Vec::new());
         }
-        let (mut stored, mut sizes) = (Vec::new(), Vec::new());
+        let mut stored = Vec::new();
+        let mut sizes = Vec::new();
         for chunk in plain.chunks(chunk_bytes as usize) {
             let packed = pack(chunk, self.compresses, self.key.as_deref());
             sizes.extend(self.compresses.then_some(packed.len() as u32));

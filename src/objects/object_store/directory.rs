@@ -137,7 +137,8 @@ fn list(path: &Path, folder: &str, start: &str) -> io::Result<Page> {
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             found => found?,
         };
-        let (key, modified) = (format!("{folder}{name}"), found.mtime().saturating_mul(1_000));
+        let key = format!("{folder}{name}");
+        let modified = found.mtime().saturating_mul(1_000);
         match found.is_dir() {
             true => page.folders.push(key + "/"),
             false => page.objects.push(Object { key, size: found.len(), modified }),
@@ -147,7 +148,8 @@ fn list(path: &Path, folder: &str, start: &str) -> io::Result<Page> {
 }
 
 fn delete(root: &Path, keys: Vec<String>) -> Vec<(String, Error)> {
-    let (mut left, mut gone) = (Vec::new(), BTreeSet::new());
+    let mut left = Vec::new();
+    let mut gone = BTreeSet::new();
     for key in keys {
         let removed = path_of(root, &key).and_then(|path| match fs::remove_file(&path) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(failed(error)),
@@ -208,7 +210,8 @@ impl Backend for Directory {
     }
 
     fn delete<'a>(&'a self, keys: &'a [String]) -> Attempt<'a, Vec<(String, Error)>> {
-        let (root, keys) = (self.root.clone(), keys.to_vec());
+        let root = self.root.clone();
+        let keys = keys.to_vec();
         self.attempt("", move |_| Ok(delete(&root, keys)))
     }
 
@@ -217,7 +220,8 @@ impl Backend for Directory {
     }
 
     fn part<'a>(&'a self, upload: &'a Begun, body: Bytes) -> Attempt<'a, Receipt> {
-        let (id, position) = (upload.id.clone(), upload.size);
+        let id = upload.id.clone();
+        let position = upload.size;
         self.attempt(&upload.key, move |path| {
             write(path, &id, &body, position).map(|()| Receipt::synced())
         })

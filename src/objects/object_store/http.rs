@@ -178,7 +178,9 @@ impl Server {
 
     /// The error for an answer that a proxy has given in the store's place.
     pub(super) fn foreign(&self, answer: &Response) -> Error {
-        let (origin, status, kind) = (self.endpoint.url.origin(), answer.status, self.kind);
+        let origin = self.endpoint.url.origin();
+        let status = answer.status;
+        let kind = self.kind;
         Error::Unavailable(format!("{origin}: the answer is a {status} that is not from {kind}"))
     }
 }

@@ -195,7 +195,8 @@ impl Content {
                 page.next = Some(key.clone());
                 break;
             }
-            let (size, modified) = (bytes.len() as u64, *modified);
+            let size = bytes.len() as u64;
+            let modified = *modified;
             match folder {
                 Some(folder) => page.folders.push(folder.to_owned()),
                 None => page.objects.push(Object { key: key.clone(), size, modified }),

@@ -112,7 +112,8 @@ pub(super) fn put<'a>(
     is_new: bool,
 ) -> Attempt<'a, ()> {
     Box::pin(async move {
-        let (receipt, size) = (backend.put(key, body.clone(), is_new).await?, body.len());
+        let receipt = backend.put(key, body.clone(), is_new).await?;
+        let size = body.len();
         match receipt.compare(body).await? {
             Proof::Complete => Ok(()),
             Proof::NeedsSize => check_size(backend, key, size as u64).await,

@@ -70,7 +70,9 @@ impl Retrying {
         let retry_policy = &self.retry_policy;
         let more =
             Duration::from_secs(if retry_policy.grows_with_size { bytes / RATE_MIN } else { 0 });
-        let (end, mut tries, mut unanswered) = (Instant::now() + retry_policy.total + more, 0, 0);
+        let end = Instant::now() + retry_policy.total + more;
+        let mut tries = 0;
+        let mut unanswered = 0;
         loop {
             tries += 1;
             self.requests.fetch_add(1, Ordering::Relaxed);

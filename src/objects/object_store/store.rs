@@ -160,7 +160,8 @@ impl Store {
 
     /// Exactly the bytes of a range.
     pub(crate) async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, Error> {
-        let (len, end) = ((range.end - range.start) as usize, range.end);
+        let len = (range.end - range.start) as usize;
+        let end = range.end;
         let bytes = content(self.find(key, Some(range), len).await?)?;
         match bytes.len() == len {
             true => Ok(bytes),
@@ -174,7 +175,8 @@ impl Store {
 
     /// The objects and folders whose keys begin with `prefix` and have no further slash.
     pub(crate) async fn list(&self, prefix: &str) -> Result<Page, Error> {
-        let (page, bare) = (self.list_as(prefix, prefix).await?, prefix.trim_start_matches('/'));
+        let page = self.list_as(prefix, prefix).await?;
+        let bare = prefix.trim_start_matches('/');
         let is_empty = page.objects.is_empty() && page.folders.is_empty();
         match is_empty && bare != prefix && self.drops_slashes(bare).await? {
             true => self.list_as(bare, prefix).await,
@@ -228,7 +230,8 @@ impl Store {
     pub async fn delete(&self, mut keys: Vec<String>) -> BTreeMap<String, Error> {
         let mut left = BTreeMap::new();
         for round in 1..=DELETION_ROUNDS {
-            let (mut rest, mut again) = (keys.as_slice(), Vec::new());
+            let mut rest = keys.as_slice();
+            let mut again = Vec::new();
             while let Some(first) = rest.first() {
                 let (some, later) = rest.split_at(rest.len().min(self.0.backend.deletions_max()));
                 let failed = match self.0.repeat(first, 0, &|| self.0.backend.delete(some)).await {

@@ -29,7 +29,8 @@ pub(super) async fn with_script(script: &[(&str, &str)], test: impl AsyncFnOnce(
                 assert!(request.contains(part), "step {step} lacks {part}: {request}");
             }
             let Some((head, body)) = response.rsplit_once(" |") else { continue };
-            let (head, body) = (head.replace(" | ", "\r\n"), body.trim_start());
+            let head = head.replace(" | ", "\r\n");
+            let body = body.trim_start();
             let length = body.len();
             let text = format!(
                 "HTTP/1.1 {head}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"

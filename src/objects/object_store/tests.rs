@@ -18,7 +18,8 @@ async fn upload(store: &Store, key: &str, bytes: &[u8]) -> Result<u64, Error> {
 }
 
 async fn keeps_the_promises(store: &Store) {
-    let (abc, digits) = (Bytes::from("abc"), Bytes::from("0123456789ab"));
+    let abc = Bytes::from("abc");
+    let digits = Bytes::from("0123456789ab");
     assert_eq!(store.find("t/a", None, 9).await, Ok(Found::Missing));
     assert_eq!(store.put_new("t/a", abc.clone()).await, Ok(()));
     assert_eq!(store.put_new("t/a", abc.clone()).await, Ok(()), "it meets its own object");
@@ -67,7 +68,9 @@ async fn slow_refused_lost_and_foreign_answers_change_no_outcome() {
         seed_thread(seed);
         let memory = Memory::new(Clock::manual(0));
         let delay_max = Duration::from_millis(300);
-        let (busy_percent, lost_percent, forgetful_percent) = (15, 15, 15);
+        let busy_percent = 15;
+        let lost_percent = 15;
+        let forgetful_percent = 15;
         let faults =
             Faults { delay_max, busy_percent, lost_percent, forgetful_percent, is_away: false };
         memory.set_faults(faults);
@@ -84,7 +87,8 @@ async fn a_request_ends_by_its_deadline() {
     seed_thread(1);
     for faults in [hanging, Faults { is_away: true, ..Faults::default() }] {
         memory.set_faults(faults);
-        let (began, before) = (Instant::now(), memory.requests());
+        let began = Instant::now();
+        let before = memory.requests();
         assert!(matches!(memory.store().get("a", 1).await, Err(Error::Unavailable(_))));
         assert!((55..=60).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
         assert!((5..50).contains(&(memory.requests() - before)), "the pauses grow");

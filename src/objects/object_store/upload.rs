@@ -23,7 +23,8 @@ pub struct Upload {
 impl Upload {
     /// All parts but the last have exactly `part_bytes`, as some stores demand.
     pub fn new(store: &Store, key: &str, part_bytes: usize) -> Self {
-        let (store, key) = (store.clone(), key.to_owned());
+        let store = store.clone();
+        let key = key.to_owned();
         Self { store, key, part_bytes, buffer: Vec::new(), begun: None, unproven: Vec::new() }
     }
 
@@ -42,18 +43,21 @@ impl Upload {
     }
 
     async fn send_part(&mut self, is_last: bool) -> Result<(), Error> {
-        let (store, key) = (&self.store.0, self.key.as_str());
+        let store = &self.store.0;
+        let key = self.key.as_str();
         let begun = match &mut self.begun {
             Some(begun) => begun,
             none => {
                 let id = store.repeat(key, 0, &|| store.backend.begin(key)).await?;
-                let (key, tags) = (key.to_owned(), Vec::new());
+                let key = key.to_owned();
+                let tags = Vec::new();
                 none.insert(Begun { key, id, tags, size: 0, is_ending: false })
             }
         };
         begun.is_ending = is_last;
         let body = Bytes::from(std::mem::take(&mut self.buffer));
-        let (so_far, size) = (&*begun, body.len() as u64);
+        let so_far = &*begun;
+        let size = body.len() as u64;
         let (tag, proof) =
             store.repeat(key, size, &|| part(&*store.backend, so_far, &body)).await?;
         if proof == Proof::NeedsReading {
@@ -78,7 +82,8 @@ impl Upload {
             let size = body.len() as u64;
             return self.store.put(&self.key, body).await.map(|()| size);
         };
-        let (store, size) = (&self.store.0, begun.size);
+        let store = &self.store.0;
+        let size = begun.size;
         // A store may copy the parts to join them. That is faster than a transfer, so the timeout counts a fraction of
         // the size.
         store.repeat(&self.key, size / 64, &|| complete(&*store.backend, begun)).await?;

@@ -60,7 +60,8 @@ impl AuditWriter {
 
     fn write_later(&self, ctx: &mut Context<Self>) {
         ctx.run_later(EVERY, |writer, ctx| {
-            let (spec, cluster) = (writer.spec.clone(), writer.cluster.take());
+            let spec = writer.spec.clone();
+            let cluster = writer.cluster.take();
             let writing = wrap_future::<_, Self>(write(spec, cluster));
             ctx.spawn(writing.map(|(cluster, written), writer, ctx| {
                 writer.cluster = cluster.filter(|_| written.is_ok());

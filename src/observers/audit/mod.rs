@@ -244,7 +244,8 @@ mod tests {
         let audit = audit("denied");
         let text = "\u{1}".repeat(TEXT_BYTES_MAX);
         for _ in 0..500 {
-            let (client_id, resource) = (text.clone(), text.clone());
+            let client_id = text.clone();
+            let resource = text.clone();
             audit.record(Event { client_id, resource, ..Event::default() });
         }
         let taken = audit.next_batch(500);

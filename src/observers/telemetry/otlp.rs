@@ -77,7 +77,8 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Vec<Point>> {
 fn metric(bytes: &[u8], points: &mut Vec<Point>) -> Option<()> {
     let mut name = "";
     let mut found: Vec<&[u8]> = Vec::new();
-    let (mut is_delta, mut is_counter) = (false, false);
+    let mut is_delta = false;
+    let mut is_counter = false;
     each(bytes, |number, field| match (number, field) {
         (1, Field::Bytes(text)) => {
             name = std::str::from_utf8(text).ok()?;
@@ -135,7 +136,8 @@ fn point(bytes: &[u8]) -> Option<(f64, String)> {
 
 /// A `KeyValue` whose `AnyValue` is a string, a bool or a number.
 fn attribute(bytes: &[u8]) -> Option<String> {
-    let (mut key, mut value) = ("", String::new());
+    let mut key = "";
+    let mut value = String::new();
     each(bytes, |number, field| match (number, field) {
         (1, Field::Bytes(text)) => {
             key = std::str::from_utf8(text).ok()?;

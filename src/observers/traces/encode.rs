@@ -54,8 +54,10 @@ fn attribute(key: &str, text: &str) -> Value {
 }
 
 fn of_request(span: &Span, now: Now, random: &mut Random) -> Vec<Value> {
-    let (asked, took) = (&span.asked, span.took);
-    let (trace, own) = (hex(&random.bytes()), hex(&random.bytes()[..8]));
+    let asked = &span.asked;
+    let took = span.took;
+    let trace = hex(&random.bytes());
+    let own = hex(&random.bytes()[..8]);
     // The span starts when the request was ready, before it waited in the queue.
     let ready = span.began.checked_sub(std::time::Duration::from_micros(took.queued_us));
     let ready = ready.unwrap_or(span.began);

@@ -52,7 +52,8 @@ impl Exporter {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| error.to_string())?;
         let (queue, received) = sync_channel(settings.queue_max);
-        let (share, lost) = (settings.share, Arc::<AtomicU64>::default());
+        let share = settings.share;
+        let lost = Arc::<AtomicU64>::default();
         let sender =
             Sender { settings, endpoint, runtime, random: Random::new(seed()), lost: lost.clone() };
         let thread = std::thread::Builder::new().name("traces".to_owned());
@@ -98,7 +99,8 @@ struct Sender {
 
 impl Sender {
     fn run(mut self, received: &Receiver<Item>) {
-        let (mut batch, mut due) = (Vec::new(), None);
+        let mut batch = Vec::new();
+        let mut due = None;
         loop {
             let wait =
                 due.map_or(LONG, |due: Instant| due.saturating_duration_since(Instant::now()));
@@ -189,8 +191,8 @@ impl Sender {
 /// The number of spans that the collector has refused, and its reason.
 pub(super) fn refused_in_json(answer: &[u8]) -> Option<(u64, String)> {
     let answer: Value = serde_json::from_slice(answer).ok()?;
-    let (count, why) =
-        (&answer["partialSuccess"]["rejectedSpans"], &answer["partialSuccess"]["errorMessage"]);
+    let count = &answer["partialSuccess"]["rejectedSpans"];
+    let why = &answer["partialSuccess"]["errorMessage"];
     let count = count.as_u64().or_else(|| count.as_str()?.parse().ok())?;
     Some((count, why.as_str().unwrap_or_default().to_owned()))
 }

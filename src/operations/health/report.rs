@@ -61,7 +61,8 @@ impl Seen {
             });
             return;
         };
-        let (count, leader) = (quorum.current_voters.len(), quorum.leader_id);
+        let count = quorum.current_voters.len();
+        let leader = quorum.leader_id;
         let _ = writeln!(text, "controllers   {count}, active: {leader}");
         let end = self.leader().map_or(0, |leader| leader.log_end_offset);
         for voter in quorum.current_voters.iter().filter(|voter| voter.replica_id != leader) {

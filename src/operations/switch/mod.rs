@@ -134,7 +134,8 @@ impl<'a> Switcher<'a> {
         patience: Duration,
         attempt: impl AsyncFn(&mut Self) -> Result<bool, ClientError>,
     ) -> Result<bool, String> {
-        let (end, mut why) = (Instant::now() + patience, "The time is over.".to_owned());
+        let end = Instant::now() + patience;
+        let mut why = "The time is over.".to_owned();
         while let Ok(outcome) = timeout_at(end, attempt(self)).await {
             let Err(error) = outcome else { return outcome.map_err(|error| error.to_string()) };
             if std::mem::replace(&mut why, error.to_string()) != why {

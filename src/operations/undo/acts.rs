@@ -71,7 +71,8 @@ struct Returns<'a> {
 
 /// The greater copy is the better one. A replica that was in sync, and has synced its log, has all committed records.
 pub(super) fn rank(held: &Held) -> impl Ord + use<> {
-    let (is_whole, note) = (held.is_complete && held.epoch.is_some(), &held.note);
+    let is_whole = held.is_complete && held.epoch.is_some();
+    let note = &held.note;
     match note.cause {
         Cause::Topic(_) => {
             (is_whole, held.epoch, note.end, note.start - held.given_up, -held.given_up)
@@ -126,7 +127,8 @@ impl Lost {
     }
 
     fn remark(&self) -> Option<String> {
-        let (topic, is_masked) = (&self.topic, self.is_masked());
+        let topic = &self.topic;
+        let is_masked = self.is_masked();
         match (&self.restored, &topic.obstacle) {
             (Some((_, name, _)), _) => Some(format!("restored as {name}")),
             (_, Some(kind)) => Some(format!("cannot be undone: the topic is {kind}")),
@@ -158,7 +160,9 @@ fn entry(
         Kind::Limits(_, lost) => lost.iter().any(|lost| lost.restored.is_some()),
         Kind::Acls(_) | Kind::Offsets(_) => false,
     };
-    let (id, who, subject) = (id_of(identity), who.to_owned(), subject.to_owned());
+    let id = id_of(identity);
+    let who = who.to_owned();
+    let subject = subject.to_owned();
     Entry { id, time, who, subject, what, remark, undoes: None, is_undone, kind }
 }
 
@@ -196,8 +200,8 @@ impl Survey {
                     counted(positions.len(), "offset"),
                     how.words()
                 );
-                let (identity, kind) =
-                    (format!("{broker} {} {group}", held.note.since), Kind::Offsets(lost.clone()));
+                let identity = format!("{broker} {} {group}", held.note.since);
+                let kind = Kind::Offsets(lost.clone());
                 let entry = entry(&identity, (held.note.since, who), group, what, kind);
                 all.push(Entry { undoes: undoes.clone(), ..entry });
             }
@@ -260,7 +264,8 @@ impl Returns<'_> {
 
     /// The entry of a deleted topic.
     fn deletion(&self, key: &str, act: &Act, lost: Lost) -> Entry {
-        let (name, gave_way_to) = (lost.topic.name.clone(), self.moves.get(&lost.topic.id));
+        let name = lost.topic.name.clone();
+        let gave_way_to = self.moves.get(&lost.topic.id);
         let verb = if gave_way_to.is_some() { "replaced by undo" } else { "deleted" };
         let size = (!lost.copies.is_empty())
             .then(|| format!(", with {}", counted(lost.records(), "record")));
@@ -272,8 +277,10 @@ impl Returns<'_> {
 
 impl Survey {
     fn of_metadata(&self, returns: &Returns<'_>) -> Vec<Entry> {
-        let ((now, window_ms), mut all) = (self.time_and_window(), Vec::new());
-        let (mut acls, mut by_act) = (BTreeMap::new(), BTreeMap::<_, BTreeMap<_, Vec<_>>>::new());
+        let (now, window_ms) = self.time_and_window();
+        let mut all = Vec::new();
+        let mut acls = BTreeMap::new();
+        let mut by_act = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
         for (broker, held) in self.held() {
             let act = match &held.note.cause {
                 Cause::Topic(whole) => whole.topic_id.to_string(),
@@ -288,8 +295,8 @@ impl Survey {
                 .push((broker, held));
         }
         for (key, act) in &self.newest().acts {
-            let (stamp, is_recent) =
-                ((act.time, act.who.as_str()), now.saturating_sub(act.time) <= window_ms);
+            let stamp = (act.time, act.who.as_str());
+            let is_recent = now.saturating_sub(act.time) <= window_ms;
             match &act.change {
                 Change::Topic(topic) => {
                     let held = by_act.remove(&topic.id.to_string()).into_iter().flatten();

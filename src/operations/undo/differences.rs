@@ -11,7 +11,8 @@ use vltava_protocol::undo::{Cause, How, Position, Unnoted};
 impl Survey {
     /// A line for each thing that would be missing if the records returned under this name.
     pub(super) fn differences(&self, lost: &Lost, name: &str) -> Vec<String> {
-        let (mut lines, is_deleted) = (Vec::new(), lost.since.is_none());
+        let mut lines = Vec::new();
+        let is_deleted = lost.since.is_none();
         for partition in (0..).take(lost.topic.partitions) {
             let at = TopicPartition::new(name, partition);
             let Some((_, best)) = lost.copies.get(&partition).and_then(|all| all.first()) else {
@@ -160,8 +161,8 @@ impl Survey {
 
     /// The offsets that groups have lost with a deleted topic, for its new name.
     pub(super) fn positions(&self, lost: &Lost, name: &str) -> BTreeMap<String, Vec<Position>> {
-        let (mut notes, mut latest) =
-            (Vec::from_iter(self.held().map(|(_, held)| &held.note)), BTreeMap::new());
+        let mut notes = Vec::from_iter(self.held().map(|(_, held)| &held.note));
+        let mut latest = BTreeMap::new();
         notes.sort_by_key(|note| note.since);
         for note in notes {
             let Cause::Offsets(groups) = &note.cause else { continue };

@@ -73,7 +73,8 @@ impl Survey {
     /// not carried out all acts yet, or names them in `gaps`.
     pub fn take<'a>(cluster: &'a mut Cluster, traced: Option<&'a str>) -> Pending<'a, Self> {
         Box::pin(async move {
-            let (mut pause, mut first) = (Pause::until(CARRIED_OUT_WITHIN), None);
+            let mut pause = Pause::until(CARRIED_OUT_WITHIN);
+            let mut first = None;
             loop {
                 let mut survey = Self::ask(cluster, traced).await?;
                 let late = survey.late(*first.get_or_insert(survey.newest().offset));

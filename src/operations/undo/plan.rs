@@ -153,7 +153,8 @@ impl Plan {
         cluster: &mut Cluster,
         lost: &LostOffsets,
     ) -> Result<(), ClientError> {
-        let (group, mut back) = (&lost.group, Vec::new());
+        let group = &lost.group;
+        let mut back = Vec::new();
         let present = offsets::committed(cluster, group, None).await?;
         let places = Vec::from_iter(lost.positions.iter().map(place));
         let known = topics::refresh(cluster, &places).await?;

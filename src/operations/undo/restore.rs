@@ -57,7 +57,8 @@ impl Plan {
         lost: &Lost,
         names: &Names,
     ) -> Result<(), ClientError> {
-        let (old, mut earlier) = (&lost.topic.name, None);
+        let old = &lost.topic.name;
+        let mut earlier = None;
         let is_asked = |name: &String| names.records.as_ref().is_none_or(|asked| asked == name);
         if let Some((key, restored, source)) =
             lost.restored.as_ref().filter(|(_, it, _)| is_asked(it))
@@ -147,8 +148,8 @@ impl Plan {
         let best = copies.iter().filter_map(|(at, all)| Some((*at, &all.first()?.1.note)));
         let best = best.filter(|(_, note)| since.is_none() || note.start < note.end);
         restore.ends.extend(best.map(|(at, note)| (TopicPartition::new(name, at), note.end)));
-        let (records, partitions) =
-            (counted(lost.records(), "record"), counted(restore.ends.len(), "partition"));
+        let records = counted(lost.records(), "record");
+        let partitions = counted(restore.ends.len(), "partition");
         self.lines.push(match since {
             None => format!("Create topic {name} with its settings, and {records} in {partitions} at their offsets."),
             Some(_) => format!(
@@ -277,7 +278,8 @@ fn assign(
     registered: &[NodeId],
     answering: &[NodeId],
 ) -> Vec<(PartitionId, Vec<NodeId>)> {
-    let (mut led, mut used) = (BTreeMap::<NodeId, usize>::new(), BTreeMap::<NodeId, usize>::new());
+    let mut led = BTreeMap::<NodeId, usize>::new();
+    let mut used = BTreeMap::<NodeId, usize>::new();
     let each = (0..).take(lost.topic.partitions).map(|partition| {
         let copies = lost.copies.get(&partition).map_or(&[][..], Vec::as_slice);
         let count = |counts: &BTreeMap<_, _>, id: &NodeId| counts.get(id).copied().unwrap_or(0);
@@ -343,14 +345,12 @@ impl Restore {
     }
 
     async fn until_readable(&self, cluster: &mut Cluster) -> Result<(), ClientError> {
-        let (times, mut pause) = (
-            self.ends.keys().map(|at| (at.clone(), LATEST)).collect_map(),
-            Pause::until(if self.request.is_some() {
-                READABLE_WITHIN
-            } else {
-                READABLE_AGAIN_WITHIN
-            }),
-        );
+        let times = self.ends.keys().map(|at| (at.clone(), LATEST)).collect_map();
+        let mut pause = Pause::until(if self.request.is_some() {
+            READABLE_WITHIN
+        } else {
+            READABLE_AGAIN_WITHIN
+        });
         loop {
             topics::refresh(cluster, self.ends.keys()).await?;
             let found = list_offsets(cluster, &times, 0).await.unwrap_or_default();

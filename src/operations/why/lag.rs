@@ -54,7 +54,8 @@ pub(super) fn is_decided(facts: &Facts) -> bool {
 pub(super) fn explain(facts: &Facts) -> Answer {
     let mut answer = Answer::new(state(facts));
     for (place, reading) in facts.partitions.iter().filter(|(_, reading)| reading.deleted() > 0) {
-        let (start, deleted) = (reading.start, reading.deleted());
+        let start = reading.start;
+        let deleted = reading.deleted();
         answer = answer.because(
             Cause::new("records were deleted before the group read them")
                 .seen(format!("{place}: {deleted} are gone, from offset {} to {}", start - deleted, start - 1))

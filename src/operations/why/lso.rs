@@ -86,7 +86,8 @@ pub(super) fn explain(facts: &Facts) -> Answer {
             answer.state, known.id
         ));
     }
-    let (producer, start) = (open.producer_id, open.start);
+    let producer = open.producer_id;
+    let start = open.start;
     let quiet = span(now.saturating_sub(open.last_write));
     let seen = format!("producer {producer} began at offset {start}, and last wrote {quiet} ago");
     answer.because(cause(facts, open).seen(seen))

@@ -129,7 +129,8 @@ mod tests {
                     (200, Vec::new())
                 }
             };
-            let (body, deadline) = (Body::whole(body), Instant::now() + LONG);
+            let body = Body::whole(body);
+            let deadline = Instant::now() + LONG;
             Reply { status, headers: Vec::new(), body, deadline, time_limit: LONG }
         };
         let serving = async {

@@ -59,7 +59,8 @@ impl PartitionBackup<'_> {
         files.retain(|file| file.until > start);
         let mut reader = Reader::new(at);
         if !self.can_take_up(&mut reader, &files, start..end).await? {
-            (files, reader) = (Vec::new(), Reader::new(at));
+            files = Vec::new();
+            reader = Reader::new(at);
         }
         let mut next = files.last().map_or(start, |last| last.until);
         let mut pending = Pending { from: next, ..Pending::default() };
@@ -82,7 +83,8 @@ impl PartitionBackup<'_> {
                     let first =
                         next_after_gap(at, next, offset(self.cluster, at, EARLIEST).await?)?;
                     self.tell_deleted(next, first.min(end));
-                    (next, reader) = (first, Reader::new(at));
+                    next = first;
+                    reader = Reader::new(at);
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -99,7 +101,8 @@ impl PartitionBackup<'_> {
 
     fn tell_deleted(&mut self, from: Offset, until: Offset) {
         if from < until {
-            let (at, last) = (self.at, until - 1);
+            let at = self.at;
+            let last = until - 1;
             (self.tell)(format!(
                 "{at}: offsets {from} to {last} were deleted before they could be backed up"
             ));
@@ -151,14 +154,17 @@ impl PartitionBackup<'_> {
     async fn store(&self, pending: Pending) -> Result<File, Exception> {
         let Pending { bytes, from, until, last, epoch, is_masked } = pending;
         let name = format!("records/{}/{from:020}.{}.log", self.folder, self.backup);
-        let (mut bytes, mut last_crc, mut key) = (Bytes::from(bytes), None, None);
+        let mut bytes = Bytes::from(bytes);
+        let mut last_crc = None;
+        let mut key = None;
         Chunk::new(self.at.clone(), last, bytes.clone()).records(|_, record| {
             last_crc = Some(fingerprint(record));
             ControlFlow::Break(())
         })?;
         if let Some(master) = self.master {
             let (stored, wrapped) = encrypted::encrypt(master, &name, &bytes)?;
-            (bytes, key) = (stored.into(), Some(wrapped));
+            bytes = stored.into();
+            key = Some(wrapped);
         }
         self.place.put(&name, &bytes).await?;
         let (bytes, crc) = (bytes.len() as u64, checksum(&bytes));
@@ -218,7 +224,8 @@ impl Pending {
                 builder.append_record(record);
             }
             self.is_masked |= header::is_masked(record);
-            (self.last, self.epoch) = (record.offset, header.partition_leader_epoch);
+            self.last = record.offset;
+            self.epoch = header.partition_leader_epoch;
             ControlFlow::Continue(())
         })?;
         if let Some((_, last)) = current {

@@ -26,7 +26,8 @@ pub(super) fn encrypt(
 ) -> Result<(Vec<u8>, FileKey), Exception> {
     let (key, wrapped) =
         DataKey::create(keys, &master.into(), 0, name).map_err(Exception::plain)?;
-    let (mut stored, mut nonces) = (Vec::with_capacity(batches.len()), Nonces::random());
+    let mut stored = Vec::with_capacity(batches.len());
+    let mut nonces = Nonces::random();
     for batch in split(batches) {
         let batch = batch.map_err(|error| Exception::plain(format!("{name}: {error}")))?;
         key.encrypt(batch.header(), &batch.bytes()[BatchHeader::SIZE..], &mut nonces, &mut stored);

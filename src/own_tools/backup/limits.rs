@@ -86,7 +86,8 @@ impl<'a> Limits<'a> {
 
     /// Relaxes the limits so that records with these timestamps are accepted and retained.
     pub(super) fn admit(&mut self, times: &RangeInclusive<Millis>, now: Millis) {
-        let (age, lead) = (now.saturating_sub(*times.start()), times.end().saturating_sub(now));
+        let age = now.saturating_sub(*times.start());
+        let lead = times.end().saturating_sub(now);
         self.retain(RETENTION_MS, age, GRACE_MS);
         // Add a margin to the allowed timestamp age: the records get older during the restore.
         for (name, distance) in [(BEFORE_MAX, age.saturating_add(GRACE_MS)), (AFTER_MAX, lead)] {
@@ -109,7 +110,8 @@ impl<'a> Limits<'a> {
     /// A line for each retention limit that was raised.
     pub(super) fn notes(&self) -> impl Iterator<Item = String> {
         self.raised.iter().map(|(name, former)| {
-            let (topic, value) = (&self.topic.name, self.present.get(*name).map_or("", |it| it));
+            let topic = &self.topic.name;
+let value = self.present.get(*name).map_or("", |it| it);
             format!(
                 "{topic}: {name} is {value} now, because {former} would delete restored records at once. To set it \
                  back: vltava configs --alter --topic {topic} --add-config {name}={former}{}",

@@ -54,15 +54,16 @@ fn apply(state: &mut State, chunk: &Chunk) -> Result<Offset, ClientError> {
 
 /// Reads the cluster's registry from its topic.
 pub(super) async fn registry(cluster: &mut Cluster) -> Result<State, ClientError> {
-    let (at, mut state) = (TopicPartition::new(registry_topic(cluster).await, 0), State::default());
+    let at = TopicPartition::new(registry_topic(cluster).await, 0);
+    let mut state = State::default();
     for topic in cluster.metadata(Some(std::slice::from_ref(&at.topic)), false).await?.topics {
         if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
             return Ok(state);
         }
         ClientError::check(topic.error_code, None)?;
     }
-    let (mut next, end) =
-        (offset(cluster, &at, EARLIEST).await?, offset(cluster, &at, LATEST).await?);
+    let mut next = offset(cluster, &at, EARLIEST).await?;
+    let end = offset(cluster, &at, LATEST).await?;
     let mut reader = Reader::new(&at);
     while next < end {
         next = apply(&mut state, &reader.fetch(cluster, next, FETCH_BYTES).await?.chunk)?;
@@ -91,7 +92,8 @@ pub(super) async fn check(
 ) -> Result<(), Exception> {
     let masked: Vec<_> = topics.iter().copied().filter(|topic| is_masked(topic)).collect();
     let Some(first) = masked.first().filter(|_| !wanted.trusts_schemas) else { return Ok(()) };
-    let (name, mut saved) = (registry_topic(cluster).await, None);
+    let name = registry_topic(cluster).await;
+    let mut saved = None;
     let refusal = |topic: &Topic, why: String| {
         Exception::plain(format!(
             "nothing is restored: {} has masked fields, which every reader might see, because {why}.\nRestore {name} \

@@ -73,7 +73,8 @@ impl Progress {
 
     async fn write(&mut self, place: &Place) {
         let bytes = serde_json::to_vec(self).expect("strings and numbers always serialise to JSON");
-        (self.unnoted_bytes, self.stored_bytes) = (0, bytes.len() as u64);
+        self.unnoted_bytes = 0;
+        self.stored_bytes = bytes.len() as u64;
         // Ignore errors: the progress file is optional. If the storage refuses all writes, the next record file fails.
         let _ = place.put(NAME, &bytes).await;
     }

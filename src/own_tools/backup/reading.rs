@@ -75,7 +75,8 @@ impl<'a> Reader<'a> {
         if found.diverging_epoch.end_offset >= 0 {
             return Err(ClientError::Api(ErrorCode::OffsetOutOfRange.into()));
         }
-        let (records, end) = (found.records.take().unwrap_or_default(), found.last_stable_offset);
+        let records = found.records.take().unwrap_or_default();
+        let end = found.last_stable_offset;
         if records.is_empty() {
             let next = match faults::is_planted("backup-skips-empty-answer") {
                 true => end,
@@ -88,7 +89,9 @@ impl<'a> Reader<'a> {
             let chunk = Chunk::new(self.at.clone(), next, records);
             return Ok(Fetched { chunk, first: None, has_holes: true, end });
         }
-        let (mut next, mut has_holes, mut first) = (from, false, None);
+        let mut next = from;
+        let mut has_holes = false;
+        let mut first = None;
         for batch in split(&records).map_while(Result::ok) {
             let header = batch.header();
             first = first.or(Some(*header));

@@ -61,12 +61,14 @@ pub(super) async fn restore(
     wanted: &Wanted,
     mut tell: impl FnMut(String),
 ) -> Result<(), Exception> {
-    let (topics, is_whole) = (choose(manifest, wanted)?, wanted.topics.is_none());
+    let topics = choose(manifest, wanted)?;
+    let is_whole = wanted.topics.is_none();
     Box::pin(masks::check(cluster, (place, manifest), &topics, wanted)).await?;
     create_missing(cluster, &topics, wanted.replication_factor).await?;
     // Create the ACLs before the records that they protect.
     let protected = if is_whole { create_acls(cluster, manifest).await } else { Ok(()) };
-    let (mut moved, mut unguarded) = (BTreeMap::new(), 0);
+    let mut moved = BTreeMap::new();
+    let mut unguarded = 0;
     for topic in topics {
         let filled = fill(cluster, place, topic, wanted, &mut moved, &mut tell).await;
         let afterwards = filled.map_err(unfinished)?;
@@ -137,7 +139,8 @@ async fn fill(
         Exception::plain(format!("the settings of {name} cannot be read: {error}"))
     })?;
     let limits = Limits::new(topic, present, wanted.keeps_retention);
-    let (mut writer, mut records) = (Writer { cluster, place, topic, wanted, limits }, 0);
+    let mut writer = Writer { cluster, place, topic, wanted, limits };
+    let mut records = 0;
     writer.apply_limits().await?;
     for (partition, saved) in (0..).zip(&topic.partitions) {
         let at = TopicPartition::new(name, partition);
@@ -146,7 +149,8 @@ async fn fill(
         // Report offset gaps at the ends of files. They prove no loss: markers and aborted records leave gaps too.
         let ends = saved.files.iter().zip(saved.files.iter().skip(1).map(Some).chain([None]));
         for (file, following) in ends.filter(|(file, _)| topic.may_have_holes(file)) {
-            let (first, end) = (file.last + 1, following.map_or(saved.end, |_| file.until));
+            let first = file.last + 1;
+            let end = following.map_or(saved.end, |_| file.until);
             if first + 1 < end {
                 tell(format!(
                     "{at}: an earlier release has made this backup, and may have left out offsets {first} to {}",
@@ -288,7 +292,8 @@ async fn commit(
     positions: &[Position],
     moved: &BTreeMap<TopicPartition, Moved>,
 ) -> Result<bool, ClientError> {
-    let (mut wanted, mut metadata) = (Positions::new(), BTreeMap::new());
+    let mut wanted = Positions::new();
+    let mut metadata = BTreeMap::new();
     for position in positions {
         let at = TopicPartition::new(position.topic.clone(), position.partition);
         if let Some(moved) = moved.get(&at) {

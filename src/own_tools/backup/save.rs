@@ -53,7 +53,8 @@ impl Order {
         keys: Option<MasterKeys>,
         now: Millis,
     ) -> Result<Self, Exception> {
-        let (name, topics) = (time::iso(now).replace([':', ','], "-"), topics.unwrap_or(".*"));
+        let name = time::iso(now).replace([':', ','], "-");
+        let topics = topics.unwrap_or(".*");
         Ok(Self {
             name,
             now,
@@ -177,7 +178,8 @@ async fn groups(cluster: &mut Cluster, topics: &IncludeList) -> Result<Groups, E
         let mut positions = Vec::new();
         for (place, committed) in committed(cluster, &group.group_id, None).await? {
             if topics.includes(&place.topic)? {
-                let (offset, metadata) = (committed.offset, committed.metadata);
+                let offset = committed.offset;
+                let metadata = committed.metadata;
                 let TopicPartition { topic, partition } = place;
                 positions.push(Position { topic, partition, offset, metadata });
             }
@@ -202,7 +204,8 @@ struct Saver<'a> {
 
 impl Saver<'_> {
     async fn all(&mut self) -> Result<Saved, Exception> {
-        let (order, cluster) = (self.order, &mut *self.cluster);
+        let order = self.order;
+        let cluster = &mut *self.cluster;
         // Read the committed offsets first, so that the backup has all records below them.
         let mut without = await_coordinators(cluster).await.err();
         let mut groups = groups(cluster, &order.topics).await?;
@@ -214,7 +217,8 @@ impl Saver<'_> {
             (self.tell)(format!("{OFFSETS_TOPIC} cannot be read: {error}"));
             keep_unlisted(&mut groups, &self.previous.groups);
         }
-        let (answer, mut topics) = (admin::topics::whole(cluster).await?, Vec::new());
+        let answer = admin::topics::whole(cluster).await?;
+        let mut topics = Vec::new();
         // The schemas come last, so that the backup has those of all its records.
         let mut listed: Vec<_> = answer.topics.iter().collect();
         listed.sort_by_key(|topic| topic.name.as_deref() == Some(super::schemas::TOPIC));
@@ -304,7 +308,8 @@ impl Saver<'_> {
         topic: &MetadataResponseTopic,
     ) -> Result<Topic, Exception> {
         let mut saved = described(self.cluster, name, topic).await?;
-        let (is_compacted, own_key) = (saved.is_compacted(), saved.master_key().map(str::to_owned));
+        let is_compacted = saved.is_compacted();
+        let own_key = saved.master_key().map(str::to_owned);
         let master = self.order.keys.as_ref().zip(own_key.as_deref());
         let before = self.previous.topic(name, &saved.id);
         let was_encrypted = before.is_some_and(|it| it.files().any(|file| file.key.is_some()));

@@ -74,9 +74,14 @@ async fn copy(is_compacted: bool, fetch: Fetch) -> Result<(Vec<Offset>, String),
     let cluster =
         &mut Cluster::new(&serve(fetch).await, Settings::default(), Duration::from_secs(60));
     let place = &Place::Bucket(Bucket::new(Memory::new(Clock::System).store(), true));
-    let (at, mut lines, mut offsets) = (&TopicPartition::new("t", 0), String::new(), Vec::new());
+    let at = &TopicPartition::new("t", 0);
+    let mut lines = String::new();
+    let mut offsets = Vec::new();
     let tell = &mut |line: String| lines += &line;
-    let (folder, backup, progress, master) = ("t/0", "monday", None, None);
+    let folder = "t/0";
+    let backup = "monday";
+    let progress = None;
+    let master = None;
     let copier = PartitionBackup {
         cluster,
         place,

@@ -35,7 +35,8 @@ pub(super) struct Writer<'a> {
 impl Writer<'_> {
     /// Applies the topic setting changes that are needed before more records can be restored.
     pub(super) async fn apply_limits(&mut self) -> Result<(), Exception> {
-        let (due, name) = (self.limits.take_due(), &self.topic.name);
+        let due = self.limits.take_due();
+        let name = &self.topic.name;
         limits::apply(self.cluster, self.topic, &due).await.map_err(|error| {
             Exception::plain(format!(
                 "{name} needs {} for its records: {error}",
@@ -55,7 +56,8 @@ impl Writer<'_> {
         let batch_bytes = self.limits.message_bytes().map_or(BATCH_BYTES, |limit| limit / 2);
         for file in &saved.files {
             let bytes = load(self.place, file, self.wanted).await?;
-            let (chunk, from) = (Chunk::new(at.clone(), saved.start, bytes), moved.next);
+            let chunk = Chunk::new(at.clone(), saved.start, bytes);
+            let from = moved.next;
             let prepared = prepare(&chunk, producer, batch_bytes.min(BATCH_BYTES), &mut moved)?;
             if let Some(times) = &prepared.times {
                 self.limits.admit(times, self.wanted.now);
@@ -85,8 +87,11 @@ impl Writer<'_> {
         first: Offset,
         fingerprints: &[u32],
     ) -> Result<(), Exception> {
-        let (mut reader, mut next) = (Reader::new(at), first);
-        let (end, mut equal, mut other) = (first + fingerprints.len() as Offset, 0, 0);
+        let mut reader = Reader::new(at);
+        let mut next = first;
+        let end = first + fingerprints.len() as Offset;
+        let mut equal = 0;
+        let mut other = 0;
         let mut is_masked = false;
         while next < end {
             let fetched = match reader.fetch(self.cluster, next, FETCH_BYTES).await {
@@ -97,7 +102,8 @@ impl Writer<'_> {
                         return Err(has_lost(at));
                     }
                     equal += usize::try_from(start.min(end) - next).unwrap_or(0);
-                    (next, reader) = (start, Reader::new(at));
+                    next = start;
+                    reader = Reader::new(at);
                     continue;
                 }
                 Err(error) => {

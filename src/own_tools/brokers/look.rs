@@ -110,7 +110,8 @@ async fn disks(cluster: &mut Cluster) -> Result<Disks, ClientError> {
 /// The layout in a survey.
 pub(crate) fn layout_of(seen: &Seen) -> Layout {
     let brokers = seen.brokers.iter().map(|broker| {
-        let (host, rack) = (broker.host.clone(), broker.rack.clone());
+        let host = broker.host.clone();
+        let rack = broker.rack.clone();
         (broker.broker_id, Broker { host, rack, serves: !broker.is_fenced })
     });
     let partitions = seen.topics.iter().flat_map(|topic| {

@@ -57,7 +57,8 @@ pub(crate) async fn carry_out(
     targets: &Assignment,
     rate: Option<i64>,
 ) -> Result<(), Failure> {
-    let (stages, mut layout) = (vltava_planner::stages(layout, targets), layout.clone());
+    let stages = vltava_planner::stages(layout, targets);
+    let mut layout = layout.clone();
     for (number, stage) in (1..).zip(&stages) {
         if stages.len() > 1 {
             let count = stages.len();
@@ -178,8 +179,10 @@ async fn reassign(
 /// elects the preferred leaders.
 pub(crate) async fn follow(cluster: &mut Cluster) -> Result<(), Failure> {
     let mut moved: BTreeSet<TopicPartition> = BTreeSet::new();
-    let (began, mut reported) = (Instant::now(), None::<Instant>);
-    let (mut first, mut failures) = (None, 0);
+    let began = Instant::now();
+    let mut reported = None::<Instant>;
+    let mut first = None;
+    let mut failures = 0;
     loop {
         let ongoing = match reassignments::ongoing(cluster).await {
             Err(thrown) if failures < FAILURES_MAX => {

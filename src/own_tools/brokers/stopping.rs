@@ -77,13 +77,15 @@ pub(crate) fn known_harm(layout: &Layout, id: NodeId) -> Vec<Harm> {
     let mut harm = Vec::new();
     if layout.voters.contains_key(&id) {
         let followers = layout.voters.iter().filter(|(other, follows)| **other != id && **follows);
-        let (left, voters) = (followers.count(), layout.voters.len());
+        let left = followers.count();
+        let voters = layout.voters.len();
         if left * 2 <= voters {
             harm.push(Harm::NoMajority { left, voters });
         }
     }
     for (place, partition) in layout.hosted(id) {
-        let (needed, now) = (partition.min_in_sync, partition.in_sync.len());
+        let needed = partition.min_in_sync;
+        let now = partition.in_sync.len();
         if partition.leader.is_none() || !partition.in_sync.contains(&id) {
             continue;
         }

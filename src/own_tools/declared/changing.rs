@@ -264,7 +264,8 @@ impl Sender<'_> {
     }
 
     async fn mirrors(&mut self) {
-        let (began, mut all) = (Instant::now(), BTreeMap::<_, Vec<_>>::new());
+        let began = Instant::now();
+        let mut all = BTreeMap::<_, Vec<_>>::new();
         for step in self.steps {
             if let Item::Mirror(link, topic) = &step.item {
                 all.entry(link).or_default().push(topic.clone());

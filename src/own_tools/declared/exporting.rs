@@ -13,7 +13,8 @@ use vltava_protocol::mirrors::link::is_secret;
 use vltava_protocol::tenants;
 
 pub(super) fn text(present: &Present) -> Result<String, Failure> {
-    let (mut file, mut acls) = (json!({}), BTreeMap::<_, Vec<_>>::new());
+    let mut file = json!({});
+    let mut acls = BTreeMap::<_, Vec<_>>::new();
     for (name, topic) in present.topics.iter().filter(|(name, _)| !is_private(name)) {
         let entry = &mut file["topics"][name];
         *entry = match present.running(name) {

@@ -90,11 +90,13 @@ pub(super) fn parse(path: &str, bytes: &[u8]) -> Result<Vec<File>, String> {
     let text =
         text.ok_or_else(|| format!("{path} is neither UTF-8, nor UTF-16 with a byte order mark"))?;
     let mut options = Options::default();
-    (options.with_snippet, options.strict_booleans, options.leading_zero_numbers_as_strings) =
-        (false, true, true);
+    options.with_snippet = false;
+    options.strict_booleans = true;
+    options.leading_zero_numbers_as_strings = true;
     if let Some(budget) = &mut options.budget {
-        (budget.max_nodes, budget.max_events, budget.max_merge_keys) =
-            (NODES_MAX, 2 * NODES_MAX, NODES_MAX);
+        budget.max_nodes = NODES_MAX;
+        budget.max_events = 2 * NODES_MAX;
+        budget.max_merge_keys = NODES_MAX;
         // One anchor may serve all topics.
         budget.enforce_alias_anchor_ratio = false;
     }

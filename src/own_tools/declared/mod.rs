@@ -136,7 +136,8 @@ async fn await_brokers(
     done: &[Step],
 ) -> Result<Plan, Failure> {
     let done = BTreeSet::from_iter(done.iter().map(|step| (&step.item, &step.action)));
-    let (began, mut shown) = (Instant::now(), BTreeSet::new());
+    let began = Instant::now();
+    let mut shown = BTreeSet::new();
     loop {
         // A broker may leave the cluster meanwhile.
         let ids = cluster.node_ids().await?;

@@ -147,7 +147,8 @@ impl Present {
             }
         }
         for link in mirrors::list(cluster).await? {
-            let (name, synced) = (link.name.clone(), link.filter("topic.properties"));
+            let name = link.name.clone();
+            let synced = link.filter("topic.properties");
             let each = link
                 .settings
                 .iter()

@@ -57,7 +57,9 @@ impl Record {
             .retry(async |cluster| stored(cluster, &place).await)
             .await
             .map_err(|it| about(topic, it))?;
-        let (own, others, exists) = (Notes::new(), BTreeSet::new(), stored.is_some());
+        let own = Notes::new();
+        let others = BTreeSet::new();
+        let exists = stored.is_some();
         let mut record = Self { place, owner: owner.to_owned(), exists, own, others };
         for (key, value) in stored.into_iter().flatten() {
             let Some(((its, item), overrides)) = serde_json::from_slice::<(String, Item)>(&key)
@@ -85,7 +87,8 @@ impl Record {
         let changed = notes.keys().filter(|item| self.own.get(item) != notes.get(item));
         let changed =
             Vec::from_iter(changed.chain(self.own.keys().filter(|item| !notes.contains_key(item))));
-        let (place, mut left) = (&self.place, changed.into_iter().peekable());
+        let place = &self.place;
+        let mut left = changed.into_iter().peekable();
         if left.peek().is_some() && !std::mem::replace(&mut self.exists, true) {
             let replicas = cluster.node_ids().await?.len().min(3) as i16;
             let new =
@@ -98,9 +101,11 @@ impl Record {
             }
         }
         while left.peek().is_some() {
-            let (mut batch, now) = (BatchBuilder::new(), Clock::System.now());
+            let mut batch = BatchBuilder::new();
+            let now = Clock::System.now();
             while let Some(item) = left.next_if(|_| batch.size_so_far() < BATCH_BYTES) {
-                let (key, value) = (encode(&(&self.owner, item)), notes.get(item).map(encode));
+                let key = encode(&(&self.owner, item));
+                let value = notes.get(item).map(encode);
                 batch.append(now, Some(key.as_bytes()), value.as_deref().map(str::as_bytes));
             }
             let batch = batch.build();
@@ -133,15 +138,14 @@ async fn stored(
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => return Ok(None),
         found => found?,
     };
-    let (mut next, end) = (
-        list_offset(cluster, place, EARLIEST, 0).await?,
-        list_offset(cluster, place, LATEST, 0).await?,
-    );
-    let (leader, mut all) = (cluster.connect_to_leader(&place.topic, 0).await?, BTreeMap::new());
+    let mut next = list_offset(cluster, place, EARLIEST, 0).await?;
+    let end = list_offset(cluster, place, LATEST, 0).await?;
+    let leader = cluster.connect_to_leader(&place.topic, 0).await?;
+    let mut all = BTreeMap::new();
     while next < end {
         let request = fetch::request([Target::from(place).read_from(next, 4 << 20)]);
-        let (data, before) =
-            (fetch::send(&*leader, &request).await?.pop().ok_or_else(no_leader)?, next);
+        let data = fetch::send(&*leader, &request).await?.pop().ok_or_else(no_leader)?;
+        let before = next;
         ClientError::check(data.error_code, None)?;
         let read = each_record::<()>(
             &data.records.unwrap_or_default(),

@@ -112,7 +112,8 @@ impl Plan {
             present.mirrors.iter().map(|(name, it)| (&it.link, it.name_at_source(name))),
         );
         for (item, value) in &wanted.items {
-            let (now, mut needs) = (present.items.get(item), Vec::new());
+            let now = present.items.get(item);
+            let mut needs = Vec::new();
             self.during.entry(item.clone()).or_default();
             self.after.entry(item.clone()).or_default();
             match item {

@@ -41,8 +41,9 @@ pub(super) struct Wanted {
 
 impl Wanted {
     pub(super) fn read(paths: &[String], needs_secrets: bool) -> Result<Self, String> {
-        let (mut wanted, mut files, mut owners) =
-            (Self { needs_secrets, ..Self::default() }, Vec::new(), BTreeSet::new());
+        let mut wanted = Self { needs_secrets, ..Self::default() };
+        let mut files = Vec::new();
+        let mut owners = BTreeSet::new();
         paths.iter().try_for_each(|path| {
             find(Path::new(path), 0, &mut files).map_err(|it| format!("{path}: {it}"))
         })?;
@@ -224,9 +225,8 @@ impl Wanted {
     fn add_acls(&mut self, principal: &str, all: Vec<Spanned<format::Acl>>) -> Checked {
         self.entries.insert(principal.to_owned());
         for Spanned { value: acl, referenced, .. } in all {
-            let (line, or) = (referenced.line(), |given: &Option<String>, usual: &str| {
-                given.clone().unwrap_or(usual.into())
-            });
+            let line = referenced.line();
+            let or = |given: &Option<String>, usual: &str| given.clone().unwrap_or(usual.into());
             let is_cluster = acl.resource.eq_ignore_ascii_case("cluster");
             let name = or(&acl.name, if is_cluster { "kafka-cluster" } else { "" });
             if name.is_empty() || acl.operations.is_empty() || is_cluster && name != "kafka-cluster"
@@ -237,10 +237,11 @@ impl Wanted {
                 ));
             }
             for operation in acl.operations {
-                let (pattern, permission) =
-                    (or(&acl.pattern, "literal"), or(&acl.permission, "allow"));
-                let (resource, name, host) =
-                    (acl.resource.clone(), name.clone(), or(&acl.host, "*"));
+                let pattern = or(&acl.pattern, "literal");
+                let permission = or(&acl.permission, "allow");
+                let resource = acl.resource.clone();
+                let name = name.clone();
+                let host = or(&acl.host, "*");
                 let acl = Rule { resource, name, pattern, operation, permission, host }
                     .acl(principal.to_owned());
                 self.add(Item::Acl(acl.map_err(|why| (line, why))?), line, String::new())?;
@@ -252,10 +253,8 @@ impl Wanted {
     fn add_link(&mut self, name: &str, line: u64, link: format::Link) -> Checked {
         self.add(Item::Link(name.to_owned()), line, String::new())?;
         for (key, line, value) in link.config.0 {
-            let (text, item) = (
-                text_of(&value).map_err(|why| (line, why))?,
-                Item::LinkSetting(name.to_owned(), key.clone()),
-            );
+            let text = text_of(&value).map_err(|why| (line, why))?;
+            let item = Item::LinkSetting(name.to_owned(), key.clone());
             match is_secret(&key) {
                 true => self.add_secret(item, line, text)?,
                 false => self.add(item, line, resolved(&text).map_err(|why| (line, why))?)?,

@@ -103,7 +103,8 @@ impl Kubernetes {
         kind: Kind,
         object: &Value,
     ) -> Result<bool, Failure> {
-        let (rest, harmless) = (format!("/{}", name(object)), [NOT_FOUND, CONFLICT, FORBIDDEN]);
+        let rest = format!("/{}", name(object));
+        let harmless = [NOT_FOUND, CONFLICT, FORBIDDEN];
         Ok(self.send("DELETE", kind, &rest, Some(&only(object)), &harmless).await?.0 != FORBIDDEN)
     }
 

@@ -106,7 +106,8 @@ pub(super) fn usual_min_in_sync(brokers: usize) -> usize {
 
 /// The essentials of the file of an earlier chart, whose plan has only the settings of the values.
 fn earlier_file(plan: &Plan, pool: &Pool) -> String {
-    let (protocol, brokers) = (&pool.identity.protocol, plan.broker_ids().len());
+    let protocol = &pool.identity.protocol;
+    let brokers = plan.broker_ids().len();
     let authorizer = plan
         .users
         .as_ref()

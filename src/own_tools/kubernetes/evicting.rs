@@ -14,7 +14,8 @@ use vltava_tools::say;
 
 /// Replaces the outdated pods that do not run. The cluster may need them to become healthy.
 pub(super) async fn replace_stuck(job: &Job) -> Result<(), Failure> {
-    let (members, mut stuck) = (job.plan.members(), outdated(job).await?);
+    let members = job.plan.members();
+    let mut stuck = outdated(job).await?;
     stuck.retain(|pod| members.contains_key(name(pod)) && !pods::runs(pod));
     delete(job, &stuck).await
 }
@@ -55,7 +56,8 @@ pub(super) async fn await_replaced(job: &Job) -> Result<(), Failure> {
 /// Gives an earlier upgrade some time to start or restart these nodes. A controller that starts takes its vote again.
 pub(super) async fn await_steady(job: &Job, members: &Members) {
     job.hope(async || {
-        let (sets, pods) = (job.sets().await?, job.pods().await?);
+        let sets = job.sets().await?;
+        let pods = job.pods().await?;
         for (member, _) in members.iter().filter(|(_, member)| member.identity.controller) {
             let set = sets.iter().find(|set| name(set) == set_of(member));
             let is_steady =

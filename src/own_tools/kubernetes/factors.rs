@@ -126,7 +126,8 @@ pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failur
         ));
         moves::carry_out(job, cluster, &layout, &targets).await?;
     }
-    let (known, raised) = (Known::of_brokers(&job.plan), job.record().raised);
+    let known = Known::of_brokers(&job.plan);
+    let raised = job.record().raised;
     let layout = until(job.timeout(), async || Ok(look::layout(cluster).await?)).await?;
     let most = |topic: &str| {
         let partitions = layout.partitions.iter().filter(|(place, _)| place.topic == topic);

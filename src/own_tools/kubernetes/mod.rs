@@ -258,7 +258,8 @@ async fn until<T>(
     limit: Duration,
     mut attempt: impl AsyncFnMut() -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let (began, mut printed) = (Instant::now(), String::new());
+    let began = Instant::now();
+    let mut printed = String::new();
     loop {
         match attempt().await {
             Err(failure) if began.elapsed() < limit => {

@@ -53,7 +53,8 @@ pub(super) fn moved(mut layout: Layout, targets: Assignment) -> Layout {
     for (place, replicas) in targets {
         if let Some(partition) = layout.partitions.get_mut(&place) {
             partition.leader = partition.leader.and(replicas.first().copied());
-            (partition.in_sync, partition.replicas) = (replicas.clone(), replicas);
+            partition.in_sync = replicas.clone();
+            partition.replicas = replicas;
         }
     }
     layout
@@ -81,8 +82,10 @@ pub(super) async fn take_over(
     cluster: &mut Cluster,
     leaving: &Ids,
 ) -> Result<(), Failure> {
-    let (record, staying) = (job.record(), job.plan.broker_ids());
-    let (emptied, spared) = (&record.cordoned | leaving, &record.cordoned & &staying);
+    let record = job.record();
+    let staying = job.plan.broker_ids();
+    let emptied = &record.cordoned | leaving;
+    let spared = &record.cordoned & &staying;
     let among = |ids: &[NodeId], all: &Ids| ids.iter().any(|id| all.contains(id));
     let mut ongoing =
         until(job.timeout(), async || Ok(reassignments::ongoing(cluster).await?)).await?;
@@ -156,7 +159,8 @@ async fn restore_throttles(job: &Job, cluster: &mut Cluster) -> Result<(), Failu
     // A broker learns of this a moment after the controller, and its old rates must not be saved as a person's.
     until(job.timeout(), async || {
         for id in cluster.node_ids().await?.iter().map(ToString::to_string) {
-            let (now, saved) = (topics::of_broker(cluster, &id).await?, saved.brokers.get(&id));
+            let now = topics::of_broker(cluster, &id).await?;
+            let saved = saved.brokers.get(&id);
             let is_back =
                 RATES.iter().all(|key| now.get(*key) == saved.and_then(|rates| rates.get(*key)));
             ensure(is_back, || format!("broker {id} still has the throttle"))?;

@@ -29,7 +29,8 @@ pub(super) async fn start(parsed: &Parsed) -> Result<(), Failure> {
     let pattern = std::env::var(ADVERTISED).unwrap_or_default();
     let mut advertised = pattern.replace("{pod}", pod).replace("{id}", &id.to_string());
     if advertised.contains("{address}") || advertised.contains("{port}") {
-        let (kubernetes, service) = (Kubernetes::of_pod()?, format!("{pod}-external"));
+        let kubernetes = Kubernetes::of_pod()?;
+        let service = format!("{pod}-external");
         let node_address = parsed.value("node-address").unwrap_or_default();
         let read = async || {
             let found = kubernetes.get(SERVICES, &service).await?.unwrap_or_default();

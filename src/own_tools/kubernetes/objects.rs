@@ -18,7 +18,8 @@ pub(super) async fn check_services(job: &Job) -> Result<(), Failure> {
         return Ok(());
     }
     for service in job.kubernetes.list(SERVICES, "").await? {
-        let (spec, holder) = (&service["spec"], name(&service));
+        let spec = &service["spec"];
+        let holder = name(&service);
         for (planned, wanted) in &job.plan.external {
             let has_port = items(&spec["ports"]).any(|port| port["nodePort"] == wanted.node_port);
             ensure(planned == holder || !has_port, || {
@@ -54,8 +55,8 @@ pub(super) async fn end_earlier_job(job: &Job) -> Result<(), Failure> {
 
 /// Labels the pods of an earlier chart, so that the new Services and budgets select them.
 pub(super) async fn label_pods(job: &Job, pods: &[Value]) -> Result<(), Failure> {
-    let (members, change) =
-        (job.plan.members(), json!({"metadata": {"labels": {CLUSTER: job.plan.name}}}));
+    let members = job.plan.members();
+    let change = json!({"metadata": {"labels": {CLUSTER: job.plan.name}}});
     for pod in pods.iter().filter(|pod| job.plan.is_current() && members.contains_key(name(pod))) {
         if pod["metadata"]["labels"][CLUSTER].is_null() {
             job.kubernetes.patch(PODS, name(pod), &change).await?;
@@ -70,7 +71,8 @@ pub(super) async fn remove_leftovers(job: &Job, cluster: &mut Cluster) -> Result
         return Ok(());
     }
     let members = job.plan.members();
-    let (mut sets, mut pods) = (job.sets().await?, job.pods().await?);
+    let mut sets = job.sets().await?;
+    let mut pods = job.pods().await?;
     sets.retain(|set| job.plan.pools.iter().all(|pool| pool.name != name(set)));
     // A pod has no owner if the upgrade that was to replace its StatefulSet has failed.
     pods.retain(|pod| {

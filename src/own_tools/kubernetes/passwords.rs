@@ -13,7 +13,8 @@ use vltava_tools::say;
 /// Fails if a Secret is missing that the running nodes, their clients or the upgrade need.
 pub(super) async fn check(job: &Job, existing: &Members) -> Result<(), Failure> {
     let Some(pod) = existing.keys().next() else { return Ok(()) };
-    let (kubectl, in_use) = (job.plan.kubectl(), job.record().passwords);
+    let kubectl = job.plan.kubectl();
+    let in_use = job.record().passwords;
     for name in &job.plan.passwords {
         if job.kubernetes.get(SECRETS, name).await?.is_some() {
             continue;

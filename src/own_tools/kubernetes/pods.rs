@@ -42,7 +42,8 @@ pub(super) fn members(sets: &[Value], pods: &[Value]) -> Result<Members, Failure
 
 /// The nodes that the plan removes. The error says why the cluster cannot change to the plan.
 pub(super) fn leaving(plan: &Plan, existing: &Members) -> Result<Members, String> {
-    let (wanted, mut leaving) = (plan.members(), Members::new());
+    let wanted = plan.members();
+    let mut leaving = Members::new();
     for (pod, member) in existing {
         let old = &member.identity.protocol;
         let mut protocols = plan.pools.iter().map(|pool| &pool.identity.protocol);

@@ -33,7 +33,8 @@ pub(super) async fn check_release(
     cluster: &mut Cluster,
     leaving: &Members,
 ) -> Result<(), Failure> {
-    let (record, staying) = (job.record(), controllers(&job.plan.members()));
+    let record = job.record();
+    let staying = controllers(&job.plan.members());
     let factors = Factors::new(&job.plan, &record);
     let judge = async |cluster: &mut Cluster| {
         let mut layout = moves::final_layout(cluster).await?;
@@ -77,7 +78,8 @@ pub(super) async fn release(
     cluster: &mut Cluster,
     leaving: &Members,
 ) -> Result<(), Failure> {
-    let (brokers, voters) = (brokers(leaving), controllers(leaving));
+    let brokers = brokers(leaving);
+    let voters = controllers(leaving);
     moves::take_over(job, cluster, &brokers).await?;
     evicting::await_steady(job, leaving).await;
     let layout = idle_layout(job, cluster).await?;
@@ -166,7 +168,8 @@ pub(super) fn check_voters(layout: &Layout, leaving: &Ids) -> Result<(), Failure
 async fn remove_voters(job: &Job, cluster: &mut Cluster, leaving: &Ids) -> Result<(), Failure> {
     until(job.timeout(), async || {
         loop {
-            let (layout, quorum) = (look::layout(cluster).await?, quorum::describe(cluster).await?);
+            let layout = look::layout(cluster).await?;
+            let quorum = quorum::describe(cluster).await?;
             let voters = quorum.current_voters.iter().filter(|it| leaving.contains(&it.replica_id));
             let order = |id: NodeId| (layout.voters.get(&id).copied(), id == quorum.leader_id);
             let Some(voter) = voters.min_by_key(|voter| order(voter.replica_id)) else {
@@ -199,7 +202,8 @@ async fn return_votes(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
         let Some(node) = node.filter(|_| now_ms - observer.last_fetch_timestamp < SILENT_MS) else {
             continue;
         };
-        let (name, port) = ("CONTROLLER".to_owned(), node.port.try_into().unwrap_or_default());
+        let name = "CONTROLLER".to_owned();
+        let port = node.port.try_into().unwrap_or_default();
         let request = AddRaftVoterRequest {
             cluster_id: None,
             timeout_ms: TIMEOUT_MS,

@@ -45,8 +45,8 @@ impl Found {
         pods::check_name(&job.plan, &sets, &pods)?;
         sets.retain(|set| job.plan.owns(name(set), &set["spec"]["template"]));
         pods.retain(|pod| job.plan.owns(name(pod), pod));
-        let (claims, members) =
-            (job.kubernetes.list(CLAIMS, "").await?, pods::members(&sets, &pods)?);
+        let claims = job.kubernetes.list(CLAIMS, "").await?;
+        let members = pods::members(&sets, &pods)?;
         Ok(Self { sets, claims, members })
     }
 
@@ -67,7 +67,8 @@ pub(super) async fn state(job: &Job, found: &Found, leaving: &Members) -> Result
     };
     let others = leaving.iter().filter(|(_, member)| member.identity.controller);
     let others = others.map(|(pod, _)| format!("{pod}{}:9090", job.plan.domain));
-    let (mut empty, mut refusal) = (Ids::new(), None);
+    let mut empty = Ids::new();
+    let mut refusal = None;
     for address in job.plan.controllers.split(',').map(str::to_owned).chain(others) {
         match timeout(ANSWER_MAX, membership::ask(&pool, &address, ListenerKind::Controller)).await
         {

@@ -23,7 +23,8 @@ fn pool(name: &str, first_id: i32, replicas: i32) -> Pool {
 }
 
 fn plan(pools: impl Into<Vec<Pool>>) -> Plan {
-    let (name, domain) = ("t".to_owned(), ".ns.svc".to_owned());
+    let name = "t".to_owned();
+    let domain = ".ns.svc".to_owned();
     Plan { name, domain, controllers: "t:9090".to_owned(), pools: pools.into(), ..Plan::default() }
 }
 
@@ -41,7 +42,8 @@ fn nodes_beyond_the_replicas_leave() {
 
 #[test]
 fn changes_that_would_break_the_cluster_are_refused() {
-    let (mut secured, mut brokers) = (pool("node", 0, 3), pool("node", 0, 3));
+    let mut secured = pool("node", 0, 3);
+    let mut brokers = pool("node", 0, 3);
     secured.identity.protocol = "SSL".to_owned();
     brokers.identity.controller = false;
     for (to, why) in [
@@ -123,7 +125,8 @@ fn replicas_are_added_in_other_racks_and_removed_only_with_a_reason() {
         }];
         Factors::new(&Plan { topics, ..plan([pool("node", 1, brokers)]) }, record)
     };
-    let (none, mut layout) = (Record::default(), Layout::of(&["a", "a", "b"], &[&[1], &[2, 3, 1]]));
+    let none = Record::default();
+    let mut layout = Layout::of(&["a", "a", "b"], &[&[1], &[2, 3, 1]]);
     let raised = factors(3, Some(2), &none).raised(&layout).expect("there is room");
     assert_eq!(Vec::from_iter(raised.into_values()), [[1, 3]]);
     assert!(factors(1, None, &none).lowered(&layout).is_empty());

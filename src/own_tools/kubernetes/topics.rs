@@ -71,11 +71,13 @@ impl Present {
     /// The change of each topic that is in the plan, or is in the record and still exists.
     fn changes(&self, job: &Job) -> BTreeMap<String, Change> {
         let defaults = self.config(job, Known::of_brokers(&job.plan).as_ref(), "log.");
-        let (recorded, none) = (job.record().topics, Settings::new());
+        let recorded = job.record().topics;
+        let none = Settings::new();
         let wanted: BTreeMap<_, _> =
             job.plan.topics.iter().map(|topic| (&topic.name, &topic.config)).collect_map();
         let change = |name: &String| {
-            let (now, wanted) = (self.own.get(name), wanted.get(name).copied());
+            let now = self.own.get(name);
+            let wanted = wanted.get(name).copied();
             let first = |now| Overrides::of_existing(now, wanted.unwrap_or(&none));
             let overrides =
                 now.map(|now| recorded.get(name).cloned().unwrap_or_else(|| first(now)));
@@ -116,7 +118,8 @@ pub(super) async fn check(job: &Job, cluster: Option<&mut Cluster>) -> Result<()
         }
         None => None,
     };
-    let (is_seen, present) = (present.is_some(), present.unwrap_or_default());
+    let is_seen = present.is_some();
+    let present = present.unwrap_or_default();
     let config = present.config(job, Known::of_brokers(&job.plan).as_ref(), "");
     let deciding = Known::of_controllers(&job.plan);
     // A topic that is older than a rule need not meet it.
@@ -130,7 +133,8 @@ pub(super) async fn check(job: &Job, cluster: Option<&mut Cluster>) -> Result<()
             .or_else(|| deciding.as_ref()?.number(key))
             .unwrap_or(1)
     };
-    let (changes, none) = (present.changes(job), Settings::new());
+    let changes = present.changes(job);
+    let none = Settings::new();
     let mut names: BTreeMap<_, _> =
         present.sizes.keys().map(|name| (name.replace('.', "_"), name.clone())).collect_map();
     let mut check = |Topic { name, partitions, replicas, config: given }: &Topic| {

@@ -23,8 +23,8 @@ pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failur
     job.note(|record| record.passwords = job.plan.passwords.iter().cloned().collect()).await?;
     let Some(users) = &job.plan.users else { return Ok(()) };
     let with_rules = |user: &User| (user.name.clone(), user.acls.iter().cloned().collect());
-    let (wanted, applied): (Users, _) =
-        (users.iter().map(with_rules).collect_map(), job.record().users);
+    let wanted: Users = users.iter().map(with_rules).collect_map();
+    let applied = job.record().users;
     // Recorded first, so that the next run knows of all that this one may have made before it failed.
     let mut both = applied.clone();
     for (user, rules) in &wanted {

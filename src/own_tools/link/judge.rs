@@ -237,7 +237,8 @@ fn replicas(notes: &mut Notes, name: &str, theirs: &Topic, ours: &Topic) {
         let cause = "fewer replicas are in sync than min.insync.replicas: a stop would not finish";
         notes.add((Obstacle, kind), name, cause, "vltava cluster status names the brokers");
     } else if needed(ours) < needed(theirs) {
-        let (here, there) = (needed(ours), needed(theirs));
+        let here = needed(ours);
+        let there = needed(theirs);
         let cause = format!("acks=all waits for {here} of the replicas, at the source for {there}");
         notes.add((Difference, kind), name, cause, "raise min.insync.replicas, or add replicas");
     } else if ours.replicas == needed(ours) && theirs.replicas > needed(theirs) {
@@ -281,7 +282,8 @@ fn settings(notes: &mut Notes, name: &str, theirs: &Topic, ours: &Topic) {
                 .flat_map(|value| vltava_protocol::types::list_items(value));
             words.map(|word| word.trim().to_owned()).collect()
         };
-        let (here, there) = (words(ours), words(theirs));
+        let here = words(ours);
+        let there = words(theirs);
         if here != there {
             let cause = format!("{key} is {}, at the source {}", some(here), some(there));
             notes.add((level, "settings"), name, cause, SETTING);
@@ -345,7 +347,8 @@ fn masks(notes: &mut Notes, name: &str, theirs: &Topic, ours: &Topic) {
 
 fn groups(notes: &mut Notes, theirs: &Groups, ours: &Groups, mirrored: &BTreeSet<&str>) {
     for (group, offsets) in theirs {
-        let (mut is_missing, mut again) = (false, 0_i64);
+        let mut is_missing = false;
+        let mut again = 0_i64;
         for (at, offset) in offsets.iter().filter(|(at, _)| mirrored.contains(at.topic.as_str())) {
             match ours.get(group).and_then(|offsets| offsets.get(at)) {
                 Some(copied) => again = again.saturating_add(offset.saturating_sub(*copied).max(0)),
@@ -490,7 +493,8 @@ fn clocks(notes: &mut Notes, both: Option<(Millis, Millis)>) {
     let next = "keep the clocks of all nodes right, with NTP";
     match both.map(|(theirs, ours)| ours - theirs) {
         Some(skew) if skew.abs() > SKEW_MAX_MS => {
-            let (span, side) = (units::span(skew.abs()), if skew > 0 { "ahead" } else { "behind" });
+            let span = units::span(skew.abs());
+            let side = if skew > 0 { "ahead" } else { "behind" };
             let cause =
                 format!("the destination's is {span} {side}: retention and timestamps shift");
             notes.add((Difference, "clocks"), "clocks", cause, next);

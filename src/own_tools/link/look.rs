@@ -159,7 +159,9 @@ async fn acls(cluster: &mut Cluster) -> Result<Option<BTreeSet<Acl>>, ClientErro
     let acls = all.into_iter().map(|acl| {
         let [kind, pattern, operation, allows] =
             spelled(acl.codes()).map(Option::unwrap_or_default);
-        let (user, host, name) = (&acl.principal, &acl.host, &acl.resource_name);
+        let user = &acl.principal;
+        let host = &acl.host;
+        let name = &acl.resource_name;
         Acl {
             text: format!("{allows} {user} at {host} {operation} {kind} {name} ({pattern})"),
             is_portable: portable.map(ResourceType::code).contains(&acl.resource_type)

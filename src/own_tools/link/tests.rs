@@ -113,7 +113,9 @@ fn each_fault_of_the_destination_is_found() {
 
 #[test]
 fn topics_that_are_not_copied_are_found() {
-    let (mut late, mut paused, mut source) = (level(), level(), side());
+    let mut late = level();
+    let mut paused = level();
+    let mut source = side();
     late.partitions[0].source_end = Some(20);
     late.partitions[0].lag_ms = Some(60_000);
     assert_eq!(found(&side(), &side(), late), [(Obstacle, "lag"), (Difference, "lag")]);
@@ -127,7 +129,8 @@ fn topics_that_are_not_copied_are_found() {
 
 #[test]
 fn a_topic_that_is_encrypted_only_at_the_source_is_found() {
-    let (mut source, mut destination) = (side(), side());
+    let mut source = side();
+    let mut destination = side();
     set(&mut source, "encryption.key", "east");
     assert_eq!(found(&source, &destination, level()), [(Difference, "encryption")]);
     set(&mut destination, "encryption.key", "west");
@@ -151,7 +154,8 @@ fn the_user_of_the_link_is_no_obstacle() {
         let users = ["one".to_owned(), format!("{user} (SCRAM-SHA-512)")].into();
         Side { acls: Ok(Some([Acl::default(), acl].into())), users: Ok(users), ..side() }
     };
-    let (own, other) = (found(&with("link"), &side(), level()), with("shop"));
+    let own = found(&with("link"), &side(), level());
+    let other = with("shop");
     assert_eq!(own, [(Difference, "acls"), (Difference, "users")]);
     assert_eq!(found(&other, &side(), level()), [(Obstacle, "acls"), (Obstacle, "users")]);
     let findings = judge(&other, &side(), &[level()], &accepted(""));

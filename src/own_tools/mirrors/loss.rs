@@ -31,7 +31,9 @@ impl Cut {
     /// The truncations that a preview reports for a topic's partitions.
     pub(super) fn all(topic: &str, lost: BTreeMap<PartitionId, Loss>) -> Vec<Self> {
         let cut = |(partition, loss): (PartitionId, Loss)| {
-            let (records, head, whole) = (loss.total(), loss.head, loss.is_whole);
+            let records = loss.total();
+            let head = loss.head;
+            let whole = loss.is_whole;
             Self { topic: topic.to_owned(), partition, records, head, whole }
         };
         lost.into_iter().map(cut).filter(|cut| cut.records > 0).collect()
@@ -40,7 +42,8 @@ impl Cut {
     /// Describes, for the user, the records that the truncation removes.
     fn parts(&self) -> String {
         let count = |count: i64| format!("{count} record{}", if count == 1 { "" } else { "s" });
-        let (head, tail) = (count(self.head), count(self.records - self.head));
+        let head = count(self.head);
+        let tail = count(self.records - self.head);
         match self.head {
             _ if self.whole => format!("its {tail}, to be copied again from the source"),
             0 => format!("its last {tail}, which the source lacks"),
@@ -211,7 +214,8 @@ fn expired(topic: &Described, partition: PartitionId) -> Option<i64> {
 
 fn expired_lines(topic: &Described) -> impl Iterator<Item = String> {
     stops(topic).filter_map(|(partition, _)| {
-        let (name, count) = (&topic.topic, expired(topic, partition).filter(|count| *count > 0)?);
+        let name = &topic.topic;
+let count = expired(topic, partition).filter(|count| *count > 0)?;
         Some(format!("Retention has deleted the first {count} of the source's records in {name}-{partition}.\n"))
     })
 }
@@ -219,7 +223,8 @@ fn expired_lines(topic: &Described) -> impl Iterator<Item = String> {
 /// The line for a topic with records that the source has masked.
 pub(super) fn masked_line(Described { topic, partitions, .. }: &Described) -> Option<String> {
     let mut all = partitions.iter().filter_map(|it| Some((it.partition, it.stored.masked_from?)));
-    let ((partition, offset), count) = (all.next()?, 1 + all.count());
+    let (partition, offset) = all.next()?;
+    let count = 1 + all.count();
     Some(format!(
         "In {} of {topic}, records lack the fields that the source has masked: in {topic}-{partition} from offset \
              {offset} on.\n",

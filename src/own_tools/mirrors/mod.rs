@@ -113,7 +113,8 @@ fn action_of(parsed: &Parsed) -> Result<&'static str, Failure> {
 }
 
 async fn act(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
-    let (action, name) = (action_of(parsed)?, parsed.value("mirror").unwrap_or_default());
+    let action = action_of(parsed)?;
+    let name = parsed.value("mirror").unwrap_or_default();
     let done = match action {
         "list" | "describe" => return show(parsed, cluster).await,
         "start" => return start::start(parsed, cluster, name).await,
@@ -220,7 +221,8 @@ pub(super) fn source(parsed: &Parsed, link: &Link) -> Result<Cluster, Failure> {
     if parsed.has("source-profile") && parsed.has("source-config") {
         return Err(Failure::misread("--source-profile and --source-config exclude each other"));
     }
-    let (properties, protocol) = (properties(parsed, "source-config")?, link.protocol());
+    let properties = properties(parsed, "source-config")?;
+    let protocol = link.protocol();
     let of_profile =
         tool::property(&properties, BOOTSTRAP).filter(|_| parsed.has("source-profile"));
     let server = parsed.value("source-server").or(of_profile);
@@ -295,7 +297,8 @@ async fn show(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         return Ok(0);
     }
     let topics = chosen(parsed, mirrors::describe(cluster, None).await?)?;
-    let (mut json, mut texts) = (Vec::new(), Vec::new());
+    let mut json = Vec::new();
+    let mut texts = Vec::new();
     for link in &links {
         let own: Vec<_> = topics.iter().filter(|one| one.mirror.link == link.name).collect();
         let link_sync = link_sync(cluster, &link.name).await;

@@ -11,7 +11,8 @@ use vltava_protocol::mirrors::state::Described;
 use vltava_tools::argparse::Parsed;
 
 pub(super) async fn recover(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
-    let (may_cut, is_dry) = (parsed.has("truncate"), parsed.has("dry-run"));
+    let may_cut = parsed.has("truncate");
+    let is_dry = parsed.has("dry-run");
     let topics = live_topics(parsed, cluster).await?;
     let (cuts, is_whole) = cuts_of(cluster, &topics).await;
     let is_cut = may_cut && !is_dry;
@@ -37,7 +38,8 @@ pub(super) async fn recover(parsed: &Parsed, cluster: &mut Cluster) -> Result<i3
 
 /// The truncations needed to recover the topics, and whether all are known. A missing leader blocks no other topic.
 async fn cuts_of(cluster: &mut Cluster, topics: &[Described]) -> (Vec<Cut>, bool) {
-    let (mut cuts, mut is_whole) = (Vec::new(), true);
+    let mut cuts = Vec::new();
+    let mut is_whole = true;
     for Described { topic, partitions, .. } in topics {
         if partitions.iter().all(|status| status.stored.keep.or(status.stored.proposed).is_none()) {
             continue;

@@ -50,7 +50,8 @@ pub(super) async fn start(
         let lost = lost.map_err(|error| Failure::new(format!("{topic}: {error}")))?;
         cuts.extend(Cut::all(&topic, lost));
     }
-    let (is_allowed, mut started) = (cuts.is_empty() || options.truncate, Vec::new());
+    let is_allowed = cuts.is_empty() || options.truncate;
+    let mut started = Vec::new();
     if is_allowed {
         let starting = async |it: &mut Cluster| Ok(many::start(it, name, &topics, options).await);
         started = accepted(topics.clone(), &once_known(cluster, starting).await?);

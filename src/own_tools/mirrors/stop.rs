@@ -95,7 +95,8 @@ async fn warn_of_denials(cluster: &mut Cluster, stopped: &[Described]) {
             && matches!(operation, "Write" | "All")
             && let Some(one) = stopped.iter().find(covers)
         {
-            let (user, topic) = (&acl.principal, &one.topic);
+            let user = &acl.principal;
+            let topic = &one.topic;
             complain(&format!(
                 "warning: an ACL on '{name}' denies {user} to write to {topic}. If it was meant for the source, delete the link, and then the ACL\n"
             ));
@@ -115,13 +116,15 @@ async fn follow(
     topics: &BTreeSet<String>,
     timeout: Duration,
 ) -> Result<Vec<Described>, Failure> {
-    let (began, mut told) = (Instant::now(), Instant::now());
+    let began = Instant::now();
+    let mut told = Instant::now();
     loop {
         // One broker knows all mirror phases, so all brokers are asked only when there is something to print.
         let stored = mirrors::stored(cluster, None).await.unwrap_or_default();
         let mut asked = stored.iter().filter(|one| topics.contains(&one.topic));
         let may_end = asked.all(|one| one.mirror.phase == Phase::Stopped || has_failed(one));
-        let (is_late, is_due) = (began.elapsed() >= timeout, told.elapsed() >= TELL_EVERY);
+        let is_late = began.elapsed() >= timeout;
+        let is_due = told.elapsed() >= TELL_EVERY;
         if may_end || is_late || is_due {
             match mirrors::describe(cluster, None).await {
                 Ok(mut seen) => {

@@ -80,7 +80,8 @@ fn only_a_new_stop_that_is_not_graceful_is_unconfirmed() {
 #[test]
 fn a_fail_over_names_the_known_loss_and_admits_the_unknown() {
     let topics = [stopped(Some(14)), stopped(None)];
-    let (text, json) = (loss::text(&topics), loss::json(&topics));
+    let text = loss::text(&topics);
+    let json = loss::json(&topics);
     assert!(text.contains("known to be lost: 4.") && text.contains("are lost too"), "{text}");
     assert_eq!((&json["known_lost"], &json["is_loss_complete"]), (&json!(4), &json!(false)));
     assert!(json["topics"][1]["partitions"][0]["known_lost"].is_null());
@@ -107,7 +108,8 @@ fn a_stop_names_the_reason_of_its_wait() {
 #[test]
 fn a_description_has_states_and_no_secrets() {
     let settings = [("sasl.jaas.config".to_owned(), "hush".to_owned())].into();
-    let (link, mut topic) = (Link { name: "east".to_owned(), settings }, level());
+    let link = Link { name: "east".to_owned(), settings };
+    let mut topic = level();
     assert_eq!(report::problem_line(&topic), None);
     topic.partitions[0].lag_ms = Some(90_000);
     assert_eq!(report::problem_line(&topic).as_deref(), Some("t-0 from east is 90 s behind"));
@@ -117,8 +119,8 @@ fn a_description_has_states_and_no_secrets() {
         Some("t-0 from east has failed: Made anew.")
     );
     let link_sync: report::SyncReport = Err("no answer".to_owned());
-    let (text, json) =
-        (report::text(&link, &link_sync, &[&topic]), report::json(&link, &link_sync, &[&topic]));
+    let text = report::text(&link, &link_sync, &[&topic]);
+    let json = report::json(&link, &link_sync, &[&topic]);
     assert!(text.contains("sync\n  unknown: no answer\n"), "{text}");
     assert!(text.ends_with("FAILED  Made anew.\n"), "{text}");
     assert_eq!(json["topics"][0]["partitions"][0]["lag"], 0);
@@ -148,7 +150,8 @@ fn a_recovery_names_its_truncations() {
         "{both}"
     );
     let cuts = loss::Cut::all("t", [(0, Loss::default()), (1, tail)].into());
-    let (done, shown) = (loss::of_recovery(&cuts, true), loss::of_recovery(&cuts, false));
+    let done = loss::of_recovery(&cuts, true);
+    let shown = loss::of_recovery(&cuts, false);
     assert!(done.starts_with("t-1 loses its last 3 records, which the source lacks\n"), "{done}");
     assert!(shown.starts_with("t-1 would lose") && shown.contains("--truncate"), "{shown}");
     assert_eq!(loss::of_recovery(&[], false), "");

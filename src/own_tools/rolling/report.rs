@@ -68,7 +68,8 @@ pub(crate) fn plan(
     active: Option<NodeId>,
     harm: &Harm,
 ) -> (String, Vec<Value>) {
-    let (mut text, mut nodes) = (String::new(), Vec::new());
+    let mut text = String::new();
+    let mut nodes = Vec::new();
     while let Some(index) = order::next(&left, active) {
         let Member { id, host, votes, .. } = left.remove(index);
         let found = Vec::from_iter(harm.0.get(&id).into_iter().flatten().map(ToString::to_string));

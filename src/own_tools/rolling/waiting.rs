@@ -128,7 +128,8 @@ impl Watcher<'_> {
 
     /// Waits until the node is back and the cluster is healthy. Fails if another broker goes down meanwhile.
     pub(crate) async fn await_back(&mut self, id: NodeId, end: Instant) -> Result<(), String> {
-        let (began, mut surprises) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut surprises = 0;
         loop {
             let since = began.elapsed();
             let (others, why) = match health::examine(self.cluster).await {
@@ -224,7 +225,8 @@ mod tests {
         let address = testing::serve(&versions, move |asked| match asked.key {
             ApiKey::Metadata => asked.answer::<MetadataRequest>(&MetadataResponse::default()),
             _ => {
-                let (host, port) = ("127.0.0.1".to_owned(), told.load(Ordering::Relaxed));
+                let host = "127.0.0.1".to_owned();
+                let port = told.load(Ordering::Relaxed);
                 let listeners = vec![Listener { host, port, ..Default::default() }];
                 let nodes = vec![Node { node_id: 3, listeners, ..Default::default() }];
                 let answer = DescribeQuorumResponse { nodes, ..Default::default() };

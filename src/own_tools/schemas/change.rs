@@ -38,7 +38,8 @@ impl Run<'_> {
     pub(super) async fn draft(&self, subject: &str, file: &str) -> Result<Value, Failure> {
         let references: Result<Vec<_>, _> =
             self.parsed.values("reference").iter().map(|one| reference(one)).collect();
-        let (references, text) = (references?, read(file)?);
+        let references = references?;
+        let text = read(file)?;
         let ending = file.rsplit('.').next().unwrap_or_default().to_lowercase();
         let name = match (self.parsed.value("type"), &*ending) {
             (Some(name), _) => name.to_uppercase(),
@@ -65,7 +66,8 @@ impl Run<'_> {
     }
 
     async fn check_draft(&self, subject: &str, draft: &Value) -> Result<Outcome, Failure> {
-        let (name, normalize) = (escaped(subject), self.parsed.has("normalize"));
+        let name = escaped(subject);
+        let normalize = self.parsed.has("normalize");
         let target =
             format!("/compatibility/subjects/{name}/versions?verbose=true&normalize={normalize}");
         let answer = self.catalog.source.call("POST", &target, Some(draft)).await?;
@@ -82,9 +84,10 @@ impl Run<'_> {
     }
 
     pub(super) async fn register(&self, subject: &str, file: &str) -> Result<Outcome, Failure> {
-        let (draft, source) = (self.draft(subject, file).await?, &self.catalog.source);
-        let (path, normalize) =
-            (format!("/subjects/{}", escaped(subject)), self.parsed.has("normalize"));
+        let draft = self.draft(subject, file).await?;
+        let source = &self.catalog.source;
+        let path = format!("/subjects/{}", escaped(subject));
+        let normalize = self.parsed.has("normalize");
         let insists =
             if self.parsed.has("accept-mask-changes") { "&acceptMaskChanges=true" } else { "" };
         let registered = match source
@@ -104,7 +107,8 @@ impl Run<'_> {
             }
             _ => registered,
         };
-        let (id, number) = (&found["id"], &found["version"]);
+        let id = &found["id"];
+        let number = &found["version"];
         let text = format!("{subject}: version {number}, id {id}\n");
         Ok(Outcome::new(json!({"subject": subject, "version": number, "id": id}), text))
     }
@@ -132,10 +136,8 @@ impl Run<'_> {
             Value::Array(numbers) => numbers,
             number => vec![number],
         };
-        let (how, noun) = (
-            if permanent { " permanently" } else { "" },
-            if numbers.len() == 1 { "version" } else { "versions" },
-        );
+        let how = if permanent { " permanently" } else { "" };
+        let noun = if numbers.len() == 1 { "version" } else { "versions" };
         let text = format!("{subject}: deleted{how} {noun} {}\n", command::list(&numbers));
         Ok(Outcome::new(
             json!({"subject": subject, "versions": numbers, "permanent": permanent}),

@@ -14,7 +14,8 @@ const CONTEXT_LINES: usize = 3;
 
 impl Run<'_> {
     pub(super) async fn list(&self, prefix: Option<&str>) -> Result<Outcome, Failure> {
-        let (prefix, deleted) = (escaped(prefix.unwrap_or(":*:")), self.parsed.has("deleted"));
+        let prefix = escaped(prefix.unwrap_or(":*:"));
+        let deleted = self.parsed.has("deleted");
         let all = self
             .all(&format!("/schemas?subjectPrefix={prefix}&latestOnly=true&deleted={deleted}"))
             .await?;
@@ -85,7 +86,8 @@ impl Run<'_> {
     }
 
     pub(super) async fn history(&self, subject: &str) -> Result<Outcome, Failure> {
-        let (mut versions, mut rows) = (Vec::<Value>::new(), Vec::new());
+        let mut versions = Vec::<Value>::new();
+        let mut rows = Vec::new();
         for number in self.numbers(subject, true).await? {
             let live = optional(
                 self.get(&format!("/subjects/{}/versions/{number}", escaped(subject))).await,
@@ -100,7 +102,8 @@ impl Run<'_> {
                 format!("+{} -{}", count(Change::Added), count(Change::Removed))
             });
             let state = if is_deleted { "deleted" } else { "live" }.to_owned();
-            let (id, kind) = (plain(&described["id"]), kind(&described).to_owned());
+            let id = plain(&described["id"]);
+            let kind = kind(&described).to_owned();
             rows.push(vec![number.to_string(), id, kind, state, lines.unwrap_or_default()]);
             versions.push(described);
         }
@@ -116,7 +119,8 @@ impl Run<'_> {
         old: Option<&str>,
         new: Option<&str>,
     ) -> Result<Outcome, Failure> {
-        let (old, new) = (old.map(version).transpose()?, new.map(version).transpose()?);
+        let old = old.map(version).transpose()?;
+        let new = new.map(version).transpose()?;
         let name = |described: &Value| format!("{subject}, version {}", described["version"]);
         let (old, new, new_name) = match (self.parsed.value("file"), old) {
             (Some(_), _) if new.is_some() => {
@@ -157,7 +161,8 @@ fn shown(described: Value) -> Outcome {
 
 /// The marked lines that are near a change, with a line of `@@` where others are left out.
 fn around_changes(lines: &[String]) -> String {
-    let (mut text, mut next) = (String::new(), 0);
+    let mut text = String::new();
+    let mut next = 0;
     for (at, line) in lines.iter().enumerate() {
         let near =
             &lines[at.saturating_sub(CONTEXT_LINES)..lines.len().min(at + CONTEXT_LINES + 1)];

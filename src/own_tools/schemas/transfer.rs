@@ -132,7 +132,8 @@ impl Run<'_> {
         names.extend(
             contexts.filter(|context| context != ".").map(|context| format!(":{context}:")),
         );
-        let (mut configs, mut modes) = (BTreeMap::new(), BTreeMap::new());
+        let mut configs = BTreeMap::new();
+        let mut modes = BTreeMap::new();
         for name in names {
             let config = optional(self.get(&format!("/config/{}", escaped(&name))).await)?;
             configs.extend(config.map(|config| (name.clone(), config)));
@@ -202,7 +203,8 @@ impl Run<'_> {
         let added = self.add(&missing, &hidden, &mut modes).await;
         let restored = self.restore(&export, modes, added.is_ok()).await;
         added.and(restored)?;
-        let (new, old) = (missing.len(), export.versions.len() - missing.len());
+        let new = missing.len();
+        let old = export.versions.len() - missing.len();
         let text =
             format!("imported {}; the registry had {old} already\n", counted(new, "version"));
         Ok(Outcome::new(json!({"imported": new, "present": old}), text))

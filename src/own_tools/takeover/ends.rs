@@ -90,7 +90,8 @@ impl Ends {
 
     /// Describes the offsets that are missing `now`. A missing topic counts as deleted, unless all topics are missing.
     fn losses(&self, now: &Self) -> Option<String> {
-        let (mut lines, mut kept) = (Vec::new(), 0);
+        let mut lines = Vec::new();
+        let mut kept = 0;
         for (at, (id, before)) in &self.0 {
             let Some((_, end)) = now.0.get(at).filter(|(present, _)| present == id) else {
                 continue;
@@ -107,7 +108,8 @@ impl Ends {
         if kept == 0 && !self.0.is_empty() {
             return Some("all topics are gone".to_owned());
         }
-        let (count, named) = (lines.len(), lines[..lines.len().min(NAMED_MAX)].join("; "));
+        let count = lines.len();
+        let named = lines[..lines.len().min(NAMED_MAX)].join("; ");
         (count > 0).then(|| format!("records may be lost in {count} of {kept} partitions: {named}"))
     }
 }

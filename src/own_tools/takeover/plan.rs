@@ -115,8 +115,8 @@ mod tests {
     use super::*;
 
     fn survey(software: [Option<Software>; 3], unhealthy: &[NodeId]) -> Survey {
-        let (software, unhealthy) =
-            ((1..).zip(software).collect(), unhealthy.iter().copied().collect());
+        let software = (1..).zip(software).collect();
+        let unhealthy = unhealthy.iter().copied().collect();
         Survey { software, unhealthy, has_quorum: true, is_named: false, accepts_harm: false }
     }
 

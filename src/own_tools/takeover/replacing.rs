@@ -97,7 +97,8 @@ impl Takeover<'_> {
             let count = counted(ends.unknown(), "partition");
             complain(&format!("the ends of {count} are not known, and will not be checked\n"));
         }
-        let (target, began) = (self.target, Instant::now());
+        let target = self.target;
+        let began = Instant::now();
         let end = began + self.watcher.time_limit;
         complain(&format!("node {id} ({host}): {} stops, {target} starts\n", target.other()));
         let witness = self.watcher.witness(member).await;

@@ -59,7 +59,8 @@ pub(crate) fn resource(text: &str) -> Option<(ResourceType, String)> {
 
 /// Explains a decision.
 pub(crate) fn explain(facts: &Facts) -> Answer {
-    let (who, operation) = (&facts.principal, facts.operation.spelled());
+    let who = &facts.principal;
+    let operation = facts.operation.spelled();
     let what = format!("{operation} on {} {}", facts.resource_type.spelled(), facts.name);
     if facts.authorizer.is_empty() {
         return Answer::new(format!(
@@ -116,7 +117,8 @@ fn by_policy(facts: &Facts, action: &str) -> Answer {
     let login = Principal::of(&facts.principal).in_groups(facts.groups.clone());
     let sender =
         Sender { has_groups: facts.has_groups, ..Sender::over_http(&login, &facts.host, "") };
-    let (operation, resource_type) = (facts.operation, facts.resource_type);
+    let operation = facts.operation;
+    let resource_type = facts.resource_type;
     let input =
         opa::input(&sender, &Question::of(Action { operation, resource_type, name: &facts.name }));
     let cause = Cause::new(
@@ -137,7 +139,8 @@ fn other_groups(
     is_allowed: bool,
 ) -> Vec<String> {
     const SHOWN_MAX: usize = 10;
-    let (principal, host) = (facts.principal.as_str(), facts.host.as_str());
+    let principal = facts.principal.as_str();
+    let host = facts.host.as_str();
     if !facts.has_groups || !facts.groups.principals().is_empty() || is_group_or_role(principal) {
         return Vec::new();
     }

@@ -59,7 +59,8 @@ struct Moves {
 
 /// Explains the state of a group.
 pub(crate) fn explain(facts: &Facts) -> Answer {
-    let (group, state) = (&facts.group, facts.state.as_str());
+    let group = &facts.group;
+    let state = facts.state.as_str();
     let generations = facts.generations.as_deref().unwrap_or_default();
     let since = match generations.last() {
         Some(last) => format!("for {}", span(facts.now - last.at)),
@@ -162,13 +163,16 @@ fn cause_of_rebalances(moves: &BTreeMap<&Client, Moves>) -> Cause {
              clients name the reason of each rebalance",
         );
     };
-    let (name, joined, left) = (&client.name, moves.joined, moves.stays.len());
+    let name = &client.name;
+    let joined = moves.joined;
+    let left = moves.stays.len();
     let seen = format!("{name} has joined {joined} times and left {left} times");
     let mut stays = moves.stays.clone();
     stays.sort_unstable();
     let stay = stays.get(stays.len() / 2).copied().unwrap_or(0);
     let seen = format!("{seen}, mostly after {}", span(stay));
-    let (poll, session) = (client.poll_ms, client.session_ms);
+    let poll = client.poll_ms;
+    let session = client.session_ms;
     // A client that misses its poll interval leaves at that time, even if it sends heartbeats.
     let cause = if poll > 0 && stay >= poll && stay < poll * 3 / 2 {
         Cause::new(format!("{name} needs longer than max.poll.interval.ms for its records"))

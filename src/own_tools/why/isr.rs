@@ -54,7 +54,8 @@ pub(crate) fn explain(subject: &str, all: usize, lacking: &[Facts]) -> Answer {
 }
 
 fn cause(facts: &Facts, missing: &Missing) -> Cause {
-    let (place, id) = (&facts.place, missing.id);
+    let place = &facts.place;
+    let id = missing.id;
     if !missing.serves {
         let heard = match missing.silence_ms {
             Some(silence_ms) => format!("last heard from broker {id} {} ago", span(silence_ms)),

@@ -37,7 +37,8 @@ pub(crate) struct Replica {
 
 /// Explains the leader of a partition.
 pub(crate) fn explain(facts: &Facts) -> Answer {
-    let (place, epoch) = (&facts.place, facts.epoch);
+    let place = &facts.place;
+    let epoch = facts.epoch;
     let preferred = facts.replicas.first();
     let Some(leader) = facts.leader else { return without(facts) };
     let state = Answer::new(format!("broker {leader} leads {place}, in epoch {epoch}"));
@@ -220,7 +221,8 @@ mod tests {
     fn an_election_is_offered_with_its_price() {
         let mut facts = facts(None);
         for (replica, offset) in facts.replicas.iter_mut().zip([100, 1_000]) {
-            (replica.is_complete, replica.end) = (false, Some(offset));
+            replica.is_complete = false;
+            replica.end = Some(offset);
             replica.holding = Some(Holding::Log(LogEnd { epoch: 3, offset }));
         }
         let evidence = |facts: &Facts| explain(facts).causes[0].evidence.join("; ");

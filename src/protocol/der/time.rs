@@ -18,7 +18,8 @@ pub fn read(element: &Element<'_>) -> Option<i64> {
         _ => return None,
     };
     let part = |from: usize| rest.get(from..from + 2)?.parse::<i64>().ok();
-    let (day, second) = (part(2)?, part(8)?);
+    let day = part(2)?;
+    let second = part(8)?;
     // Second 60 (a leap second) is accepted. A day beyond the month's end rolls into the next month.
     let start = calendar::seconds([year, part(0)?, 1, part(4)?, part(6)?, 0])?;
     ((1..=31).contains(&day) && second <= 60).then(|| start + (day - 1) * 86_400 + second)

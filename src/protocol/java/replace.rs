@@ -11,7 +11,8 @@ impl Pattern {
     /// group is text too, as in Kafka's rules for names.
     pub fn replace(&self, text: &str, replacement: &str, is_global: bool) -> Option<String> {
         let mut out = String::with_capacity(text.len());
-        let (mut copied, mut from) = (0, 0);
+        let mut copied = 0;
+        let mut from = 0;
         while from <= text.len() {
             let Some(found) = self.part.captures_from_pos(text, from).ok()? else { break };
             let whole = found.get(0)?;

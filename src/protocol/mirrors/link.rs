@@ -136,12 +136,15 @@ pub fn context_of(link: &str) -> String {
 
 /// The regular expressions of a list. A comma within any brackets, or in a quotation, is part of its expression.
 fn expressions(list: &str) -> Vec<&str> {
-    let (mut found, mut from, mut at) = (Vec::new(), 0, 0);
+    let mut found = Vec::new();
+    let mut from = 0;
+    let mut at = 0;
     // The expected closing brackets, innermost last.
     let mut open: Vec<char> = Vec::new();
     while let Some(letter) = list[at..].chars().next() {
         at += letter.len_utf8();
-        let (rest, is_in_class) = (&list[at..], open.last() == Some(&']'));
+        let rest = &list[at..];
+        let is_in_class = open.last() == Some(&']');
         let through = |end: &str| rest.find(end).map_or(rest.len(), |at| at + end.len());
         match letter {
             '\\' if rest.starts_with('Q') => at += through("\\E"),

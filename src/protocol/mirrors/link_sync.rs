@@ -100,8 +100,11 @@ impl fmt::Display for SyncStatus {
             writeln!(f, "It has finished no round yet.")?;
         }
         for (part, Outcome { at, seen, copied, skipped, problem }) in &self.parts {
-            let (name, second) = (part.name(), at.div_euclid(1_000).rem_euclid(86_400));
-            let (hour, minute, second) = (second / 3_600, second / 60 % 60, second % 60);
+            let name = part.name();
+            let second = at.div_euclid(1_000).rem_euclid(86_400);
+            let hour = second / 3_600;
+            let minute = second / 60 % 60;
+            let second = second % 60;
             write!(f, "{name:<8}  {hour:02}:{minute:02}:{second:02} UTC  ")?;
             match part {
                 Part::Offers => {

@@ -229,7 +229,8 @@ impl Aside {
     fn read(text: &str) -> Option<Self> {
         let all: String = field(text, "aside")?;
         let mut words = all.splitn(3, ' ');
-        let (until, broker) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        let until = words.next()?.parse().ok()?;
+        let broker = words.next()?.parse().ok()?;
         Some(Self { until, broker, path: words.next()?.to_owned() })
     }
 
@@ -265,7 +266,8 @@ impl Loss {
         if let Ok(tail) = text.parse() {
             return Some(Self { tail, ..Self::default() });
         }
-        let (head, tail) = (field(text, "head")?, field(text, "tail")?);
+        let head = field(text, "head")?;
+        let tail = field(text, "tail")?;
         Some(Self { head, tail, is_whole: field(text, "whole")? })
     }
 }

@@ -124,7 +124,8 @@ impl<'a> Translator<'a> {
             return Ok(None);
         }
         let number = |text: &str| text.parse().unwrap_or(u32::MAX);
-        let (least, most) = (number(min), if max.is_empty() { number(min) } else { number(max) });
+        let least = number(min);
+        let most = if max.is_empty() { number(min) } else { number(max) };
         if least > most || most > REPETITIONS_MAX {
             return Err(BAD_REPETITION_COUNT);
         }
@@ -167,7 +168,8 @@ impl<'a> Translator<'a> {
         }
         let end = self.rest.find([':', ')']).ok_or(BAD_FLAGS)?;
         let flags = self.take(end + 1);
-        let (inner, close) = (&flags[2..end], &flags[end..]);
+        let inner = &flags[2..end];
+        let close = &flags[end..];
         let (on, off) = inner.split_once('-').unwrap_or((inner, ""));
         let are_known = on.chars().chain(off.chars()).all(|flag| FLAGS.contains(flag));
         if !are_known || inner.ends_with('-') {

@@ -264,8 +264,9 @@ impl QuorumActor {
                 return self.step(FAILED, ctx);
             }
         };
-        let (leader, diverging, snapshot) =
-            (partition.current_leader, partition.diverging_epoch, partition.snapshot_id);
+        let leader = partition.current_leader;
+        let diverging = partition.diverging_epoch;
+        let snapshot = partition.snapshot_id;
         let fetched = Fetched {
             code: error_of(partition.error_code),
             leader: leader_of(leader.leader_id, leader.leader_epoch),
@@ -488,7 +489,8 @@ mod tests {
     #[test]
     fn the_response_to_a_replaced_request_is_ignored() {
         actix_rt::System::new().block_on(async {
-            let ((answer, answered), (taken, mut all)) = (oneshot::channel(), mpsc::channel(2));
+            let (answer, answered) = oneshot::channel();
+            let (taken, mut all) = mpsc::channel(2);
             let replace = Replace(answer, taken.clone());
             let address = QuorumActor::create(move |ctx| {
                 let spec = spec(&MemoryFiles::new());

@@ -111,7 +111,8 @@ impl Core {
         let Role::Leader(leader) = self.machine.role() else {
             return Err(ErrorCode::NotLeaderOrFollower);
         };
-        let (voters, me) = (self.machine.voters(), self.machine.me());
+        let voters = self.machine.voters();
+        let me = self.machine.me();
         let replicas = leader.describe(voters, me, self.machine.shape().end, clock.monotonic());
         Ok(Description {
             leader: self.machine.leader(),
@@ -204,11 +205,13 @@ impl Handler<OfferImage> for QuorumActor {
             return;
         }
         self.snapshotting = true;
-        let (files, dir) = (Arc::clone(core.store.files()), core.store.dir().to_owned());
+        let files = Arc::clone(core.store.files());
+        let dir = core.store.dir().to_owned();
         let (kraft_version, voters) = core.machine.history().at(id.offset);
         let voters = voters.map(voters_record);
         let contents = Contents { kraft_version, voters, ..Contents::default() };
-        let (covered, backup) = (core.uncovered_bytes, self.spec.backup.clone());
+        let covered = core.uncovered_bytes;
+        let backup = self.spec.backup.clone();
         let writing = vltava_runtime::blocking::spawn_blocking(move || {
             write(&files, &dir, &image, contents, now, backup.as_ref())
         });

@@ -182,7 +182,8 @@ impl QuorumActor {
         )?;
         let Opened { state, mut shape, history } = opened;
         let history = history.with_fixed(spec.fixed_voters.clone().unwrap_or_default());
-        let (voters, may_vote) = (history.voters(), !spec.endpoints.is_empty());
+        let voters = history.voters();
+        let may_vote = !spec.endpoints.is_empty();
         if may_vote {
             configured::follow_change(&store, state, &history)?;
         }

@@ -83,7 +83,8 @@ impl QuorumActor {
             ctx.cancel_future(earlier);
         }
         let Some(core) = self.core.as_mut() else { return Ok(()) };
-        let (machine, known) = (&core.machine, core.durable);
+        let machine = &core.machine;
+        let known = core.durable;
         let votes =
             state.voted.is_some() && (state.epoch, state.voted) != (known.epoch, known.voted);
         let binds = votes || state.leader_id == Some(machine.me().id);

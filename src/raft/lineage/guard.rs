@@ -237,8 +237,10 @@ impl QuorumActor {
     }
 
     fn displacement(&self) -> Option<Displaced> {
-        let (core, configured) = (self.core.as_ref()?, self.configured());
-        let (voters, me) = (core.machine.voters(), self.spec.me);
+        let core = self.core.as_ref()?;
+        let configured = self.configured();
+        let voters = core.machine.voters();
+        let me = self.spec.me;
         let mut stored = voters.iter().flat_map(|voter| &voter.endpoints);
         let is_named = stored.any(|at| configured.contains(&(at.host.clone(), at.port)));
         if is_named || configured.is_empty() || voters.is_empty() || voters.is_only(me) {
@@ -296,7 +298,8 @@ impl QuorumActor {
             return None;
         }
         let core = self.core.as_ref()?;
-        let (epoch, own) = (fetched.leader.epoch, core.machine.shape().last_epoch());
+        let epoch = fetched.leader.epoch;
+        let own = core.machine.shape().last_epoch();
         if fetched.leader.leader_id.is_some() && epoch < own {
             let now = self.spec.clock.monotonic();
             let since = *self.following.stale_since.get_or_insert(now);

@@ -173,7 +173,8 @@ impl Ledger {
         if !self.is_unsynced || self.sync_at.is_some_and(|at| now < at) {
             return None;
         }
-        (self.is_unsynced, self.sync_at) = (false, Some(now + SYNC_INTERVAL_MS));
+        self.is_unsynced = false;
+        self.sync_at = Some(now + SYNC_INTERVAL_MS);
         self.file.clone()
     }
 

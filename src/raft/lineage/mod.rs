@@ -79,7 +79,8 @@ impl Lineage {
     /// Takes in the next batch of the log.
     pub(crate) fn append(&mut self, batch: &Batch<'_>) {
         let header = batch.header();
-        let (start, end) = (header.base_offset, header.next_offset());
+        let start = header.base_offset;
+        let end = header.next_offset();
         let mark = is_leader_change(batch).then_some(header.crc);
         let epoch = header.partition_leader_epoch;
         self.push(Span { epoch, start, end, mark, is_recovery: false });

@@ -19,7 +19,8 @@ use vltava_testing::until;
 fn of(spans: &[(LeaderEpoch, Offset, u32)], committed: Offset) -> Lineage {
     let mut lineage = Lineage { spans: Vec::new(), committed };
     for &(epoch, end, mark) in spans {
-        let (start, is_recovery) = (lineage.end(), epoch == 100);
+        let start = lineage.end();
+        let is_recovery = epoch == 100;
         lineage.push(Span { epoch, start, end, mark: Some(mark), is_recovery });
     }
     lineage
@@ -57,7 +58,8 @@ fn a_long_lineage_keeps_its_beginning_and_its_recoveries() {
 fn an_observer_refuses_another_history_until_its_own_is_back() {
     System::new().block_on(async {
         for (restarts, by_snapshot) in [(0, false), (2, false), (0, true), (2, true)] {
-            let (far, other) = (MemoryFiles::new(), MemoryFiles::new());
+            let far = MemoryFiles::new();
+            let other = MemoryFiles::new();
             let (right, _top, _) = start(spec(&MemoryFiles::new()));
             leads(&right, 1).await;
             write_five(&right).await;
@@ -106,7 +108,8 @@ fn an_observer_refuses_another_history_until_its_own_is_back() {
 fn a_restarted_observer_gives_up_only_records_that_change_nothing() {
     System::new().block_on(async {
         for (record, is_kept) in [(no_op(), false), (topic("t"), true)] {
-            let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
+            let files = MemoryFiles::new();
+            let far = MemoryFiles::new();
             let (leader, _top, _) = start(spec(&files));
             leads(&leader, 1).await;
             let earlier = files.after_kill();

@@ -123,7 +123,8 @@ impl Machine {
                     VoterChange::Update { .. } => false,
                 };
                 if let Role::Leader(leader) = &mut self.role {
-                    let (id, ticket) = (ticket, Some(ticket));
+                    let id = ticket;
+                    let ticket = Some(ticket);
                     leader.change =
                         Some(Change { id, ticket, ack_when_committed, stage, expires_at });
                 }
@@ -334,7 +335,8 @@ impl Machine {
             let answer = leader.change.take().and_then(|mut change| change.answer(Ok(())));
             effects.extend(answer);
         }
-        let (voters, me) = (self.history.voters(), self.settings.me);
+        let voters = self.history.voters();
+        let me = self.settings.me;
         let is_settled = self.history.voters_at().is_some_and(|at| at < committed);
         if is_settled && !voters.contains(me) && leader.leaves_at.is_none() {
             tracing::info!(%voters, "this node was removed from the voters of the metadata quorum, and gives up leadership");

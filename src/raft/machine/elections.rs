@@ -280,7 +280,8 @@ impl Machine {
 impl Machine {
     /// Asks the other voters whether they would vote for this node.
     pub(crate) fn ask_for_pre_votes(&mut self, now: Millis) -> Vec<Effect> {
-        let (election_at, ballot) = (now + self.election_timeout(), self.ballot());
+        let election_at = now + self.election_timeout();
+        let ballot = self.ballot();
         let is_won = ballot.is_won();
         let prospective = match &self.role {
             Role::Unattached(role) => role.to_prospective(ballot, election_at),
@@ -299,7 +300,9 @@ impl Machine {
     }
 
     fn request_votes(&self, pre_vote: bool) -> Effect {
-        let (epoch, last, to) = (self.epoch(), self.shape.end(), self.other_voters());
+        let epoch = self.epoch();
+        let last = self.shape.end();
+        let to = self.other_voters();
         Effect::RequestVotes { epoch, last, pre_vote, to }
     }
 
@@ -375,7 +378,8 @@ impl Machine {
         if !self.may_lead_from(self.shape.end()) {
             return self.give_up(now);
         }
-        let (election_at, ballot) = (now + self.election_timeout(), self.ballot());
+        let election_at = now + self.election_timeout();
+        let ballot = self.ballot();
         let Role::Prospective(role) = &self.role else { return Vec::new() };
         let is_won = ballot.is_won();
         let candidate = role.to_candidate(ballot, election_at);
@@ -420,7 +424,8 @@ impl Machine {
     /// Appends the epoch's first records. Returns their offset, and whether they include `kraft.version` and the
     /// voters: they do if the voters are not in the log yet, or if this voter's endpoints have changed.
     fn begin_log(&mut self, epoch: LeaderEpoch) -> (Offset, bool) {
-        let (voter, level) = (self.settings.voter(), self.history.kraft_version());
+        let voter = self.settings.voter();
+        let level = self.history.kraft_version();
         let is_outdated = self.voters().is_outdated_by(&voter, self.settings.is_host_guessed);
         if level == 0 || !is_outdated && self.history.voters_at() != Some(FORMATTED) {
             return (self.shape.append(epoch, 1), false);
@@ -437,8 +442,8 @@ impl Machine {
     pub(crate) fn resign(&mut self, now: Millis) -> Vec<Effect> {
         let election_at = Some(now + self.election_timeout());
         let Role::Leader(leader) = &self.role else { return Vec::new() };
-        let (epoch, to) =
-            (leader.epoch, leader.successors(self.history.voters(), self.settings.me));
+        let epoch = leader.epoch;
+        let to = leader.successors(self.history.voters(), self.settings.me);
         let resigned = leader.to_resigned(election_at);
         let mut effects = self.enter(Role::Resigned(resigned));
         effects.push(Effect::EndEpoch { epoch, to });

@@ -18,7 +18,8 @@ impl Machine {
     /// The next fetch request for the node's role, if any.
     pub(crate) fn fetch_now(&mut self) -> Option<Effect> {
         self.retry_at = None;
-        let (epoch, position) = (self.epoch(), self.shape.end());
+        let epoch = self.epoch();
+        let position = self.shape.end();
         let may_vote = self.settings.is_controller() || !matches!(self.role, Role::Observer(_));
         if may_vote && self.shape.synced < self.shape.end {
             return None;
@@ -90,7 +91,8 @@ impl Machine {
         if !effects.is_empty() {
             return effects;
         }
-        let (end, epoch) = (self.shape.end, self.epoch());
+        let end = self.shape.end;
+        let epoch = self.epoch();
         let timeout_ms = self.settings.fetch_timeout_ms;
         if let Role::Observer(role) = &mut self.role {
             role.is_leader_lost = false;
@@ -168,7 +170,8 @@ impl Machine {
     /// Appends the batches of a fetch if they start at the log's end. Otherwise fetches again: the response may belong
     /// to an older request.
     fn append(&mut self, fetched: &Fetched, end: Offset, now: Millis) -> Vec<Effect> {
-        let (mut next, mut latest) = (end, self.shape.last_epoch());
+        let mut next = end;
+        let mut latest = self.shape.last_epoch();
         for &(epoch, first, last) in &fetched.batches {
             if first != next || last < first || last == Offset::MAX {
                 tracing::error!(
@@ -183,7 +186,8 @@ impl Machine {
                 tracing::error!(epoch, latest, "the leader's response has an impossible epoch");
                 return self.back_off(now);
             }
-            (next, latest) = (last + 1, epoch);
+            next = last + 1;
+            latest = epoch;
         }
         for &(epoch, first, last) in &fetched.batches {
             self.shape.append(epoch, last + 1 - first);

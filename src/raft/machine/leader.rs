@@ -143,7 +143,8 @@ impl Leader {
     /// Updates the check-quorum timer after a voter change. `others` says whether there are other voters.
     pub(crate) fn follow_voters(&mut self, others: bool, now: Millis, settings: &Settings) {
         if !others {
-            (self.check_quorum_at, self.announce_at) = (None, None);
+            self.check_quorum_at = None;
+            self.announce_at = None;
         } else if self.check_quorum_at.is_none() {
             self.expect_followers(now, settings);
         }
@@ -245,7 +246,8 @@ impl Leader {
             self.high_watermark.is_none_or(|committed| committed > self.epoch_start),
             "the high watermark is set before a record of the leader's epoch is committed"
         );
-        let (first, last) = (self.waiting.front(), self.waiting.back());
+        let first = self.waiting.front();
+        let last = self.waiting.back();
         debug_assert!(
             self.waiting.iter().is_sorted_by(|one, next| one.last < next.last),
             "pending proposals are not in log order"

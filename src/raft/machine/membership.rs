@@ -57,7 +57,9 @@ impl Machine {
     /// The voters may have changed: a node that votes now begins to follow or to wait for an election, and one that
     /// votes no more only observes. The vote that it has given in this epoch stays given.
     pub(crate) fn follow_voters(&mut self, now: Millis) -> Vec<Effect> {
-        let (epoch, voted, stands) = (self.epoch(), self.election_state().voted, self.stands());
+        let epoch = self.epoch();
+        let voted = self.election_state().voted;
+        let stands = self.stands();
         let role = match &self.role {
             Role::Observer(role) if stands => match &role.leader {
                 Some(leader) => {
@@ -129,7 +131,8 @@ impl Machine {
 
     /// Whether this node looks after its own membership, and is on its way to become a voter.
     pub(crate) fn is_joining(&self) -> bool {
-        let (settings, voters) = (&self.settings, self.history.voters());
+        let settings = &self.settings;
+        let voters = self.history.voters();
         // Before its first fetch a node does not know whether it has a former self.
         let has_former_self =
             self.seat != Seat::Held && (voters.is_empty() || voters.get(settings.me.id).is_some());
@@ -145,7 +148,8 @@ impl Machine {
         let leader = self.role.known_leader().filter(|_| settings.is_controller())?;
         // The leader cannot change the voters before it has a high watermark.
         leader.high_watermark?;
-        let (voters, is_dynamic) = (self.history.voters(), self.history.kraft_version() > 0);
+        let voters = self.history.voters();
+        let is_dynamic = self.history.kraft_version() > 0;
         match &self.role {
             Role::Follower(_) if is_dynamic => voters
                 .is_outdated_by(&settings.voter(), settings.is_host_guessed)
@@ -168,7 +172,8 @@ impl Machine {
     /// Asks the leader to add or update this node's voter entry, periodically until that takes effect.
     pub(crate) fn report_when_due(&mut self, now: Millis) -> Option<Effect> {
         let report = self.report()?;
-        let (epoch, timeout_ms) = (self.epoch(), self.settings.fetch_timeout_ms);
+        let epoch = self.epoch();
+        let timeout_ms = self.settings.fetch_timeout_ms;
         let leader = self.role.known_leader_mut().filter(|leader| leader.report_at <= now)?;
         leader.report_at = now + timeout_ms;
         Some(Effect::Report { to: leader.id, epoch, report })

@@ -102,7 +102,10 @@ impl Machine {
         let epoch = state.epoch.max(shape.last_epoch());
         let role = Role::Resigned(Resigned { epoch, election_at: None });
         let lost = OffsetAndEpoch::default();
-        let (committed, retry_at, seat, seat_at) = (None, None, Seat::Unknown, None);
+        let committed = None;
+        let retry_at = None;
+        let seat = Seat::Unknown;
+        let seat_at = None;
         let mut machine = Self {
             settings,
             history,
@@ -245,7 +248,8 @@ impl Machine {
     /// Runs `change` on the machine, then asserts the invariants.
     pub(super) fn with_invariant_checks<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
         let led = matches!(self.role, Role::Leader(_));
-        let (epoch, committed) = (self.epoch(), self.committed);
+        let epoch = self.epoch();
+        let committed = self.committed;
         let outcome = change(self);
         assert!(self.epoch() >= epoch, "the epoch went back from {epoch} to {}", self.epoch());
         assert!(self.committed >= committed, "the committed offset went back");

@@ -199,7 +199,8 @@ pub(crate) enum Role {
 impl Unattached {
     /// Asks for pre-votes until `election_at`.
     pub(crate) fn to_prospective(&self, ballot: Ballot, election_at: Millis) -> Prospective {
-        let (epoch, voted) = (self.epoch, self.voted);
+        let epoch = self.epoch;
+        let voted = self.voted;
         Prospective { epoch, leader_id: None, voted, ballot, retries: 1, election_at }
     }
 }
@@ -207,7 +208,9 @@ impl Unattached {
 impl Follower {
     /// Asks for pre-votes until `election_at`.
     pub(crate) fn to_prospective(&self, ballot: Ballot, election_at: Millis) -> Prospective {
-        let (epoch, voted, leader_id) = (self.epoch, self.voted, Some(self.leader.id));
+        let epoch = self.epoch;
+        let voted = self.voted;
+        let leader_id = Some(self.leader.id);
         Prospective { epoch, leader_id, voted, ballot, retries: self.retries + 1, election_at }
     }
 }
@@ -215,7 +218,8 @@ impl Follower {
 impl Prospective {
     /// Stands for election in the next epoch until `election_at`.
     pub(crate) fn to_candidate(&self, ballot: Ballot, election_at: Millis) -> Candidate {
-        let (epoch, retries) = (self.epoch + 1, self.retries);
+        let epoch = self.epoch + 1;
+        let retries = self.retries;
         Candidate { epoch, ballot, retries, election_at, is_backing_off: false }
     }
 

@@ -72,7 +72,8 @@ impl Machine {
     /// A leader drops the unsynced records of its own epoch: nothing depends on them, and some may not even be written.
     /// Records of earlier epochs stay: a sole voter leads before its first sync, and they may be committed.
     pub(crate) fn enter(&mut self, role: Role) -> Vec<Effect> {
-        let (known, written) = (self.leader(), self.election_state());
+        let known = self.leader();
+        let written = self.election_state();
         let mut left = Vec::new();
         if let Role::Leader(leader) = &mut self.role {
             left.extend(leader.waiting.drain(..).map(refuse));
@@ -86,7 +87,8 @@ impl Machine {
         }
         self.retry_at = None;
         self.role = role;
-        let (leader, state) = (self.leader(), self.election_state());
+        let leader = self.leader();
+        let state = self.election_state();
         let is_new_leader = state.leader_id.is_some() && state.leader_id != written.leader_id;
         let mut effects = Vec::new();
         if (state.epoch, state.voted) != (written.epoch, written.voted) || is_new_leader {

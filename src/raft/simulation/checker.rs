@@ -112,7 +112,8 @@ impl Node {
         offset: Offset,
     ) -> (Fetched, Vec<Entry>) {
         let machine = self.machine.as_ref().expect("the node is running");
-        let (leader, high_watermark) = (machine.leader(), machine.high_watermark());
+        let leader = machine.leader();
+        let high_watermark = machine.high_watermark();
         let mut fetched = Fetched { leader, high_watermark, ..Fetched::default() };
         let mut entries = Vec::new();
         match compared {

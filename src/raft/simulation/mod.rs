@@ -192,11 +192,14 @@ impl World {
     fn restart(&mut self, id: NodeId) {
         let ids = self.nodes.keys().map(|id| (*id, "host", 9093));
         let voters = VoterSet::fixed("CONTROLLER", ids.collect::<Vec<_>>());
-        let (seed, now, settings) = (self.random.next_u64(), self.now, self.settings(id));
+        let seed = self.random.next_u64();
+        let now = self.now;
+        let settings = self.settings(id);
         let node = self.nodes.get_mut(&id).expect("a node");
         if node.machine.is_none() {
             node.synced = len(&node.log);
-            let (state, shape) = (node.state, node.shape());
+            let state = node.state;
+            let shape = node.shape();
             let random = Random::new(seed);
             let history = match node.directory {
                 0 => node.history().with_fixed(voters),
@@ -217,7 +220,8 @@ impl World {
             })
             .collect();
         for (id, epoch) in leading {
-            let (ticket, count) = (self.random.next_u64(), 1 + self.below(3));
+            let ticket = self.random.next_u64();
+            let count = 1 + self.below(3);
             self.step(id, Event::Propose { ticket, epoch, first: None, count });
         }
         self.later(5, 200, Happening::Propose);
@@ -377,14 +381,16 @@ impl World {
 
     fn sync(&mut self, id: NodeId) {
         let node = &self.nodes[&id];
-        let (end, cuts) = (len(&node.log), node.cuts);
+        let end = len(&node.log);
+        let cuts = node.cuts;
         if node.machine.is_some() && node.synced < end {
             self.later(1, 20, Happening::Synced { node: id, end, cuts });
         }
     }
 
     fn serve(&mut self, from: NodeId, to: NodeId, request: Request) {
-        let (now, ticket) = (self.now, self.random.next_u64());
+        let now = self.now;
+        let ticket = self.random.next_u64();
         let replica = Some(key(from, self.nodes[&from].directory));
         let node = self.nodes.get_mut(&to).expect("a node");
         let Some(machine) = node.machine.as_mut() else {
@@ -454,7 +460,8 @@ impl World {
                 if known.is_none_or(|leader| leader.snapshot != Some(snapshot)) {
                     return;
                 }
-                (node.start, node.synced) = (snapshot.offset, snapshot.offset);
+                node.start = snapshot.offset;
+                node.synced = snapshot.offset;
                 let control = summary(&entries);
                 node.log = entries;
                 node.cuts += 1;
@@ -471,7 +478,8 @@ impl World {
         self.cut.clear();
         let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
         ids.into_iter().for_each(|id| self.restart(id));
-        let (end, committed) = (self.now + RECOVERY_MS, self.checker.committed.len());
+        let end = self.now + RECOVERY_MS;
+        let committed = self.checker.committed.len();
         while self.now < end {
             self.run_until(self.now + 100);
             let knows = |node: &Node| at(node.high_watermark()) > committed;

@@ -42,7 +42,8 @@ impl World {
             0 => settings(id),
             _ => {
                 // Some of the nodes that join stay out once they were removed.
-                let (auto_join, auto_format) = (self.joins, self.joins && id % 2 == 0);
+                let auto_join = self.joins;
+                let auto_format = self.joins && id % 2 == 0;
                 Settings { me, endpoints, auto_join, auto_format, ..settings(id) }
             }
         }
@@ -105,7 +106,9 @@ impl World {
         }
         self.crash(id);
         let node = self.nodes.get_mut(&id).expect("a node");
-        let (directory, cuts, fetch) = (node.directory + 1, node.cuts + 1, node.fetch + 1);
+        let directory = node.directory + 1;
+        let cuts = node.cuts + 1;
+        let fetch = node.fetch + 1;
         *node = Node { directory, cuts, fetch, ..Node::default() };
     }
 

@@ -223,7 +223,8 @@ impl Store {
     }
 
     fn shape(&self) -> Shape {
-        let (start, end) = (self.log.log_start_offset(), self.log.log_end_offset());
+        let start = self.log.log_start_offset();
+        let end = self.log.log_end_offset();
         let epochs = self.log.view().epochs();
         // An empty log continues from its snapshot. After a crash the epoch file may still describe the previous log.
         let epochs = epochs.entries().iter().filter(|_| start < end);
@@ -242,7 +243,8 @@ impl Store {
     /// The voters of the latest snapshot and of the log since.
     fn read_history(&self) -> Result<History, Error> {
         let mut history = History::default();
-        let (mut from, end) = (self.log.log_start_offset(), self.log.log_end_offset());
+        let mut from = self.log.log_start_offset();
+        let end = self.log.log_end_offset();
         if let Some(&latest) = self.snapshots.last() {
             let contents = match self.snapshot_contents(latest) {
                 // A corrupt bootstrap snapshot is harmless: the first leader has copied its voters to the log.

@@ -6,7 +6,8 @@ use vltava_protocol::wire::records::BatchBuilder;
 
 /// An empty log that was reset to the last of these snapshots.
 fn behind(ids: &[SnapshotId]) -> (Store, Opened) {
-    let (files, dir) = (MemoryFiles::new(), Path::new("/data/__cluster_metadata-0"));
+    let files = MemoryFiles::new();
+    let dir = Path::new("/data/__cluster_metadata-0");
     files.create_dir(dir).unwrap();
     let bytes = snapshot::encode(&Image::default(), &snapshot::Contents::default(), 0).unwrap();
     ids.iter().for_each(|id| snapshot::write(&files, dir, *id, &bytes).unwrap());
@@ -14,7 +15,10 @@ fn behind(ids: &[SnapshotId]) -> (Store, Opened) {
     files.create(&dir.join(names::file(start, names::LOG))).unwrap();
     let epochs = files.create(&dir.join(names::LEADER_EPOCHS)).unwrap();
     epochs.write_at(b"0\n1\n4 40\n", 0).unwrap();
-    let (segment_bytes, segment_ms, retention_bytes, retention_ms) = (1 << 30, 1_000, -1, -1);
+    let segment_bytes = 1 << 30;
+    let segment_ms = 1_000;
+    let retention_bytes = -1;
+    let retention_ms = -1;
     let settings = StoreSettings { segment_bytes, segment_ms, retention_bytes, retention_ms };
     let log_dir = Path::new("/data");
     Store::open(Arc::new(files), log_dir, Arc::default(), settings, 0).unwrap()
@@ -51,14 +55,16 @@ fn a_log_that_loses_its_only_snapshot_is_reset() {
     batch.append(0, None, Some(&[0; 50]));
     store.append(&batch.build(), 0).unwrap();
     assert!(store.truncate(99, 0).unwrap());
-    let (files, log_dir) = (store.files.clone(), Path::new("/data"));
+    let files = store.files.clone();
+    let log_dir = Path::new("/data");
     let reopened = Store::open(files, log_dir, Arc::default(), store.settings, 0);
     assert_eq!(reopened.unwrap().1.shape.end(), OffsetAndEpoch::default());
 }
 
 #[test]
 fn records_whose_sync_has_failed_in_an_earlier_process_reach_the_disk() {
-    let (mut files, log_dir) = (MemoryFiles::new(), Path::new("/data"));
+    let mut files = MemoryFiles::new();
+    let log_dir = Path::new("/data");
     files.create_dir(log_dir).unwrap();
     files.fsync_dir(Path::new("/")).unwrap();
     let settings = behind(&[]).0.settings;
@@ -77,9 +83,13 @@ fn records_whose_sync_has_failed_in_an_earlier_process_reach_the_disk() {
 
 #[test]
 fn no_record_is_deleted_that_no_snapshot_has() {
-    let (files, log_dir) = (Arc::new(MemoryFiles::new()), Path::new("/data"));
+    let files = Arc::new(MemoryFiles::new());
+    let log_dir = Path::new("/data");
     // Limits so low that everything is due for deletion.
-    let (segment_bytes, segment_ms, retention_bytes, retention_ms) = (100, 1_000, 1, 1);
+    let segment_bytes = 100;
+    let segment_ms = 1_000;
+    let retention_bytes = 1;
+    let retention_ms = 1;
     let settings = StoreSettings { segment_bytes, segment_ms, retention_bytes, retention_ms };
     let opened = Store::open(files.clone(), log_dir, Arc::default(), settings, 0);
     let mut store = opened.unwrap().0;
@@ -104,7 +114,8 @@ fn no_record_is_deleted_that_no_snapshot_has() {
 
 #[test]
 fn a_vote_that_a_new_process_has_read_outlasts_a_power_failure() {
-    let (files, log_dir) = (MemoryFiles::new(), Path::new("/data"));
+    let files = MemoryFiles::new();
+    let log_dir = Path::new("/data");
     files.create_dir(log_dir).unwrap();
     files.fsync_dir(Path::new("/")).unwrap();
     let settings = behind(&[]).0.settings;
@@ -129,7 +140,8 @@ fn only_the_owner_and_a_group_with_write_access_can_read_the_metadata_log() {
         let dir = log_dir.path().join("__cluster_metadata-0");
         std::fs::create_dir(&dir).unwrap();
         std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(before)).unwrap();
-        let (files, settings) = (Arc::new(vltava_log::files::disk::Disk), behind(&[]).0.settings);
+        let files = Arc::new(vltava_log::files::disk::Disk);
+        let settings = behind(&[]).0.settings;
         Store::open(files, log_dir.path(), Arc::default(), settings, 0).unwrap();
         assert_eq!(dir.metadata().unwrap().mode() & 0o7777, after);
     }

@@ -10,7 +10,8 @@ use crate::records::{Key, value_of};
 use crate::settings::{Mode, Settings, unknown};
 
 pub(super) fn route(call: &mut Call<'_>, kind: &str, name: &str) -> Result<Value, Fault> {
-    let (method, owner) = (call.request.method.as_str(), call.target.name(name));
+    let method = call.request.method.as_str();
+    let owner = call.target.name(name);
     call.need(if method == "GET" { Need::Read } else { Need::Configure }, &owner)?;
     let inherits = call.target.flag("defaultToGlobal") || matches!(owner.as_str(), "" | GLOBAL);
     match (kind, method) {
@@ -116,7 +117,8 @@ fn change_mode(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
 
 /// With `recursive` a context loses the modes of its subjects too.
 fn delete_mode(call: &mut Call<'_>, owner: &str) -> Result<Value, Fault> {
-    let (state, is_recursive) = (call.state, call.target.flag("recursive"));
+    let state = call.state;
+    let is_recursive = call.target.flag("recursive");
     let former = state.own_mode(owner).or(matches!(owner, "" | GLOBAL).then_some(Mode::ReadWrite));
     if former.is_none() && !is_recursive {
         return Err(Fault::no_subject(owner));

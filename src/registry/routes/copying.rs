@@ -19,7 +19,8 @@ use vltava_schemas::TEXT_BYTES_MAX;
 
 /// Whether `state` lacks the version. The error names the conflict that keeps it out.
 fn lacks(state: &State, version: &Version) -> Result<bool, String> {
-    let (id, number) = (version.id, version.number);
+    let id = version.id;
+    let number = version.number;
     let is_rival = |other: &Arc<Version>| {
         other.context() == version.context() && other.content != version.content
     };
@@ -165,14 +166,16 @@ fn store_alias(call: &mut Call<'_>, name: String, alias: &str) -> Result<Value, 
 /// import.
 pub(super) fn store(call: &mut Call<'_>) -> Result<Value, Fault> {
     call.need(Need::Configure, "")?;
-    let (state, body) = (call.state, call.body()?);
+    let state = call.state;
+    let body = call.body()?;
     let subject = names::within(names::DEFAULT, &json::text(&body, "subject")?.unwrap_or_default());
     call.need(Need::Write, &subject)?;
     names::check(&subject, true)?;
     if let Some(alias) = json::text(&body, "alias")? {
         return store_alias(call, subject, &alias);
     }
-    let (subject, number): (Arc<str>, _) = (subject.into(), records::required(&body, "version")?);
+    let subject: Arc<str> = subject.into();
+    let number = records::required(&body, "version")?;
     let version = records::read_version((&subject, number), &body, 0)?;
     if number < 1 || !(0..=IMPORTED_ID_MAX).contains(&version.id) {
         return Err(Fault::not_permitted("The id or the number of the version is out of range"));
@@ -202,7 +205,8 @@ pub(super) fn store(call: &mut Call<'_>) -> Result<Value, Fault> {
 /// Shows, stores or deletes the comparison with the registry of `cluster`.
 pub(super) fn comparison(call: &mut Call<'_>, cluster: &str) -> Result<Value, Fault> {
     call.need(Need::Configure, "")?;
-    let (state, key) = (call.state, Key::Comparison(cluster.to_owned()));
+    let state = call.state;
+    let key = Key::Comparison(cluster.to_owned());
     if call.request.method == "PUT" {
         let merged = Comparison::read(&call.body()?)?.merged(state, cluster);
         call.write(&key, Some(merged.to_json()));

@@ -14,9 +14,11 @@ use crate::records::{Key, version_value};
 use crate::request::Answer;
 
 pub(super) fn subject(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> {
-    let (state, subject) = (call.state, call.subject(name, Need::Delete)?);
+    let state = call.state;
+    let subject = call.subject(name, Need::Delete)?;
     let is_permanent = call.target.flag("permanent");
-    let (all, live) = (state.versions(&subject), state.live(&subject).collect::<Vec<_>>());
+    let all = state.versions(&subject);
+    let live = state.live(&subject).collect::<Vec<_>>();
     let highest = all.last().ok_or_else(|| Fault::no_subject(&subject))?.number;
     if !is_permanent && live.is_empty() {
         let why = format!(
@@ -45,8 +47,10 @@ pub(super) fn subject(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> {
 }
 
 pub(super) fn version(call: &mut Call<'_>, name: &str, number: &str) -> Result<Value, Fault> {
-    let (state, subject) = (call.state, call.subject(name, Need::Delete)?);
-    let (number, is_permanent) = (version_number(number)?, call.target.flag("permanent"));
+    let state = call.state;
+    let subject = call.subject(name, Need::Delete)?;
+    let number = version_number(number)?;
+    let is_permanent = call.target.flag("permanent");
     let version = state.version(&subject, number, true);
     let version = version.ok_or_else(|| call.missing(&subject, true, Fault::no_version(number)))?;
     let named = format!("Subject '{subject}' Version {}", version.number);
@@ -93,7 +97,8 @@ pub(super) fn check_unreferenced(
     let staying = call.state.all().filter(|one| !places.contains(&(&*one.subject, one.number)));
     for referrer in staying.filter(|one| is_permanent || !one.is_deleted) {
         for reference in &referrer.content.references {
-            let (subject, number) = (reference.subject_from(&referrer.subject), reference.version);
+            let subject = reference.subject_from(&referrer.subject);
+            let number = reference.version;
             if places.contains(&(subject.as_str(), number)) {
                 let first = match call.rights.sees(&referrer.subject) {
                     true => format!("the schema with the id {}", referrer.id),

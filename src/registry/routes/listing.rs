@@ -57,8 +57,8 @@ pub(super) fn schemas(call: &Call<'_>) -> Result<String, Fault> {
             aliases.entry(subject).or_default().push(name);
         }
     }
-    let (is_latest_only, rule_type) =
-        (call.target.flag("latestOnly"), call.target.value("ruleType"));
+    let is_latest_only = call.target.flag("latestOnly");
+    let rule_type = call.target.value("ruleType");
     let subjects = call.state.subjects().filter(|(name, _)| {
         (names::has_prefix(name, &prefix) || aliases.contains_key(*name)) && call.rights.sees(name)
     });

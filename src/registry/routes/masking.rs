@@ -108,7 +108,9 @@ pub(super) fn check_registration(call: &Call<'_>, subject: &str) -> Result<(), F
 
 /// The subjects that the topic's keys or values may have.
 fn subjects(side: &Side<'_>) -> BTreeSet<String> {
-    let (state, own, prefix) = (side.state, side.own_subject(), side.prefix());
+    let state = side.state;
+    let own = side.own_subject();
+    let prefix = side.prefix();
     let all = state.subjects().map(|it| it.0).chain(state.aliases().map(|it| it.0));
     let all = all.filter(|name| names::context_of(name) == names::DEFAULT);
     let named =
@@ -124,7 +126,8 @@ impl Report {
         (name, (tags, strategies)): (&str, &TopicMasks),
         is_wanted: &dyn Fn(&str) -> bool,
     ) -> Result<Self, Fault> {
-        let (mut report, state) = (Self::default(), scope.state);
+        let mut report = Self::default();
+        let state = scope.state;
         let [key_strategy, value_strategy] = *strategies;
         for tag in tags {
             let topic = MaskedTopic {
@@ -175,7 +178,8 @@ impl Report {
         {
             return Err(fault);
         }
-        let (family, hidden) = (side.family(&side.meanings(version)), side.topic.hidden);
+        let family = side.family(&side.meanings(version));
+        let hidden = side.topic.hidden;
         if self.family.replace(family.clone()).is_none_or(|last| !Arc::ptr_eq(&last, &family)) {
             scope.spend(
                 family.versions().map(|it| vltava_schemas::weight(&it.content.text)).sum(),

@@ -130,7 +130,8 @@ pub fn answer(state: &State, setup: Setup<'_>, rights: &dyn Rights, request: &Re
 }
 
 fn route(call: &mut Call<'_>) -> Result<Answer, Fault> {
-    let (method, parts) = (call.request.method.as_str(), call.target.parts());
+    let method = call.request.method.as_str();
+    let parts = call.target.parts();
     let bare = |text: String| Answer { status: 200, body: text.into_bytes() };
     let value = match (method, parts.as_slice()) {
         ("GET" | "POST", []) => json!({}),

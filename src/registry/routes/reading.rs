@@ -99,7 +99,8 @@ pub(super) fn find_version<'a>(
     (name, number): (&str, &str),
     with_deleted: bool,
 ) -> Result<&'a Arc<Version>, Fault> {
-    let (subject, number) = (call.subject(name, Need::Read)?, version_number(number)?);
+    let subject = call.subject(name, Need::Read)?;
+    let number = version_number(number)?;
     let subjects = call.in_all_contexts(&subject);
     let found =
         subjects.iter().find_map(|subject| call.state.version(subject, number, with_deleted));
@@ -116,7 +117,8 @@ pub(super) fn text_by_version(call: &Call<'_>, name: &str, number: &str) -> Resu
 
 /// The newest version that has all the properties of the query.
 pub(super) fn by_metadata(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
-    let (subject, with_deleted) = (call.subject(name, Need::Read)?, call.target.flag("deleted"));
+    let subject = call.subject(name, Need::Read)?;
+    let with_deleted = call.target.flag("deleted");
     let found = call.state.versions(&subject).iter().rfind(|version| {
         let mut wanted = call.target.values("key").zip(call.target.values("value"));
         (with_deleted || !version.is_deleted)

@@ -87,7 +87,8 @@ fn complete(
 }
 
 pub(super) fn look_up(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
-    let (subject, with_deleted) = (call.subject(name, Need::Read)?, call.target.flag("deleted"));
+    let subject = call.subject(name, Need::Read)?;
+    let with_deleted = call.target.flag("deleted");
     let content = Sent::read(call, &subject)?.content;
     let has_text = !content.text.trim().is_empty();
     let mut invalid = None;
@@ -108,7 +109,8 @@ fn look_up_in<'a>(
     content: Content,
     with_deleted: bool,
 ) -> Result<Option<&'a Arc<Version>>, Fault> {
-    let (state, settings) = (call.state, call.settings(subject));
+    let state = call.state;
+    let settings = call.settings(subject);
     let mut draft = Draft::new(call.scope, subject, content, lenient(call, &settings))?;
     let versions = state.versions(subject).iter().rev();
     let versions: Vec<_> = versions.filter(|one| with_deleted || !one.is_deleted).collect();
@@ -125,7 +127,8 @@ fn look_up_in<'a>(
 }
 
 pub(super) fn check(call: &Call<'_>, name: &str, number: Option<&str>) -> Result<Value, Fault> {
-    let (state, subject) = (call.state, call.subject(name, Need::Read)?);
+    let state = call.state;
+    let subject = call.subject(name, Need::Read)?;
     let earlier: Vec<_> = match number.map(version_number).transpose()? {
         None => state.live(&subject).collect(),
         Some(number) => match state.version(&subject, number, false) {
@@ -133,7 +136,8 @@ pub(super) fn check(call: &Call<'_>, name: &str, number: Option<&str>) -> Result
             found => found.into_iter().collect(),
         },
     };
-    let (sent, settings) = (Sent::read(call, &subject)?, call.settings(&subject));
+    let sent = Sent::read(call, &subject)?;
+    let settings = call.settings(&subject);
     let found = Draft::new(call.scope, &subject, sent.content, strict(call, &settings))
         .and_then(|draft| objections(call.scope, &settings, &draft, &earlier));
     if !call.target.flag("verbose") {
@@ -147,9 +151,11 @@ pub(super) fn check(call: &Call<'_>, name: &str, number: Option<&str>) -> Result
 }
 
 pub(super) fn register(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> {
-    let (state, subject) = (call.state, call.subject(name, Need::Write)?);
+    let state = call.state;
+    let subject = call.subject(name, Need::Write)?;
     names::check(&subject, true)?;
-    let (sent, settings) = (Sent::read(call, &subject)?, call.settings(&subject));
+    let sent = Sent::read(call, &subject)?;
+    let settings = call.settings(&subject);
     if settings.flag("validateRules") != Some(false) {
         sent.content.rules.iter().try_for_each(|rules| rules.check())?;
     }
@@ -203,7 +209,8 @@ fn check_mode(call: &Call<'_>, subject: &str, sent: &Sent) -> Result<Mode, Fault
 
 /// The schema as it would be stored. Without a text it is the latest version with other metadata or rules.
 fn draft(call: &Call<'_>, subject: &str, sent: &Sent, settings: &Settings) -> Result<Draft, Fault> {
-    let (state, mut content) = (call.state, sent.content.clone());
+    let state = call.state;
+    let mut content = sent.content.clone();
     if state.mode_in_effect(subject).imports() {
         let draft = Draft::new(call.scope, subject, content, lenient(call, settings))?;
         return Ok(draft.keeping(&sent.content.text));
@@ -254,7 +261,8 @@ fn check_compatible(
 
 /// Chooses the schema id: the imported one, else the schema's existing id in its context, else a new one.
 fn choose_id(call: &Call<'_>, subject: &str, sent: &Sent, draft: &Draft) -> Result<i32, Fault> {
-    let (state, context) = (call.state, names::context_of(subject));
+    let state = call.state;
+    let context = names::context_of(subject);
     if let Some(id) = sent.id {
         // Limit imported ids: otherwise one subject's owner could use up the schema ids of all subjects for good.
         if id > IMPORTED_ID_MAX.max(state.highest_id(context)) {
@@ -278,7 +286,9 @@ fn choose_id(call: &Call<'_>, subject: &str, sent: &Sent, draft: &Draft) -> Resu
 
 /// Makes the records of a new version. It replaces the softly deleted ones of its subject that have its id.
 fn add(call: &mut Call<'_>, version: &Version) -> Result<(), Fault> {
-    let (state, subject, context) = (call.state, &version.subject, version.context());
+    let state = call.state;
+    let subject = &version.subject;
+    let context = version.context();
     let is_referenced = |number| state.referrers(subject).iter().any(|(_, to)| *to == number);
     let replaced = state.version(subject, version.number, true).filter(|old| old.id != version.id);
     if let Some(old) = replaced {

@@ -49,7 +49,8 @@ fn a_record_name_and_its_subject_come_from_one_context() {
 
 #[test]
 fn an_alias_into_another_context_is_copied() {
-    let (mut source, mut here) = (Registry::default(), Registry::default());
+    let mut source = Registry::default();
+    let mut here = Registry::default();
     source.register("stock-value", &record("Stock", &[]));
     source.register(":.x:pay", &record("Pay", &[]));
     source.with("PUT /config/t-value", &json!({"alias": ":.x:pay"}));

@@ -6,7 +6,8 @@ use super::{Registry, record, referring};
 
 #[test]
 fn copies_keep_their_ids_and_replace_nothing() {
-    let (mut source, mut here) = (Registry::default(), Registry::default());
+    let mut source = Registry::default();
+    let mut here = Registry::default();
     source.register("taken", &record("theirs", &["a"]));
     source.register("b", &record("b", &["a"]));
     source.register("a", &referring("a", "b"));

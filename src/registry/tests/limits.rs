@@ -11,8 +11,8 @@ fn assert_refused(answer: &Value, code: u32, words: &str) {
 
 #[test]
 fn a_schema_of_a_megabyte_is_too_large() {
-    let (mut registry, text) =
-        (Registry::default(), json!({"type": "int", "doc": "x".repeat(1 << 20)}));
+    let mut registry = Registry::default();
+    let text = json!({"type": "int", "doc": "x".repeat(1 << 20)});
     for line in
         ["POST /subjects/s/versions", "POST /subjects/s", "POST /compatibility/subjects/s/versions"]
     {

@@ -6,7 +6,8 @@ use super::{Registry, Request, and, record, referring};
 
 #[test]
 fn a_schema_keeps_its_id_under_other_subjects_and_after_a_soft_deletion() {
-    let (mut registry, schema) = (Registry::default(), record("A", &["a"]));
+    let mut registry = Registry::default();
+    let schema = record("A", &["a"]);
     assert_eq!(registry.register("a%2Fb.proto", &schema)["id"], 1);
     assert_eq!(registry.register("a%2Fb.proto", &schema)["version"], 1);
     assert_eq!(registry.register("b", &schema)["id"], 1);
@@ -25,7 +26,8 @@ fn a_schema_keeps_its_id_under_other_subjects_and_after_a_soft_deletion() {
 
 #[test]
 fn old_clients_get_only_the_fields_that_they_know() {
-    let (mut registry, body) = (Registry::default(), br#"{"schema": "\"int\""}"#.to_vec());
+    let mut registry = Registry::default();
+    let body = br#"{"schema": "\"int\""}"#.to_vec();
     let old = |method, target| Request {
         takes_new_fields: false,
         ..Request::new(method, target, body.clone())

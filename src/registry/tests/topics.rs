@@ -13,7 +13,8 @@ fn value(subject: &str, version: i32, id: i32, text: &str) -> String {
 /// A topic that several registries have written, each with its own spelling of keys.
 fn foreign() -> Registry {
     let mut registry = Registry::default();
-    let (int, long) = (value("a", 1, 1, "\"int\""), value("a", 2, 2, "\"long\""));
+    let int = value("a", 1, 1, "\"int\"");
+    let long = value("a", 2, 2, "\"long\"");
     registry.foreign(r#"{"keytype":"NOOP","magic":0}"#, "");
     registry.foreign(
         r#"{"keytype":"CONFIG","subject":null,"magic":0}"#,
@@ -119,7 +120,8 @@ fn the_records_are_those_of_confluents_registry() {
 
 #[test]
 fn a_record_that_cannot_be_read_is_skipped_but_keeps_its_id() {
-    let (mut state, key) = (State::default(), br#"{"keytype":"SCHEMA","subject":"a","version":1}"#);
+    let mut state = State::default();
+    let key = br#"{"keytype":"SCHEMA","subject":"a","version":1}"#;
     assert!(state.apply(b"\xff", Some(b"{}"), 0).is_err());
     assert!(state.apply(key, Some(br#"{"id":9,"references":7}"#), 0).is_err());
     assert_eq!(

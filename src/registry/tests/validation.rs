@@ -35,7 +35,8 @@ fn the_name_of_a_record_follows_from_its_schema_and_its_indexes() {
     let mut registry = Registry::default();
     let text = "syntax = \"proto3\"; package p; message A {} message B {}";
     registry.register("t-p.A", &json!({"schemaType": "PROTOBUF", "schema": text}));
-    let (first, second) = ([0, 0, 0, 0, 1, 0], [0, 0, 0, 0, 1, 2, 2]);
+    let first = [0, 0, 0, 0, 1, 0];
+    let second = [0, 0, 0, 0, 1, 2, 2];
     let validator = |strategy| Validator::new(&registry.state, "t", false, strategy);
     let mut early = validator(Strategy::TopicRecord);
     assert!(early.check(None, &first).is_err() && !early.unparsed.is_empty());

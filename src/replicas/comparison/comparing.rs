@@ -211,7 +211,8 @@ impl<'a> Comparison<'a> {
                 let first = first.unwrap_or(rough.first);
                 let last = last.unwrap_or(rough.last);
                 let found = self.found.get_or_insert(Difference { first, last, ..rough });
-                (found.first, found.last) = (found.first.min(first), found.last.max(last));
+                found.first = found.first.min(first);
+                found.last = found.last.max(last);
             }
             Outcome::Faulty(found) => {
                 if self.judge(scope, common.from).await? != Outcome::Faulty(found.clone()) {

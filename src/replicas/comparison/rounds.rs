@@ -20,7 +20,8 @@ const PAUSE: Duration = Duration::from_millis(250);
 impl Comparer {
     /// The work of the actor. Never returns.
     pub async fn run_rounds(self: Arc<Self>) {
-        let (mut since, mut wait_max) = (Instant::now(), FIRST_AFTER);
+        let mut since = Instant::now();
+        let mut wait_max = FIRST_AFTER;
         self.load_findings().await;
         loop {
             sleep(LOOK_EVERY).await;
@@ -49,7 +50,8 @@ impl Comparer {
                 }
                 self.look_again().await;
             }
-            (since, wait_max) = (Instant::now(), Duration::MAX);
+            since = Instant::now();
+            wait_max = Duration::MAX;
         }
     }
 

@@ -364,7 +364,8 @@ impl<M: Machine> Shard<M> {
     /// Passes an append to the partition, which refuses it once the leadership has moved. Too few replicas in sync are
     /// no reason to refuse it: the records may be applied already.
     pub(super) fn send(&self, append: Append) -> Result<(), ErrorCode> {
-        let (leader_epoch, acks) = (self.spec.leader_epoch, Acks::AllWhenEnough);
+        let leader_epoch = self.spec.leader_epoch;
+        let acks = Acks::AllWhenEnough;
         self.spec.replica.append(Append { leader_epoch, acks, ..append })
     }
 
@@ -372,7 +373,8 @@ impl<M: Machine> Shard<M> {
     fn append(&mut self, records: &[StoredRecord], ctx: &mut Context<Self>) -> bool {
         let now = self.spec.now();
         let ShardPhase::Ready(machine) = &self.phase else { return false };
-        let (base, batch) = (self.next_offset, batch(records.iter(), machine.codec(), now));
+        let base = self.next_offset;
+        let batch = batch(records.iter(), machine.codec(), now);
         let (reply, appended) = oneshot::channel();
         if self.send(Append::from_coordinator(batch, reply)).is_err() {
             self.fail(ctx, "the partition does not accept appends");
@@ -454,7 +456,8 @@ impl<M: Machine> Shard<M> {
     /// Fires the timers that are due, unless a transactional append is under way: nothing may be written after it
     /// before its offset is known. Runs again after the append, because under load the runtime's timer may fire late.
     pub(super) fn fire_due(&mut self, ctx: &mut Context<Self>) {
-        let (now, due) = (self.spec.now(), self.spec.clock.monotonic());
+        let now = self.spec.now();
+        let due = self.spec.clock.monotonic();
         while !self.is_waiting
             && let Some(timer) = self.timers.take_due(due)
         {

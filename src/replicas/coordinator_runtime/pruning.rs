@@ -11,7 +11,8 @@ impl<M: Machine> Shard<M> {
     ///
     /// The records that supersede the deleted ones must be committed: the next leader may lack uncommitted ones.
     pub(super) fn prune(&self, offset: Offset) {
-        let (replica, metrics) = (self.spec.replica.clone(), self.spec.metrics.clone());
+        let replica = self.spec.replica.clone();
+        let metrics = self.spec.metrics.clone();
         task::spawn(async move {
             let deleted = replica.with_log(move |log| log.delete_records(offset)).await;
             match deleted.and_then(|deleted| deleted.map_err(|error| error.code())) {

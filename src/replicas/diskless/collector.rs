@@ -102,7 +102,8 @@ impl Collected {
     }
 
     fn hand_over(&mut self, Waiting { header, batch }: Waiting, is_stored: bool) {
-        let (led, now) = (batch.partition(), Instant::now());
+        let led = batch.partition();
+        let now = Instant::now();
         if !is_stored || !self.gaps.admit(led, &header, now) {
             self.gaps.lose(led, &header, now);
             return batch.refuse();
@@ -176,8 +177,10 @@ impl Diskless {
     }
 
     async fn upload(self: Arc<Self>, number: u64, mut load: Load) {
-        let (object, begun) = (self.own_object(number), Instant::now());
-        let (bytes, path) = (pack(object, &mut load.batches), self.path_of(object));
+        let object = self.own_object(number);
+        let begun = Instant::now();
+        let bytes = pack(object, &mut load.batches);
+        let path = self.path_of(object);
         let putting = self.storage.put_shared(&path, bytes.clone());
         let failure = match timeout(self.limits.upload, putting).await {
             Ok(put) => put.err().map(|error| error.to_string()),

@@ -40,11 +40,12 @@ impl Gaps {
         if !header.has_producer_id() {
             return;
         }
-        let (key, sequence) =
-            ((led, header.producer_id, header.producer_epoch), header.base_sequence);
+        let key = (led, header.producer_id, header.producer_epoch);
+        let sequence = header.base_sequence;
         if let Some((first, since, _)) = self.lost.get_mut(&key) {
             if !is_after(sequence, *first) || now >= *since + GAP_MAX {
-                (*first, *since) = (sequence, now);
+                *first = sequence;
+                *since = now;
             }
             return;
         }

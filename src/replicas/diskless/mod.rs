@@ -143,7 +143,8 @@ impl Diskless {
 
     /// The metrics of diskless topics.
     pub fn families(&self) -> Vec<Family> {
-        let (counts, buffered) = (&self.counts, self.collected.lock().bytes());
+        let counts = &self.counts;
+        let buffered = self.collected.lock().bytes();
         let counters = [
             ("vltava_diskless_uploads_total", "Shared objects that were written.", &counts.uploads),
             (
@@ -183,7 +184,8 @@ impl Diskless {
             ),
         ];
         let value = |counter: &AtomicU64| counter.load(Ordering::Relaxed) as f64;
-        let (seconds, cached) = (value(&counts.upload_ms) / 1_000.0, self.cache.lock().bytes());
+        let seconds = value(&counts.upload_ms) / 1_000.0;
+        let cached = self.cache.lock().bytes();
         let others = [
             Family::counter(
                 "vltava_diskless_upload_seconds_total",

@@ -62,7 +62,8 @@ fn real_size((batch, reference): &Stored<'_>) -> usize {
 }
 
 fn not_the_batch(reference: &Reference) -> archive::Error {
-    let (path, position) = (reference.object.path(), reference.position);
+    let path = reference.object.path();
+    let position = reference.position;
     archive::Error::Damaged(format!("{path}: the batch at byte {position} is damaged"))
 }
 
@@ -88,7 +89,9 @@ impl Diskless {
         stored: &[u8],
         (max_bytes, min_one): (usize, bool),
     ) -> Result<Resolved, archive::Error> {
-        let (mut resolved, mut bytes, mut awaited) = (Resolved::default(), 0, Vec::new());
+        let mut resolved = Resolved::default();
+        let mut bytes = 0;
+        let mut awaited = Vec::new();
         for next in parse(stored) {
             let added = next.map_err(unreadable).and_then(|next| {
                 let is_first = bytes == 0;
@@ -127,7 +130,8 @@ impl Diskless {
             }
             return Ok(());
         };
-        let (object, size) = (reference.object, reference.object_size);
+        let object = reference.object;
+        let size = reference.object_size;
         if awaited.contains(&object) {
             return Ok(());
         }
@@ -242,7 +246,8 @@ impl Diskless {
             Ok(view.read(from, max_bytes.min(STORED_BYTES_MAX), true, up_to)?.to_vec()?)
         });
         let stored = reading.await.map_err(|_| Error::from(ErrorCode::UnknownServerError))??;
-        let (mut batches, mut bytes) = (Vec::new(), 0);
+        let mut batches = Vec::new();
+        let mut bytes = 0;
         for next in parse(&stored) {
             let next = next?;
             bytes += real_size(&next);
@@ -272,7 +277,8 @@ impl Diskless {
             ErrorCode::KafkaStorageError
         };
         // More than one batch is read only if the matching records of the first batch precede the log start.
-        let (mut from, end) = (found.offset.max(view.log_start_offset()), view.log_end_offset());
+        let mut from = found.offset.max(view.log_start_offset());
+        let end = view.log_end_offset();
         let mut max_bytes = 1;
         while from < end {
             let real = self.read_real(view, (from, end), max_bytes).await.map_err(failed)?;
@@ -283,14 +289,16 @@ impl Diskless {
             if let Some(record) = searched.map_err(failed)? {
                 return Ok(Some(record));
             }
-            (from, max_bytes) = (behind, 1 << 20);
+            from = behind;
+            max_bytes = 1 << 20;
         }
         Ok(None)
     }
 
     /// The real bytes of a closed segment, for its upload to remote storage.
     pub fn feed(self: &Arc<Self>, references: References) -> Feed {
-        let (diskless, references) = (self.clone(), Arc::new(references));
+        let diskless = self.clone();
+        let references = Arc::new(references);
         Arc::new(move |range| Box::pin(diskless.clone().real_range(references.clone(), range)))
     }
 

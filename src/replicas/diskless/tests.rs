@@ -24,8 +24,9 @@ const fn object(number: u64) -> ObjectId {
 
 #[test]
 fn a_gap_begins_at_the_first_lost_batch_and_does_not_last_for_ever() {
-    let (mut gaps, id, now) =
-        (Gaps::default(), TopicIdPartition { topic_id: Uuid::ONE, partition: 0 }, Instant::now());
+    let mut gaps = Gaps::default();
+    let id = TopicIdPartition { topic_id: Uuid::ONE, partition: 0 };
+    let now = Instant::now();
     gaps.lose((id, 0), &header(1), now);
     gaps.lose((id, 0), &header(i32::MAX), now);
     assert!(!gaps.admit((id, 0), &header(0), now));
@@ -37,14 +38,17 @@ fn a_gap_begins_at_the_first_lost_batch_and_does_not_last_for_ever() {
 
 #[test]
 fn the_cache_downloads_once_and_keeps_a_download_for_its_reader() {
-    let (mut cache, now, bytes) = (Cache::new(2_000), Instant::now(), Bytes::from(vec![0; 1_000]));
+    let mut cache = Cache::new(2_000);
+    let now = Instant::now();
+    let bytes = Bytes::from(vec![0; 1_000]);
     assert_eq!(cache.look((object(0), 1_000), true, now), Looked::Download);
     assert_eq!(cache.look((object(0), 1_000), true, now), Looked::Later);
     cache.downloaded(object(0), Ok(bytes.clone()), now);
     assert_eq!(cache.look((object(1), 1_000), true, now), Looked::Later);
     assert_eq!(cache.look((object(0), 1_000), true, now), Looked::Here(bytes));
 
-    let (later, away) = (now + Duration::from_secs(1), archive::Error::Unavailable("away".into()));
+    let later = now + Duration::from_secs(1);
+    let away = archive::Error::Unavailable("away".into());
     assert_eq!(cache.look((object(1), 1_000), true, later), Looked::Download);
     cache.downloaded(object(1), Err(away.clone()), later);
     assert_eq!(
@@ -55,7 +59,8 @@ fn the_cache_downloads_once_and_keeps_a_download_for_its_reader() {
 
 #[test]
 fn small_downloads_do_not_keep_a_large_object_out_for_ever() {
-    let (mut cache, start) = (Cache::new(2_000), Instant::now());
+    let mut cache = Cache::new(2_000);
+    let start = Instant::now();
     let mut look = |number, size, is_needed, ms| {
         let now = start + Duration::from_millis(ms);
         let looked = cache.look((object(number), size), is_needed, now);

@@ -109,7 +109,8 @@ impl Append {
         if !first.is_some_and(|batch| batch.header().is_control()) {
             return self.refuse(ApiError::new(ErrorCode::PolicyViolation, MIRRORED));
         }
-        let (base_offset, last_offset) = (end - 1, end - 1);
+        let base_offset = end - 1;
+        let last_offset = end - 1;
         let appended = Appended {
             base_offset,
             last_offset,

@@ -222,7 +222,8 @@ impl Look {
         if self.rested.contains(&replica.id) {
             return false;
         }
-        let (logs, at) = (self.spec.logs.clone(), replica.clone());
+        let logs = self.spec.logs.clone();
+        let at = replica.clone();
         let device = replica.device();
         let Ok(is_dirty) = device.run(move || logs.may_be_dirty(at.log_dir(), &at.name)).await
         else {
@@ -243,7 +244,8 @@ fn find(
     now: Millis,
 ) -> Vec<(Arc<Replica>, Candidate)> {
     let mut found = Vec::new();
-    let (mut max_ratio, mut max_delay_ms) = (0.0f64, 0);
+    let mut max_ratio = 0.0f64;
+    let mut max_delay_ms = 0;
     for replica in replicas {
         let Some(view) = replica.open_view() else { continue };
         let settings = replica.settings().log.clone();

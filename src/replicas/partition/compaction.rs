@@ -80,7 +80,8 @@ impl Compaction {
     pub(super) async fn run(self) {
         let begun = self.spec.clock.now();
         let name = &self.replica.name;
-        let (deletions, clock) = (self.spec.table.deletions(), &self.spec.clock);
+        let deletions = self.spec.table.deletions();
+        let clock = &self.spec.clock;
         match self.clean(deletions.confirmed_time(clock), deletions.stamp(clock)).await {
             Ok(stats) => {
                 self.spec.state.registry.lock().succeeded(&self.taken.id);
@@ -150,10 +151,12 @@ impl Compaction {
     /// Replaces diskless references with the real batches, in all segments that may be compacted.
     async fn inline(&self) -> Result<(), Early> {
         let diskless = self.spec.table.diskless().ok_or(ErrorCode::KafkaStorageError)?;
-        let (view, below) = (self.replica.view().await?, self.candidate.first_uncleanable);
+        let view = self.replica.view().await?;
+        let below = self.candidate.first_uncleanable;
         self.note_synced().await?;
         loop {
-            let (log, settings) = (view.clone(), self.replica.settings().log.clone());
+            let log = view.clone();
+            let settings = self.replica.settings().log.clone();
             let begun = vltava_runtime::blocking::spawn_blocking(move || {
                 Inlining::begin(&log, &settings, below)
             });
@@ -193,7 +196,8 @@ impl Compaction {
             load_factor: config.log_cleaner_io_buffer_load_factor(),
         };
         drop(config);
-        let (candidate, mut pace) = (self.candidate, self.pace());
+        let candidate = self.candidate;
+        let mut pace = self.pace();
         let mut work = vltava_runtime::blocking::spawn_blocking(move || {
             Work::begin(basis, &candidate, limits, now, &mut |bytes| pace.take(bytes))
         })
@@ -204,7 +208,8 @@ impl Compaction {
             if holds {
                 work.hold_tombstones();
             }
-            let (mut pace, expired) = (self.pace(), work.stats().expired_batches);
+            let mut pace = self.pace();
+            let expired = work.stats().expired_batches;
             let (back, made) = vltava_runtime::blocking::spawn_blocking(move || {
                 let made = work.next(&mut |bytes| pace.take(bytes));
                 (work, made)
@@ -218,7 +223,9 @@ impl Compaction {
             }
             self.replace(Arc::new(replacement), has_expired && !holds).await?;
         }
-        let (logs, replica, end) = (self.spec.logs.clone(), self.replica.clone(), work.end());
+        let logs = self.spec.logs.clone();
+        let replica = self.replica.clone();
+        let end = work.end();
         // Record the cleaned offset in the log's own actor, so that it is not set for another log of the same name, or
         // for records that have replaced the compacted ones.
         let note = move |log: &mut Log| {
@@ -235,7 +242,8 @@ impl Compaction {
     /// Writes the recovery point. Otherwise a check after a crash could begin in the middle of a segment that was
     /// merged, with an old producers' snapshot, and would miss markers that are compacted away.
     async fn note_synced(&self) -> Result<(), Early> {
-        let (logs, replica) = (self.spec.logs.clone(), self.replica.clone());
+        let logs = self.spec.logs.clone();
+        let replica = self.replica.clone();
         let note = move |log: &mut Log| {
             logs.note(replica.log_dir(), &replica.name, || log.offsets());
         };
@@ -244,7 +252,8 @@ impl Compaction {
     }
 
     async fn write_checkpoint(&self, name: &'static str) -> Result<(), Early> {
-        let (logs, log_dir) = (self.spec.logs.clone(), self.replica.log_dir());
+        let logs = self.spec.logs.clone();
+        let log_dir = self.replica.log_dir();
         Ok(vltava_runtime::blocking::spawn_blocking(move || logs.write_checkpoint(log_dir, name))
             .await?)
     }
@@ -269,8 +278,10 @@ impl Compaction {
             self.replica.with_log(move |log| log.abandon_replacing(&new)).await?;
             return Err(error);
         }
-        let (new, now) = (replacement.clone(), self.spec.clock.now());
-        let (table, replica) = (self.spec.table.clone(), self.replica.clone());
+        let new = replacement.clone();
+        let now = self.spec.clock.now();
+        let table = self.spec.table.clone();
+        let replica = self.replica.clone();
         let finish = move |log: &mut Log| {
             // Check for a move to another log directory inside the log's actor. The mover also messages that actor
             // before it copies, so either the move or the compaction sees the other.
@@ -335,7 +346,8 @@ impl Pacer {
         }
         let rate = self.spec.config.load().log_cleaner_io_max_bytes_per_second();
         let fill = Fill::new(if rate > 0.0 { rate } else { f64::MAX }, BURST_MS);
-        let (bytes, now) = (std::mem::take(&mut self.passed) as f64, self.spec.clock.monotonic());
+        let bytes = std::mem::take(&mut self.passed) as f64;
+        let now = self.spec.clock.monotonic();
         let mut wait_ms = fill.time(-self.spec.state.throttle.lock().spend(bytes, fill, now));
         while wait_ms > 0 && self.is_wanted() {
             let nap_ms = wait_ms.min(NAP_MAX_MS);

@@ -94,7 +94,9 @@ impl Replica {
     /// Whether damaged records could be repaired now. Otherwise a leader that resigns because of them only lets another
     /// one lead.
     pub(crate) fn is_curable(&self) -> bool {
-        let (epoch, resigned_at, unrepaired) = (self.leader_epoch(), None, None);
+        let epoch = self.leader_epoch();
+        let resigned_at = None;
+        let unrepaired = None;
         self.cure(&Damage { from: 0, epoch, resigned_at, unrepaired }).is_some()
     }
 
@@ -313,7 +315,8 @@ mod tests {
     fn an_eligible_leader_keeps_its_records() {
         let replica = replica();
         let replicas = vec![1, 2, 3];
-        let (isr, elr) = (vec![2], vec![1]);
+        let isr = vec![2];
+        let elr = vec![1];
         let partition = PartitionRegistration { replicas, isr, elr, ..Default::default() };
         replica.update(1, 0, &partition);
         assert!(replica.may_be_elected());

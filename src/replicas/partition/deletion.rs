@@ -24,7 +24,8 @@ impl Replica {
     /// # Errors
     /// `KAFKA_STORAGE_ERROR`.
     pub async fn store_start(&self, logs: &Arc<LogManager>) -> Result<(), ErrorCode> {
-        let (logs, log_dir) = (logs.clone(), self.log_dir());
+        let logs = logs.clone();
+        let log_dir = self.log_dir();
         let stored = self.device().run(move || logs.store_starts(log_dir)).await;
         stored.ok().and_then(Result::ok).ok_or(ErrorCode::KafkaStorageError)
     }

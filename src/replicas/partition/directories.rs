@@ -98,7 +98,8 @@ async fn prepare_removal(undo: &Undo, replica: &Arc<Replica>, fate: Fate) -> Fat
             if super::undo::has_notes(&undo.config.load(), replica) {
                 undo.table.miss_note(undo.clock.now());
             }
-            let (logs, own) = (undo.logs.clone(), replica.clone());
+            let logs = undo.logs.clone();
+            let own = replica.clone();
             let sparing = move || logs.spare_folders(own.log_dir(), &own.name);
             let is_spared = matches!(replica.device().run_to_end(sparing).await, Ok(Ok(())));
             return if is_spared { Fate::Deleted } else { Fate::Kept };
@@ -122,7 +123,9 @@ pub(super) async fn remove_replica(
     let fate = prepare_removal(&undo, &replica, fate).await;
     let named = if fate == Fate::Kept { names::stray } else { names::deleted };
     let new_name = named(&replica.name, Uuid::random());
-    let (wanted, list, log_dir) = (new_name.clone(), logs.clone(), replica.log_dir());
+    let wanted = new_name.clone();
+    let list = logs.clone();
+    let log_dir = replica.log_dir();
     // Rename first: if the process dies now, the next start finds a deleted directory and not a partition.
     let renamed = replica
         .with_log(move |log| {
@@ -137,7 +140,8 @@ pub(super) async fn remove_replica(
             renamed
         }
         Err(_) => {
-            let (logs, own) = (logs.clone(), replica.clone());
+            let logs = logs.clone();
+            let own = replica.clone();
             let renaming = move || rename_closed(&logs, &own, new_name);
             let Ok(Some(renamed)) = replica.device().run_to_end(renaming).await else { return };
             renamed

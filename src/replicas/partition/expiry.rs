@@ -58,10 +58,12 @@ async fn expire(spec: &CleanerSpec, replica: &Arc<Replica>, ahead_ms: Millis) ->
     // The first pass starts the retention of tombstones, and the second removes those whose time is over.
     for at in [now, later].into_iter().filter(|_| is_compacted) {
         let taken = take(spec, replica).await;
-        let (view, settings) = (replica.view().await?, replica.settings().log.clone());
+        let view = replica.view().await?;
+        let settings = replica.settings().log.clone();
         let candidate = candidate(&view, &settings, None, later)?;
         if candidate.cleanable_bytes > 0 {
-            let (spec, replica) = (spec.clone(), replica.clone());
+            let spec = spec.clone();
+            let replica = replica.clone();
             let wanted = Arc::new(AtomicBool::new(true));
             Compaction { spec, replica, candidate, wanted, taken }.run_at(at).await?;
         }

@@ -304,13 +304,15 @@ pub(super) fn swap(
     mut future: FutureLog,
     now: Millis,
 ) -> Result<(Box<Log>, Swapped), Error> {
-    let (end, committed) = (source.log_end_offset(), source.view().high_watermark());
+    let end = source.log_end_offset();
+    let committed = source.view().high_watermark();
     match finish(moving, &mut source, &mut future, now) {
         Ok(true) => {}
         Ok(false) => return Ok((source, Swapped::NotYet(Box::new(future)))),
         Err(error) => return Ok((source, Swapped::Failed(error))),
     }
-    let (replica, from) = (&moving.replica, moving.replica.log_dir());
+    let replica = &moving.replica;
+    let from = moving.replica.log_dir();
     // Store the copy's log start before the rename, or the next start would not know that records are deleted.
     let noted = logs.note_start(moving.to, &replica.name, future.log.offsets());
     let exchanged = noted.and_then(|()| exchange_names(logs, moving, &mut source, &mut future.log));
@@ -322,7 +324,8 @@ pub(super) fn swap(
     replica.set_log_dir(moving.to);
     logs.forget(from, &replica.name);
     *moving.source.lock() = Some(source.dir().to_path_buf());
-    let (verifications, truncations) = (source.take_verifications(), source.truncations());
+    let verifications = source.take_verifications();
+    let truncations = source.truncations();
     let epochs = source.view().epochs();
     drop((source, future));
     let mut log = open_moved(logs, replica, now)?;
@@ -389,7 +392,8 @@ fn exchange_names(
     copy: &mut Log,
 ) -> Result<(), Error> {
     let name = &moving.replica.name;
-    let (own, given_up) = (names::partition(name), names::deleted(name, Uuid::random()));
+    let own = names::partition(name);
+    let given_up = names::deleted(name, Uuid::random());
     logs.spare_folders(moving.replica.log_dir(), name)?;
     let exchanged = rename(logs, copy, &own).and_then(|()| rename(logs, source, &given_up));
     let Err(error) = exchanged else { return Ok(()) };
@@ -421,7 +425,8 @@ pub(super) fn open_moved(
     replica: &Replica,
     now: Millis,
 ) -> Result<Box<Log>, Error> {
-    let (view, settings) = (replica.shared_view().clone(), replica.settings().log.clone());
+    let view = replica.shared_view().clone();
+    let settings = replica.settings().log.clone();
     Ok(Box::new(logs.open_log(replica.log_dir(), view, settings, replica.owner(), now)?))
 }
 

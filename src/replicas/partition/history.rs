@@ -74,8 +74,8 @@ impl History {
     /// The kind of folder for a cut at `offset`, and its first offset.
     fn judge(self, log: &Log, offset: Offset, why: Cut) -> (Kind, Offset) {
         let last = log.view().epochs().epoch_for_offset(log.log_end_offset() - 1).unwrap_or(NONE);
-        let (is_clean, committed) =
-            (last >= self.clean_since && !self.is_adopted, log.view().high_watermark());
+        let is_clean = last >= self.clean_since && !self.is_adopted;
+        let committed = log.view().high_watermark();
         // A snapshot hides the elections before it. But after an unclean one, this replica would not be eligible.
         let is_eligible = self.is_complete && !self.is_adopted;
         match why {
@@ -107,7 +107,8 @@ impl History {
         if vltava_runtime::faults::is_planted("disaster-cut-keeps-nothing") {
             return cut(log);
         }
-        let ((kind, from), end) = (self.judge(log, offset, why), log.log_end_offset());
+        let (kind, from) = self.judge(log, offset, why);
+        let end = log.log_end_offset();
         let head =
             if matches!(why, Cut::Whole(_) | Cut::Compacted) { Offset::MAX } else { Offset::MIN };
         let truncations = log.truncations();

@@ -37,8 +37,8 @@ impl Review {
 
     /// Starts a review in the background, in each log directory that may have folders.
     pub(super) fn begin(self: &Arc<Self>) {
-        let (now, window_ms) =
-            (self.spec.clock.monotonic(), self.spec.config.load().undo_window_ms());
+        let now = self.spec.clock.monotonic();
+        let window_ms = self.spec.config.load().undo_window_ms();
         let mut searched = self.searched.lock();
         let searches = searched.1 != window_ms
             || window_ms > 0 && now - searched.0 >= SEARCH_MS.min(window_ms / 4);
@@ -68,7 +68,8 @@ impl Review {
 
     fn run(&self, log_dir: usize, searches: bool) {
         let Some(mut rounds) = self.rounds[log_dir].try_lock() else { return };
-        let (logs, mut bounds) = (&self.spec.logs, self.bounds(log_dir));
+        let logs = &self.spec.logs;
+        let mut bounds = self.bounds(log_dir);
         if let Some(journal) = logs.dirs()[log_dir].journal() {
             journal.replay().confirm_losses();
         }
@@ -95,7 +96,8 @@ impl Review {
             let Some(replica) = found.filter(|one| one.may_be_elected()) else { continue };
             let round = before.get(&kept.path).map_or(1, |round| round + 1);
             rounds.insert(kept.path.clone(), round);
-            let (files, is_compacted) = (&**self.spec.logs.files(), replica.settings().log.compact);
+            let files = &**self.spec.logs.files();
+            let is_compacted = replica.settings().log.compact;
             // A comparison reads the whole folder, so it is repeated less and less often.
             if let Some(view) = replica.open_view().filter(|_| round.is_power_of_two())
                 && kept.is_back_in(files, &view, is_compacted).unwrap_or(false)
@@ -149,13 +151,14 @@ impl Review {
 
     fn bounds(&self, log_dir: usize) -> Bounds {
         let ManagerSpec { logs, table, clock, .. } = &self.spec;
-        let (config, deletions) = (self.spec.config.load(), table.deletions());
+        let config = self.spec.config.load();
+        let deletions = table.deletions();
         let volume = logs.files().volume(logs.dirs()[log_dir].path());
         let lacking = volume
             .map(|it| (it.total / 100 * FREE_MIN).saturating_sub(it.free))
             .filter(|bytes| *bytes > 0);
-        let (is_short, is_full) =
-            (!deletions.is_paused() && lacking.is_some(), logs.is_full(log_dir));
+        let is_short = !deletions.is_paused() && lacking.is_some();
+        let is_full = logs.is_full(log_dir);
         Bounds {
             now: deletions.expiry_time(clock),
             retention_ms: config.log_aside_retention_ms(),

@@ -44,7 +44,8 @@ impl Replica {
         }
         let _running = Running::new(&self.leadership_checks);
         let Some(check) = self.machine.lock().check_leadership() else { return false };
-        let (begun, mut backoff) = (Instant::now(), BACKOFF);
+        let begun = Instant::now();
+        let mut backoff = BACKOFF;
         loop {
             if let Some(has_led) = self.machine.lock().has_led_at(&check) {
                 return has_led;

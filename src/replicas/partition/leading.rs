@@ -68,7 +68,8 @@ impl Replica {
     /// Whether this leader needs no further report from a follower whose log ends at `log_end`, until the partition
     /// changes.
     pub fn is_settled(&self, follower: NodeId, log_end: Offset, now: Millis) -> bool {
-        let (view, limits) = (self.shared_view(), self.settings().replication);
+        let view = self.shared_view();
+        let limits = self.settings().replication;
         let machine = self.machine.lock();
         // Not settled if the partition's actor missed a commit message: the follower's next fetch resends it.
         machine.is_settled(follower, view.behind_gap(log_end))
@@ -126,7 +127,8 @@ impl Replica {
     /// Whether this leader has committed everything from before its epoch. Until then its high watermark may be lower
     /// than an offset that consumers have seen from the last leader (KIP-207).
     pub fn knows_committed(&self) -> bool {
-        let (view, epoch) = (self.shared_view(), self.leader_epoch());
+        let view = self.shared_view();
+        let epoch = self.leader_epoch();
         if self.settings().is_mirrored && !self.is_alone() {
             // A mirror leader's epoch has no records, so in the log it seems to begin at the current end.
             let start = self.machine.lock().epoch_start(epoch);
@@ -169,7 +171,8 @@ impl Replica {
         if machine.needs_begin(epoch) {
             let begun = log.view().latest_epoch().filter(|latest| latest.epoch == epoch);
             let start = begun.map_or(log.log_end_offset(), |latest| latest.start_offset);
-            let (epochs, high_watermark) = (log.view().epochs(), log.view().high_watermark());
+            let epochs = log.view().epochs();
+            let high_watermark = log.view().high_watermark();
             let inherited =
                 to_report(&epochs, epoch, high_watermark, start, self.history().inherited);
             machine.begin(
@@ -186,7 +189,8 @@ impl Replica {
 
     /// Whether the reopened log, which ended at `end_before` earlier, has lost records that other nodes rely on.
     pub(super) fn has_lost(&self, log: &Log, end_before: Offset) -> bool {
-        let ((leads, epoch), end) = (log.view().leadership(), log.log_end_offset());
+        let (leads, epoch) = log.view().leadership();
+        let end = log.log_end_offset();
         let machine = self.machine.lock();
         match leads && !machine.needs_begin(epoch) {
             true => machine.has_lost(epoch, end, end_before),

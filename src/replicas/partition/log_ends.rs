@@ -42,7 +42,8 @@ impl Surveyor {
 
     /// The report on `replicas`, and whether it has all of them. Logs that are as in `before` are not asked again.
     pub async fn survey(&self, replicas: &[Arc<Replica>], before: &Report) -> (Report, bool) {
-        let (mut report, mut unknown) = (Report::new(), Vec::new());
+        let mut report = Report::new();
+        let mut unknown = Vec::new();
         for replica in replicas {
             let earlier = before.get(&replica.id).filter(|it| it.0 == replica.leader_epoch());
             report.extend(earlier.map(|entry| (replica.id, *entry)));

@@ -107,7 +107,8 @@ impl Follower {
         }
         self.last_fetch = now;
         self.broker_epoch = progress.broker_epoch;
-        (self.log_start, self.log_end) = (progress.log_start, progress.log_end);
+        self.log_start = progress.log_start;
+        self.log_end = progress.log_end;
         self.is_eligible = progress.is_eligible;
         self.round_trips.fetched(progress.session, progress.unanswered);
     }
@@ -203,13 +204,15 @@ impl Machine {
             known.unwrap_or_else(|| Follower::new(id, caught_up))
         };
         self.followers = others.map(follower).collect();
-        let (isr, leaving) = (&self.isr, &self.leaving);
+        let isr = &self.isr;
+        let leaving = &self.leaving;
         let has_left =
             |id: &NodeId| !partition.isr.contains(id) && (isr.contains(id) || leaving.contains(id));
         for follower in self.followers.iter_mut().filter(|follower| has_left(&follower.id)) {
             // A follower that left the ISR lacks the records written meanwhile. Reset its progress, so that producers
             // do not wait while it catches up.
-            (follower.caught_up, follower.last_fetch) = (Millis::MIN, Millis::MIN);
+            follower.caught_up = Millis::MIN;
+            follower.last_fetch = Millis::MIN;
             follower.goal = None;
         }
         if self.followers.is_empty() {
@@ -219,8 +222,8 @@ impl Machine {
         if partition.partition_epoch > self.partition_epoch || !is_same_incarnation {
             self.proposed = None;
         }
-        (self.leader_epoch, self.partition_epoch) =
-            (partition.leader_epoch, partition.partition_epoch);
+        self.leader_epoch = partition.leader_epoch;
+        self.partition_epoch = partition.partition_epoch;
         self.is_recovering = partition.leader_recovery_state == LeaderRecoveryState::Recovering;
         self.is_unclean |= self.is_recovering;
         self.isr.clone_from(&partition.isr);
@@ -324,7 +327,9 @@ impl Machine {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         follower.fetched(progress, now);
-        let (id, log_end, is_eligible) = (follower.id, follower.log_end, follower.is_eligible);
+        let id = follower.id;
+        let log_end = follower.log_end;
+        let is_eligible = follower.is_eligible;
         let Some(begun) = self.begun.filter(|_| self.proposed.is_none()) else { return Ok(false) };
         let has_all = log_end >= begun.high_watermark && log_end >= begun.epoch_start;
         let is_in_sync = self.isr.contains(&id);
@@ -376,7 +381,8 @@ impl Machine {
     /// The proposal that waits for the controller's answer.
     pub fn proposal(&self) -> Option<Proposal> {
         let isr = self.proposed.clone()?;
-        let (leader_epoch, partition_epoch) = (self.leader_epoch, self.partition_epoch);
+        let leader_epoch = self.leader_epoch;
+        let partition_epoch = self.partition_epoch;
         let inherited =
             self.begun.and_then(|begun| begun.unreported.filter(|_| begun.is_replicated));
         Some(Proposal { leader_epoch, partition_epoch, isr, inherited })
@@ -394,7 +400,8 @@ impl Machine {
                 self.partition_epoch = altered.partition_epoch;
                 let before = std::mem::replace(&mut self.isr, altered.isr);
                 self.leaving.extend(before.into_iter().filter(|id| !self.isr.contains(id)));
-                (self.proposed, self.is_recovering) = (None, false);
+                self.proposed = None;
+                self.is_recovering = false;
                 // A controller of Kafka or of an earlier release skips the report, so the metadata may never show it.
                 self.note_reported(sent.inherited);
                 false

@@ -298,7 +298,8 @@ impl PartitionManager {
         // Holds each name until its directory is renamed, because the topic may be created again.
         let strays =
             strays.into_iter().map(|(name, at)| (self.spec.names.lock().join(&name), name, at));
-        let (strays, undo) = (strays.collect::<Vec<_>>(), self.undo());
+        let strays = strays.collect::<Vec<_>>();
+        let undo = self.undo();
         let keeping = self.spec.table.keeping();
         task::spawn(async move {
             let _keeping = keeping;
@@ -391,7 +392,8 @@ impl PartitionManager {
         // With `unclean.leader.election.enable`, a replica may even lead without its records.
         let gives_up = replica.settings().config.unclean_leader_election_enable
             && !misses_directories(&self.spec.logs);
-        let (name, id) = (&replica.name, replica.id);
+        let name = &replica.name;
+        let id = replica.id;
         let wants_stray = self.wants_stray(replica, image, registration);
         replica.takes_stray.store(wants_stray, Ordering::Release);
         let stray = wants_stray.then(|| self.spec.logs.stray_of(name, id.topic_id)).flatten();
@@ -428,7 +430,8 @@ impl PartitionManager {
             [] | [_] => None,
             several => several.iter().copied().find(|at| self.is_own(*at, name, id)),
         });
-        let (logs, config) = (&self.spec.logs, self.spec.config.load());
+        let logs = &self.spec.logs;
+        let config = self.spec.config.load();
         // The metadata log may have a directory of its own, which takes no partitions.
         let own = config.log_dirs();
         let is_closed = |dir: &Path| config.is_cordoned(dir) || own.iter().all(|one| one != dir);

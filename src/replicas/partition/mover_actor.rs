@@ -261,8 +261,9 @@ impl Copying {
         if self.moving.replica.log_dir() == self.moving.to {
             return Ok(None);
         }
-        let (logs, moving, now) =
-            (self.spec.logs.clone(), self.moving.clone(), self.spec.clock.now());
+        let logs = self.spec.logs.clone();
+        let moving = self.moving.clone();
+        let now = self.spec.clock.now();
         let copy = aside(move || future_log::open(&logs, &moving, truncations, now)).await?;
         Ok(Some((source, copy)))
     }
@@ -298,7 +299,8 @@ impl Copying {
             if self.waits().await {
                 continue;
             }
-            let (view, now) = (source.clone(), self.spec.clock.now());
+            let view = source.clone();
+            let now = self.spec.clock.now();
             let truncations = copy.truncations;
             let copying = aside(move || {
                 let copied = future_log::copy(&mut copy, &view, now)?;
@@ -340,7 +342,8 @@ impl Copying {
 
     /// Waits until the metadata no longer has the directory of a cancelled move, or the replica is deleted.
     async fn withdraw(&self) {
-        let (spec, replica) = (&self.spec, &self.moving.replica);
+        let spec = &self.spec;
+        let replica = &self.moving.replica;
         while self.moving.was_announced()
             && self.has_replica()
             && let Some(directory) = directory_to_announce(&spec.table, &spec.logs, replica)
@@ -409,8 +412,9 @@ impl Copying {
     }
 
     async fn swap(&self, copy: FutureLog) -> Result<Swapped, Error> {
-        let (logs, moving, now) =
-            (self.spec.logs.clone(), self.moving.clone(), self.spec.clock.now());
+        let logs = self.spec.logs.clone();
+        let moving = self.moving.clone();
+        let now = self.spec.clock.now();
         let (reply, answer) = oneshot::channel();
         let has_notes = undo::has_notes(&self.spec.config.load(), &moving.replica);
         let work = move |source| {

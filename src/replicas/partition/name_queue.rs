@@ -71,7 +71,8 @@ mod tests {
 
     #[test]
     fn each_ticket_waits_for_the_one_before() {
-        let (mut names, name) = (NameQueue::default(), TopicPartition::new("t", 0));
+        let mut names = NameQueue::default();
+        let name = TopicPartition::new("t", 0);
         assert!(names.join_if_taken(&name).is_none(), "nothing was deleted");
         let mut deleted = names.join(&name);
         let mut created = names.join_if_taken(&name).expect("the deletion is under way");

@@ -181,7 +181,8 @@ mod tests {
 
     #[test]
     fn the_newest_preferred_directories_are_kept_and_used_once() {
-        let (mut preferred, name) = (PreferredDirs::default(), |at| TopicPartition::new("t", at));
+        let mut preferred = PreferredDirs::default();
+        let name = |at| TopicPartition::new("t", at);
         (0..25_000).for_each(|at| preferred.insert(name(at), 1));
         preferred.insert(name(15_000), 2);
         let taken = [0, 14_999, 15_000, 15_000].map(|at| preferred.take(&name(at)));
@@ -217,7 +218,8 @@ mod tests {
 
     #[test]
     fn a_copy_is_kept_as_long_as_its_replica() {
-        let (mut places, name) = (Places::new(2), TopicPartition::new("t", 0));
+        let mut places = Places::new(2);
+        let name = TopicPartition::new("t", 0);
         places.keep_copy(&name, PathBuf::from("/1"));
         assert_eq!(places.take_copies().count(), 0, "it is no stray");
         assert_eq!(places.forget(&name, 0), Some(PathBuf::from("/1")));

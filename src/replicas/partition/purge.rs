@@ -32,8 +32,9 @@ pub(super) async fn purge(spec: CleanerSpec) {
     for Order { topic, time } in config.undo_purge_orders().iter().filter_map(|it| Order::parse(it))
     {
         for (log_dir, device) in spec.logs.devices().iter().enumerate() {
-            let (logs, image, name) =
-                (spec.logs.clone(), spec.table.image.load_full(), topic.to_owned());
+            let logs = spec.logs.clone();
+            let image = spec.table.image.load_full();
+            let name = topic.to_owned();
             if let Ok(Err(error)) =
                 device.run(move || erase_folders(&logs, log_dir, &name, time, &image)).await
             {
@@ -109,7 +110,8 @@ fn erase_folders(
 
 async fn erase_in_log(spec: &CleanerSpec, replica: &Arc<Replica>) -> Result<(), Error> {
     let Some(taken) = Taken::if_free(&spec.state, replica.id) else { return Ok(()) };
-    let (logs, now) = (spec.logs.clone(), spec.clock.now());
+    let logs = spec.logs.clone();
+    let now = spec.clock.now();
     let erase = move |log: &mut Log| {
         // A folder that the order has spared needs the log's segments.
         if !files::folders(&**logs.files(), &log.dir())?.is_empty() {
@@ -122,8 +124,9 @@ async fn erase_in_log(spec: &CleanerSpec, replica: &Arc<Replica>) -> Result<(), 
         has_deleted(log.view())
     };
     if replica.with_log_blocking(erase).await?? {
-        let (spec, replica, wanted) =
-            (spec.clone(), replica.clone(), Arc::new(AtomicBool::new(true)));
+        let spec = spec.clone();
+        let replica = replica.clone();
+        let wanted = Arc::new(AtomicBool::new(true));
         Compaction { spec, replica, candidate: Candidate::default(), wanted, taken }
             .erase_deleted()
             .await?;
@@ -138,7 +141,8 @@ pub(super) fn traces(
     topic: &str,
     replicas: &[Arc<Replica>],
 ) -> io::Result<Vec<String>> {
-    let (disk, mut traces) = (&**logs.files(), Vec::new());
+    let disk = &**logs.files();
+    let mut traces = Vec::new();
     let stray = |at: &TopicPartition| names::stray(at, Uuid::ZERO);
     for found in logs.discover_in(log_dir).map_err(io::Error::other)? {
         let Some(at) = partition_of(&found) else { continue };

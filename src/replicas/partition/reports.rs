@@ -52,7 +52,8 @@ impl Reporter {
     /// Reports a replica, if the occasion calls for it. False if the queue is full: a later comparison then finds any
     /// difference again, but a resignation must be repeated.
     pub(super) fn report(&self, replica: &Replica, occasion: Occasion) -> bool {
-        let (image, id) = (self.table.image.load(), replica.id);
+        let image = self.table.image.load();
+        let id = replica.id;
         let partition = image.topics.partition_by_id(id.topic_id, id.partition);
         let directory = self.directory(replica, occasion, partition);
         directory.is_none_or(|directory| self.send(replica, directory))
@@ -74,7 +75,9 @@ impl Reporter {
         occasion: Occasion,
         partition: Option<&PartitionRegistration>,
     ) -> Option<Uuid> {
-        let (me, logs, status) = (self.node_id, &*self.logs, replica.status());
+        let me = self.node_id;
+        let logs = &*self.logs;
+        let status = replica.status();
         let named = partition.and_then(|it| it.directory(me)).unwrap_or(Uuid::ZERO);
         let own = own_directory(&self.table, logs, replica);
         // Nearly all comparisons end here, before the dearer facts.

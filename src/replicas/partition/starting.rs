@@ -28,7 +28,8 @@ impl PartitionManager {
     pub(super) fn start_replicas(&mut self, replicas: Vec<Arc<Replica>>) {
         let Some(supervisor) = self.watch.supervisor() else { return };
         // All replicas share these callbacks, because there are many replicas.
-        let (open, closed) = (self.open(), self.closed());
+        let open = self.open();
+        let closed = self.closed();
         for replica in &replicas {
             let ticket = self.spec.names.lock().join_if_taken(&replica.name);
             let spec = PartitionSpec {
@@ -83,7 +84,8 @@ impl PartitionManager {
 
     /// The callback with which partitions open their logs.
     fn open(&self) -> OpenLog {
-        let (logs, undo) = (self.spec.logs.clone(), self.undo());
+        let logs = self.spec.logs.clone();
+        let undo = self.undo();
         Arc::new(move |replica, now| {
             let is_first = replica.shared_view().segments().is_empty();
             let restored = undo.restore(replica)?;
@@ -97,7 +99,8 @@ impl PartitionManager {
             if !is_abandoned {
                 check_epoch(&logs, replica)?;
             }
-            let (view, settings) = (replica.shared_view().clone(), replica.settings().log.clone());
+            let view = replica.shared_view().clone();
+            let settings = replica.settings().log.clone();
             let open = |view, settings| {
                 logs.open_log(replica.log_dir(), view, settings, replica.owner(), now)
             };
@@ -190,7 +193,9 @@ fn leave_history(replica: &Replica, log: &mut Log, now: Millis) -> Result<(), Er
 /// Takes back the stray of a new replica. True if there is one.
 fn take_stray(undo: &Undo, replica: &Replica) -> Result<bool, Error> {
     let logs = &undo.logs;
-    let (log_dir, name, topic_id) = (replica.log_dir(), &replica.name, replica.id.topic_id);
+    let log_dir = replica.log_dir();
+    let name = &replica.name;
+    let topic_id = replica.id.topic_id;
     let wanted = replica.takes_stray.load(Ordering::Acquire).then(|| logs.stray_of(name, topic_id));
     let mut is_taken = false;
     if let Some(stray) = wanted.flatten().filter(|stray| stray.log_dir == log_dir) {
@@ -206,7 +211,8 @@ fn take_stray(undo: &Undo, replica: &Replica) -> Result<bool, Error> {
 /// Refuses a log that is newer than the metadata. Its leader would use epochs a second time, by which replicas compare
 /// their logs.
 fn check_epoch(logs: &LogManager, replica: &Replica) -> Result<(), Error> {
-    let (log_dir, name) = (replica.log_dir(), &replica.name);
+    let log_dir = replica.log_dir();
+    let name = &replica.name;
     if !replica.is_alone()
         && !replica.settings().is_mirrored
         && let Some(stored) = logs.stored_epoch(log_dir, name)
@@ -225,7 +231,8 @@ fn check_epoch(logs: &LogManager, replica: &Replica) -> Result<(), Error> {
 /// A partition's actor on a thread of its log directory.
 pub(super) fn child(spec: PartitionSpec, writers: &Writers) -> Child {
     let replica = spec.replica.clone();
-    let (writers, hosted) = (writers.clone(), replica.clone());
+    let writers = writers.clone();
+    let hosted = replica.clone();
     let host = move || writers.host(&hosted);
     let lost = spec.clone();
     let make = move |watch| PartitionActor::new(spec.clone(), watch);

@@ -197,7 +197,8 @@ impl PartitionTable {
 
     /// The partitions that this node leads and whose compaction waits, by the broker that it waits for.
     pub fn awaited_by_compaction(&self) -> BTreeMap<NodeId, Vec<TopicPartition>> {
-        let (image, mut awaited) = (self.image.load(), BTreeMap::<_, Vec<_>>::new());
+        let image = self.image.load();
+        let mut awaited = BTreeMap::<_, Vec<_>>::new();
         self.held.lock().retain(|id| {
             let partition = image.topics.partition_by_id(id.topic_id, id.partition);
             let Some((replica, partition)) = self.get(id).zip(partition) else { return false };
@@ -301,7 +302,8 @@ mod tests {
 
     #[test]
     fn a_failed_directory_is_noticed_by_the_fetchers() {
-        let (table, replica) = (PartitionTable::default(), replica_with_id(7, 0));
+        let table = PartitionTable::default();
+        let replica = replica_with_id(7, 0);
         table.change(|table| table.insert(replica.clone()));
         let before = table.log_failures();
         table.take_offline(|log_dir| log_dir == 0);

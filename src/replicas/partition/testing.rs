@@ -73,9 +73,11 @@ pub(super) fn spec(
     replica: &Arc<Replica>,
     turns: &Arc<Opening>,
 ) -> PartitionSpec {
-    let (opened, closed) = (logs.clone(), logs.clone());
+    let opened = logs.clone();
+    let closed = logs.clone();
     let open = move |replica: &Replica, now| {
-        let (view, settings) = (replica.shared_view(), replica.settings().log.clone());
+        let view = replica.shared_view();
+        let settings = replica.settings().log.clone();
         opened.open_log(0, view.clone(), settings, replica.owner(), now)
     };
     let closed = move |replica: &Replica, log: &Log| closed.closed(0, &replica.name, log.offsets());
@@ -136,7 +138,8 @@ pub fn elect(replica: &Replica, leader: NodeId, leader_epoch: LeaderEpoch) {
 /// Gives node 1 the leadership of a partition that node 2 follows, in sync.
 pub fn lead_with_follower(replica: &Replica, leader_epoch: LeaderEpoch) {
     let nodes = vec![1, 2];
-    let (replicas, isr) = (nodes.clone(), nodes);
+    let replicas = nodes.clone();
+    let isr = nodes;
     replica.update(
         1,
         0,

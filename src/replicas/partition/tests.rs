@@ -129,7 +129,8 @@ fn write_as(log: &mut Log, mark: &str, count: usize, from: usize) {
 }
 
 fn bytes(log: &Log) -> Vec<u8> {
-    let (mut at, mut all) = (log.log_start_offset(), Vec::new());
+    let mut at = log.log_start_offset();
+    let mut all = Vec::new();
     while at < log.log_end_offset() {
         let read = log.view().read(at, 1 << 20, true, log.log_end_offset()).unwrap();
         all.extend(read.to_vec().unwrap());
@@ -233,7 +234,8 @@ fn a_leftover_copy_is_resumed_if_it_matches_its_log() {
         let moving = fixture.begin_move();
         let mut future = open(&fixture.logs, &moving, 0, NOW).unwrap();
         copy(&mut future, fixture.replica.shared_view(), NOW).unwrap();
-        let (name, end) = (moving.name.clone(), future.log.log_end_offset());
+        let name = moving.name.clone();
+        let end = future.log.log_end_offset();
         assert!(end > 100);
         if !alike {
             log.truncate_to(end - 100, NOW).unwrap();
@@ -420,7 +422,8 @@ fn a_moving_log_is_not_compacted() {
             ("log.cleaner.backoff.ms", "1"),
         ]);
         let logs = Arc::new(log_manager(MemoryFiles::new()));
-        let (turns, table) = (Opening::new(2, 2), Arc::new(PartitionTable::default()));
+        let turns = Opening::new(2, 2);
+        let table = Arc::new(PartitionTable::default());
         let mut top = supervisor();
         let replicas = [0, 1].map(replica_of);
         for replica in &replicas {
@@ -477,7 +480,8 @@ fn the_last_append_is_synced_in_time_without_further_appends() {
     System::new().block_on(async {
         let config = Config::combined([("log.dirs", "/one"), ("log.flush.interval.ms", "100")]);
         let logs = Arc::new(log_manager(MemoryFiles::new()));
-        let (replica, metrics) = (replica_of(0), Metrics::new());
+        let replica = replica_of(0);
+        let metrics = Metrics::new();
         let topic = Arc::new(LogConfig::lenient(&config, &Default::default()));
         replica.set_settings(ReplicaSettings::new(topic, &config));
         replica.set_leadership(1, true, 0);
@@ -501,9 +505,12 @@ fn logs_of_one_thread_are_closed_together() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
         let logs = Arc::new(log_manager(files.clone()));
-        let (both, turns, thread) = (Arc::new(Barrier::new(2)), Opening::new(2, 2), Arbiter::new());
+        let both = Arc::new(Barrier::new(2));
+        let turns = Opening::new(2, 2);
+        let thread = Arbiter::new();
         let spec = |replica: &Arc<Replica>| {
-            let (closed, both) = (logs.clone(), both.clone());
+            let closed = logs.clone();
+            let both = both.clone();
             let closed = move |replica: &Replica, log: &Log| {
                 // Simulates a slow disk: neither log finishes closing before the other has begun.
                 both.wait();

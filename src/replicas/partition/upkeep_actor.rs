@@ -101,7 +101,8 @@ impl Upkeep {
 
     fn tick(&mut self, ctx: &mut Context<Self>) {
         // File removal uses the wall clock, as the logs do; the upkeep schedule uses the monotonic clock.
-        let (now, passed) = (self.spec.clock.now(), self.spec.clock.monotonic());
+        let now = self.spec.clock.now();
+        let passed = self.spec.clock.monotonic();
         for task in self.schedule.take(&self.spec.config.load(), passed) {
             match task {
                 Task::RecoveryPoints => self.checkpoint(RECOVERY_POINTS),
@@ -138,7 +139,8 @@ impl Upkeep {
         log_dir: usize,
         work: impl FnOnce(&LogManager) -> T + Send + 'static,
     ) {
-        let (logs, device) = (self.spec.logs.clone(), self.spec.logs.devices()[log_dir].clone());
+        let logs = self.spec.logs.clone();
+        let device = self.spec.logs.devices()[log_dir].clone();
         task::spawn(async move { device.run(move || work(&logs)).await });
     }
 
@@ -204,7 +206,8 @@ impl Upkeep {
 
     /// Lists the directories of deleted partitions in one log directory.
     fn find_marked(&self, log_dir: usize, ctx: &mut Context<Self>) {
-        let (logs, device) = (self.spec.logs.clone(), self.spec.logs.devices()[log_dir].clone());
+        let logs = self.spec.logs.clone();
+        let device = self.spec.logs.devices()[log_dir].clone();
         let listing = async move { device.run(move || logs.discover_in(log_dir)).await };
         ctx.spawn(wrap_future::<_, Self>(listing).map(move |found, upkeep, _| {
             let Ok(Ok(found)) = found else { return };
@@ -272,7 +275,8 @@ impl Round {
             if !is_needed && !self.may_have_too_much(replica).await {
                 continue;
             }
-            let (round, own) = (self.clone(), replica.clone());
+            let round = self.clone();
+            let own = replica.clone();
             // The upkeep task finishes even after a timeout: the log hands out each file for removal only once.
             let keeping = replica.device().unless_stuck(async move {
                 let kept = task::spawn(async move { round.keep(&own).await }).await;
@@ -315,7 +319,8 @@ impl Round {
         if !has_limits && config.encryption_key.is_none() {
             return false;
         }
-        let (logs, own) = (self.spec.logs.clone(), replica.clone());
+        let logs = self.spec.logs.clone();
+        let own = replica.clone();
         let looked = replica
             .device()
             .run(move || logs.has_records(own.log_dir(), &own.name).unwrap_or(false));
@@ -323,7 +328,8 @@ impl Round {
     }
 
     async fn keep(&self, replica: &Arc<Replica>) -> Result<(), ErrorCode> {
-        let (now, tasks) = (self.spec.clock.now(), self.tasks.clone());
+        let now = self.spec.clock.now();
+        let tasks = self.tasks.clone();
         let needs_room = self.full.contains(&replica.log_dir());
         if replica.is_diskless() && tasks.contains(&Task::Retention) {
             measure_segments(replica).await?;
@@ -360,7 +366,8 @@ impl Round {
         }
         match turn.flush {
             Ok(Some(task)) => {
-                let (metrics, clock) = (self.spec.metrics.clone(), self.spec.clock.clone());
+                let metrics = self.spec.metrics.clone();
+                let clock = self.spec.clock.clone();
                 flush(replica.clone(), task, metrics, clock).await
             }
             Ok(None) => Ok(()),

@@ -59,7 +59,8 @@ fn a_remote_segment_that_kafka_would_reject_cannot_be_created() {
 
 #[test]
 fn state_updates_apply_only_in_order() {
-    let (mut catalog, mut copy) = (Catalog::default(), started(1, 0..10, &[(0, 0), (2, 4)]));
+    let mut catalog = Catalog::default();
+    let mut copy = started(1, 0..10, &[(0, 0), (2, 4)]);
     let begin = RemoteLogRecord::RemoteLogSegmentMetadata(copy.record(("t", id(0)), 1));
     copy.set_custom_metadata(Some(b"note"));
     let update = |state| {
@@ -88,7 +89,8 @@ fn state_updates_apply_only_in_order() {
 
 #[test]
 fn only_finished_remote_segments_are_found() {
-    let (mut copies, log) = (finished([started(1, 0..10, &[(0, 0)])]), epochs(&[(0, 0)]));
+    let mut copies = finished([started(1, 0..10, &[(0, 0)])]);
+    let log = epochs(&[(0, 0)]);
     copies.insert(started(2, 10..20, &[(0, 10)]));
     assert_eq!([9, 10].map(|offset| name(copies.find(offset, 0))), [Some(1), None]);
     assert_eq!(copies.copied_until(0..30, &log), 10);
@@ -114,7 +116,8 @@ fn overlapping_remote_segments_of_two_leaders_form_one_chain() {
 #[test]
 fn after_an_unclean_election_a_remote_segment_counts_as_far_as_it_agrees() {
     let former = [started(1, 0..100, &[(0, 0), (1, 50)]), started(2, 100..200, &[(1, 100)])];
-    let (copies, log) = (finished(former.clone()), epochs(&[(0, 0), (2, 40)]));
+    let copies = finished(former.clone());
+    let log = epochs(&[(0, 0), (2, 40)]);
     assert_eq!(
         copies.chain(0, &log).map(|(_, at)| (at.start, at.end)).collect::<Vec<_>>(),
         [(0, 40)]

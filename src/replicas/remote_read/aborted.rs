@@ -27,7 +27,8 @@ struct Wanted {
 impl Wanted {
     /// The offset range of the transactional batches; none if no batch belongs to a transaction.
     fn of(batches: &[u8]) -> Option<Self> {
-        let (mut offsets, mut open) = (None, BTreeSet::new());
+        let mut offsets = None;
+        let mut open = BTreeSet::new();
         let headers = split(batches).flatten().map(|batch| *batch.header());
         for header in headers.filter(|header| header.is_transactional()) {
             offsets.get_or_insert((header.base_offset, 0)).1 = header.next_offset();
@@ -50,7 +51,8 @@ fn corrected(listed: Vec<AbortedTxn>, batches: &[u8]) -> Vec<AbortedTxn> {
         listed.into_iter().map(|entry| (entry.last_offset, entry)).collect();
     let mut open: BTreeMap<i64, Offset> = BTreeMap::new();
     for batch in split(batches).flatten().filter(|batch| batch.header().is_transactional()) {
-        let (producer_id, offset) = (batch.header().producer_id, batch.header().base_offset);
+        let producer_id = batch.header().producer_id;
+        let offset = batch.header().base_offset;
         if !batch.header().is_control() {
             open.entry(producer_id).or_insert(offset);
             continue;
@@ -91,7 +93,8 @@ impl Remote {
     /// The aborted transactions among the `wanted` batches, according to the indexes.
     async fn listed(&self, wanted: Wanted, from: Offset) -> Result<Vec<AbortedTxn>, Error> {
         // All markers below this offset are known. The first batch may begin before the log does.
-        let (mut aborted, mut next) = (Vec::new(), wanted.from.max(from));
+        let mut aborted = Vec::new();
+        let mut next = wanted.from.max(from);
         while !wanted.are_ended || next < wanted.to {
             if next >= self.view.local_start_offset() {
                 let view = self.view.clone();
@@ -132,7 +135,9 @@ impl Remote {
     /// for. If there is none before the local segments, the offset after the searched remote segments.
     fn next_with_aborted(&self, from: Offset) -> Result<Result<(Piece, Offset), Offset>, Error> {
         let local_start = self.view.local_start_offset();
-        let (copies, epochs, mut next) = (self.copies()?, self.view.epochs(), from);
+        let copies = self.copies()?;
+        let epochs = self.view.epochs();
+        let mut next = from;
         for (copy, offsets) in copies.chain(from, &epochs) {
             // After a missing remote segment, it is unknown whether a transaction was aborted.
             if next >= local_start || offsets.start > next {
@@ -151,8 +156,8 @@ impl Remote {
     }
 
     async fn aborted_in(&self, piece: &Piece) -> Result<Vec<AbortedTxn>, Error> {
-        let (index, offsets) =
-            (self.index(piece, IndexKind::Transactions).await?, piece.offsets.clone());
+        let index = self.index(piece, IndexKind::Transactions).await?;
+        let offsets = piece.offsets.clone();
         aside(move || aborted_in_index(&index, offsets)).await.map_err(|error| {
             // Evict the segment's cached data: only the cached copy may be corrupt.
             self.tier.storage.forget(&piece.key, 0..0);
@@ -202,7 +207,8 @@ mod tests {
             builder.append(0, Some(&ends.unwrap_or(ControlType::Abort).key()), Some(&value));
             builder.build()
         };
-        let (abort, commit) = (Some(ControlType::Abort), Some(ControlType::Commit));
+        let abort = Some(ControlType::Abort);
+        let commit = Some(ControlType::Commit);
         let batches =
             [batch(10, None), batch(11, abort), batch(12, None), batch(13, commit)].concat();
         let entry = |producer_id, first_offset, last_offset| AbortedTxn {

@@ -71,7 +71,8 @@ fn send(
     to: &Arc<Replica>,
     sequence: i32,
 ) -> oneshot::Receiver<AppendResult> {
-    let ((header, bytes), (reply, answer)) = (batch(sequence), oneshot::channel());
+    let (header, bytes) = batch(sequence);
+    let (reply, answer) = oneshot::channel();
     to.append_by_reference(diskless, header, Append::from_client(bytes, reply)).unwrap();
     answer
 }
@@ -79,9 +80,11 @@ fn send(
 #[test]
 fn batches_keep_their_order_and_another_broker_reads_them() {
     actix_rt::System::new().block_on(async {
-        let ((replica, _partition), memory) = (running().await, Memory::new(Clock::manual(0)));
+        let (replica, _partition) = running().await;
+        let memory = Memory::new(Clock::manual(0));
         let time_limit = Duration::from_secs(60);
-        let (writer, reader) = (broker(&memory, time_limit), broker(&memory, time_limit));
+        let writer = broker(&memory, time_limit);
+        let reader = broker(&memory, time_limit);
         memory.set_faults(Faults { delay_max: Duration::from_millis(20), ..Faults::default() });
         let answers: Vec<_> = (0..12).map(|sequence| send(&writer, &replica, sequence)).collect();
         assert_eq!(writer.first_unsettled().number, 0);
@@ -110,7 +113,8 @@ fn batches_keep_their_order_and_another_broker_reads_them() {
 #[test]
 fn a_failed_upload_leaves_no_gap_in_a_sequence() {
     actix_rt::System::new().block_on(async {
-        let ((replica, _partition), memory) = (running().await, Memory::new(Clock::manual(0)));
+        let (replica, _partition) = running().await;
+        let memory = Memory::new(Clock::manual(0));
         let diskless = broker(&memory, Duration::from_millis(500));
         let outcome = async |sequence| {
             let answer = send(&diskless, &replica, sequence).await.unwrap();
@@ -129,7 +133,8 @@ fn a_failed_upload_leaves_no_gap_in_a_sequence() {
 #[test]
 fn a_gap_in_a_sequence_lasts_until_another_node_has_led() {
     actix_rt::System::new().block_on(async {
-        let ((replica, _partition), memory) = (running().await, Memory::new(Clock::manual(0)));
+        let (replica, _partition) = running().await;
+        let memory = Memory::new(Clock::manual(0));
         let diskless = broker(&memory, Duration::from_millis(500));
         let outcome = async |sequence| {
             let answer = send(&diskless, &replica, sequence).await.unwrap();
@@ -151,13 +156,15 @@ fn a_gap_in_a_sequence_lasts_until_another_node_has_led() {
 
 /// Adds a finished remote segment of the offsets 0 and 1, which has a record only at the first.
 async fn copy_with_a_gap(tier: &Tier, replica: &Replica) {
-    let (files, bytes) = (MemoryFiles::new(), batch(0).1);
+    let files = MemoryFiles::new();
+    let bytes = batch(0).1;
     files.create_dir(Path::new("/logs")).unwrap();
     let log = files.create(Path::new("/logs/log")).unwrap();
     log.write_at(&bytes, 0).unwrap();
     let epochs = vec![EpochEntry { epoch: 0, start_offset: 0 }];
     let mut copy = RemoteSegment::new(Uuid::from_bytes([9; 16]), 0..2, epochs).unwrap();
-    (copy.size, copy.state) = (u32::try_from(bytes.len()).unwrap(), RemoteSegmentState::Finished);
+    copy.size = u32::try_from(bytes.len()).unwrap();
+    copy.state = RemoteSegmentState::Finished;
     let new = SegmentUpload {
         key: RemoteSegments::new("t", replica.id).key(&copy),
         end_offset: 1,
@@ -184,7 +191,8 @@ async fn copy_with_a_gap(tier: &Tier, replica: &Replica) {
 #[test]
 fn a_reader_gets_real_batches_after_a_last_remote_segment_that_ends_in_a_gap() {
     actix_rt::System::new().block_on(async {
-        let ((replica, _partition), memory) = (running().await, Memory::new(Clock::manual(0)));
+        let (replica, _partition) = running().await;
+        let memory = Memory::new(Clock::manual(0));
         let overrides = BTreeMap::from([("diskless.enable".to_owned(), "true".to_owned())]);
         let topic = Arc::new(LogConfig::lenient(&config(), &overrides));
         replica.set_settings(ReplicaSettings::new(topic, &config()));
@@ -193,8 +201,8 @@ fn a_reader_gets_real_batches_after_a_last_remote_segment_that_ends_in_a_gap() {
             send(&tier.diskless, &replica, sequence).await.unwrap().unwrap();
         }
         copy_with_a_gap(&tier, &replica).await;
-        let (table, view) =
-            (PartitionTable::new(Some(tier), Default::default()), replica.view().await.unwrap());
+        let table = PartitionTable::new(Some(tier), Default::default());
+        let view = replica.view().await.unwrap();
         let remote = Remote::new(&table, &replica, &view).unwrap();
         let read = remote.read((1, 3), 1 << 20, false).await.unwrap();
         let found: Vec<_> = split(&read.bytes)

@@ -98,7 +98,8 @@ impl Remote {
     fn piece(&self, offset: Offset) -> Result<Piece, Error> {
         // Read before the epochs: they are complete once the highest remote offset is known.
         let is_known = self.view.highest_remote_offset().is_some();
-        let (copies, epochs) = (self.copies()?, self.view.epochs());
+        let copies = self.copies()?;
+        let epochs = self.view.epochs();
         match copies.at(offset, &epochs) {
             Some(copy) => Ok(Piece::new(&copies, copy, copy.agrees_until(offset, &epochs))),
             // A follower may learn of a deletion before it learns of the new log start.
@@ -130,7 +131,8 @@ impl Remote {
         if offset < self.view.log_start_offset() {
             return ErrorCode::OffsetOutOfRange;
         }
-        let (partition, code) = (&self.replica.name, error.code());
+        let partition = &self.replica.name;
+        let code = error.code();
         if !matches!(code, ErrorCode::ReplicaNotAvailable | ErrorCode::NotLeaderOrFollower) {
             tracing::warn!(%partition, offset, %error, "records cannot be read from remote storage");
         }

@@ -60,7 +60,8 @@ pub struct Order {
 
 impl Order {
     fn key(&self, remote: &Remote) -> Key {
-        let (id, leader_epoch) = (remote.replica.id, remote.replica.leader_epoch());
+        let id = remote.replica.id;
+        let leader_epoch = remote.replica.leader_epoch();
         Key { id, leader_epoch, from: self.from, read_committed: self.read_committed }
     }
 }
@@ -210,7 +211,8 @@ impl Readers {
 
     /// Starts a read. Error: the time in ms after which the quota or the other reads may allow it.
     pub fn start(self: &Arc<Self>, remote: Remote, order: Order) -> Result<RemoteRead, Millis> {
-        let (tier, key) = (&remote.tier, order.key(&remote));
+        let tier = &remote.tier;
+        let key = order.key(&remote);
         let throttle_ms = self.throttle_ms(tier);
         if throttle_ms > 0 {
             tier.metrics.tiering.fetch_throttled(throttle_ms, tier.clock.monotonic());
@@ -281,8 +283,10 @@ impl Task {
 
     /// Reads, and counts the bytes for the metrics and the quota.
     async fn read(&self, remote: &Remote, order: Order) -> Result<Records, ErrorCode> {
-        let (tier, topic) = (&remote.tier, &*remote.replica.name.topic);
-        let (counts, began) = (&tier.metrics.tiering, tier.clock.monotonic());
+        let tier = &remote.tier;
+        let topic = &*remote.replica.name.topic;
+        let counts = &tier.metrics.tiering;
+        let began = tier.clock.monotonic();
         counts.count(topic, RemoteEvent::FetchRequest, 1);
         let reading = remote.read((order.from, order.up_to), order.max_bytes, order.read_committed);
         let result = timeout(READ_MAX, reading).await.unwrap_or_else(|_| {

@@ -149,7 +149,8 @@ impl Remote {
         if end + NEXT_COPY_BYTES >= piece.size {
             self.prefetch(piece.until);
         }
-        let (is_small, piece) = (len <= CHECKED_HERE_MAX, piece.clone());
+        let is_small = len <= CHECKED_HERE_MAX;
+        let piece = piece.clone();
         let check = move || {
             let bytes = match parts.as_slice() {
                 [only] => only.clone(),
@@ -232,7 +233,8 @@ impl Remote {
                 if last >= from {
                     return Ok(span(piece.offsets.start, before, (place.position, Some(header))));
                 }
-                (before, at) = (Some(place), at + header.size_in_bytes());
+                before = Some(place);
+                at = at + header.size_in_bytes();
             }
             if at == 0 {
                 return Err(piece.damaged("it ends within a header"));
@@ -246,8 +248,8 @@ impl Remote {
 /// The bytes to check for the wanted batch, or for the segment's end. Unless that batch continues the one before it,
 /// the one before is checked too: damage in its header could hide records.
 fn span(start: Offset, before: Option<Place>, wanted: (u64, Option<BatchHeader>)) -> Span {
-    let (base, size) =
-        (wanted.1.map(|one| one.base_offset), wanted.1.map(|one| one.size_in_bytes()));
+    let base = wanted.1.map(|one| one.base_offset);
+    let size = wanted.1.map(|one| one.size_in_bytes());
     let (position, lowest) = match before {
         Some(before) if base == Some(before.header.next_offset()) => {
             (wanted.0, before.header.next_offset())
@@ -289,7 +291,8 @@ mod tests {
 
     /// Whether a reader passes single-record batches at these offsets, to the end of a remote segment from 0 to 9.
     fn is_passed(bases: &[Offset]) -> bool {
-        let (mut bytes, mut before) = (Vec::new(), None);
+        let mut bytes = Vec::new();
+        let mut before = None;
         for base in bases {
             let mut batch = BatchBuilder::new().base_offset(*base);
             batch.append(0, None, None);

@@ -88,7 +88,8 @@ impl Remote {
         let in_the_way = || Error::from(ErrorCode::OperationNotAttempted);
         let begun = self.replica.with_log_blocking(move |log| log.begin_repair(offset)).await??;
         let mut repairing = begun.ok_or_else(in_the_way)?;
-        let (mut records, mut asked) = (Bytes::new(), None);
+        let mut records = Bytes::new();
+        let mut asked = None;
         loop {
             let needed;
             (repairing, needed) =

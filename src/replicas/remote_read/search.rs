@@ -69,7 +69,8 @@ impl Remote {
         if self.view.highest_remote_offset().is_none() && self.piece(*next).is_err() {
             return Err(not_ready());
         }
-        let (copies, epochs) = (self.copies()?, self.view.epochs());
+        let copies = self.copies()?;
+        let epochs = self.view.epochs();
         let found = copies
             .chain(*next, &epochs)
             .take_while(|(_, offsets)| offsets.start < local_start)

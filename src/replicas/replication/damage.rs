@@ -26,14 +26,16 @@ pub(super) async fn find_damage(
     let asked = replica.with_log(|log| (log.view().clone(), log.repair_offset().is_some())).await;
     // A repair that has begun already knows its damaged segments.
     let Ok((view, false)) = asked else { return Vec::new() };
-    let (mut damaged, end) = (Vec::new(), clock.monotonic() + SEARCH_MAX_MS);
+    let mut damaged = Vec::new();
+    let end = clock.monotonic() + SEARCH_MAX_MS;
     for segment in view.segments().iter() {
         // Stop scanning if the leader changed (another task scans then), or too few replicas are in sync to repair.
         let is_wanted = replica.follows(leader_epoch) && replica.is_under_repair();
         if !is_wanted || clock.monotonic() >= end {
             break;
         }
-        let (base_offset, segment) = (segment.base_offset(), segment.clone());
+        let base_offset = segment.base_offset();
+        let segment = segment.clone();
         let checked = vltava_runtime::blocking::spawn_blocking(move || segment.is_damaged()).await;
         damaged.extend(checked.unwrap_or(false).then_some(base_offset));
     }

@@ -170,7 +170,8 @@ impl Fetching {
         let mut target = self.spec.target.subscribe();
         target.mark_changed();
         // Reuse one timer: one per request would cost a system call. It is only moved later after it has fired.
-        let (mut timer, mut timer_at) = (pin!(tokio::time::sleep(Duration::ZERO)), None);
+        let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
+        let mut timer_at = None;
         // A task for each append would cost more than the append.
         let mut appending = FuturesUnordered::new();
         loop {
@@ -186,7 +187,8 @@ impl Fetching {
                 self.machine.locate_all(self.now());
             }
             for job in self.machine.take_jobs() {
-                let (spec, counts) = (self.spec.clone(), self.counts.clone());
+                let spec = self.spec.clone();
+                let counts = self.counts.clone();
                 match job.task {
                     Task::Append { .. } => appending.push(work(spec, counts, job)),
                     _ => drop(self.working.spawn_local(relayed(work(spec, counts, job)))),
@@ -419,7 +421,8 @@ async fn change_log(
     } else {
         spec.clock.now()
     };
-    let (owner, logs) = (replica.clone(), spec.logs.clone());
+    let owner = replica.clone();
+    let logs = spec.logs.clone();
     let is_aside = repairs || waits_for_disk(&task, &replica.settings().log);
     let evicts = match &task {
         Task::Append { records, .. } => {
@@ -493,8 +496,10 @@ fn carry_out(
     leader_epoch: LeaderEpoch,
     now: Millis,
 ) -> Result<Position, Error> {
-    let (truncations, repairs) = (log.truncations(), log.repair_offset().is_some());
-    let (truncates, committed) = (task.truncates() && !repairs, log.view().high_watermark());
+    let truncations = log.truncations();
+    let repairs = log.repair_offset().is_some();
+    let truncates = task.truncates() && !repairs;
+    let committed = log.view().high_watermark();
     // `Locate` comes first and after each error, when the log directory may not know of the last truncation.
     let is_first = matches!(task, Task::Locate);
     let start = log.log_start_offset();

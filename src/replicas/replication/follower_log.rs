@@ -23,7 +23,8 @@ use vltava_runtime::faults;
 /// some may be missing, so the end is before them. During a repair it is before the next damaged record. A log that
 /// lacks its oldest records first asks for those.
 pub(crate) fn position(log: &Log) -> Position {
-    let (start, unconfirmed) = (log.log_start_offset(), log.unconfirmed());
+    let start = log.log_start_offset();
+    let unconfirmed = log.unconfirmed();
     if let Some(end) = log.asked_start() {
         return Position { start, end, is_doubtful: true, ..Position::default() };
     }
@@ -373,7 +374,8 @@ fn append(
     leader_epoch: LeaderEpoch,
     now: Millis,
 ) -> Result<(), Error> {
-    let (start, end) = (log.log_start_offset(), log.log_end_offset());
+    let start = log.log_start_offset();
+    let end = log.log_end_offset();
     // The leader's log may start within a batch (DeleteRecords). An empty log then begins with the whole batch.
     if start == end
         && let Some(Ok(first)) = split(records).next()
@@ -430,7 +432,8 @@ pub(crate) fn cut_last_segment(
     history: History,
     now: Millis,
 ) -> Result<Position, Error> {
-    let (end, segments) = (log.log_end_offset(), log.view().segments());
+    let end = log.log_end_offset();
+    let segments = log.view().segments();
     let bases = segments.iter().rev().map(|segment| segment.base_offset());
     for offset in bases.filter(|base| *base < end) {
         tracing::warn!(partition = %log.topic_partition(), offset, end,

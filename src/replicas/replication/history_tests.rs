@@ -95,7 +95,8 @@ impl Cluster {
 
     /// Any replica may lead, whatever it lacks.
     fn elect(&mut self, leader: usize) {
-        (self.leader, self.epoch) = (leader, self.epoch + 1);
+        self.leader = leader;
+        self.epoch = self.epoch + 1;
         for (at, broker) in self.brokers.iter_mut().enumerate() {
             let leads = at == leader;
             broker.log.view().set_leader(leads, self.epoch);
@@ -117,7 +118,8 @@ impl Cluster {
 
     fn delete(&mut self, random: &mut Random) {
         let log = &mut self.brokers[self.leader].log;
-        let (start, end) = (log.log_start_offset(), log.view().high_watermark());
+        let start = log.log_start_offset();
+        let end = log.view().high_watermark();
         if end > start {
             log.delete_records(start + random.below((end - start) as usize) as Offset).unwrap();
             log.retention(self.now).unwrap();
@@ -127,7 +129,8 @@ impl Cluster {
     /// The jobs of a follower, then its next request or the answer to the last one.
     fn follow(&mut self, at: usize, loses: bool) {
         let view = self.brokers[self.leader].log.view().clone();
-        let (now, epoch) = (self.now, self.epoch);
+        let now = self.now;
+        let epoch = self.epoch;
         let Broker { log, machine, answer: coming, .. } = &mut self.brokers[at];
         machine.wake(now);
         for job in machine.take_jobs() {
@@ -155,7 +158,8 @@ impl Cluster {
                         error_code: code.code(),
                         ..Default::default()
                     });
-                    let (topic_id, partitions) = (id.topic_id, vec![data]);
+                    let topic_id = id.topic_id;
+                    let partitions = vec![data];
                     FetchableTopicResponse { topic_id, partitions, ..Default::default() }
                 });
                 let responses = asked.collect();
@@ -193,7 +197,8 @@ impl Cluster {
     /// Runs only fetches, until all logs end where the leader's does. The ends may match by chance before the logs are
     /// compared, so they must keep matching for longer than any backoff.
     fn settle(&mut self) {
-        let (leader, end) = (self.leader, self.brokers[self.leader].log.log_end_offset());
+        let leader = self.leader;
+        let end = self.brokers[self.leader].log.log_end_offset();
         let mut equal_rounds = 0;
         for _ in 0..10_000 {
             self.now += 10;
@@ -227,7 +232,8 @@ impl Cluster {
     /// The records that all logs have, with offsets and epochs.
     fn records(&self, at: usize) -> Vec<u8> {
         let starts = self.brokers.iter().map(|one| one.log.log_start_offset());
-        let (mut from, mut all) = (starts.max().unwrap(), Vec::new());
+        let mut from = starts.max().unwrap();
+        let mut all = Vec::new();
         let view = self.brokers[at].log.view();
         while from < view.log_end_offset() {
             let read = view.read(from, 1 << 20, true, view.log_end_offset()).unwrap();
@@ -241,7 +247,8 @@ impl Cluster {
 #[test]
 fn logs_become_equal_after_any_history() {
     for seed in 0..300 {
-        let (mut random, mut cluster) = (Random::new(seed), Cluster::new());
+        let mut random = Random::new(seed);
+        let mut cluster = Cluster::new();
         for _ in 0..200 {
             cluster.step(&mut random);
         }

@@ -84,7 +84,10 @@ impl Link {
         route: Route,
     ) -> Self {
         let follower = Follower::of(&config.load());
-        let (address, connection, stepping, asked_at) = (String::new(), None, None, None);
+        let address = String::new();
+        let connection = None;
+        let stepping = None;
+        let asked_at = None;
         let failures = 0;
         Self {
             id,
@@ -109,7 +112,8 @@ impl Link {
         self.is_able = target.streams;
         if self.address != target.address {
             self.address.clone_from(&target.address);
-            (self.failures, self.pace) = (0, Pace::default());
+            self.failures = 0;
+            self.pace = Pace::default();
             self.disconnect(machine);
         }
     }
@@ -121,7 +125,8 @@ impl Link {
 
     /// Ignores the responses to all requests under way. The next request is a full one, which also ends a stream.
     fn give_up(&mut self, machine: &mut Machine) {
-        (self.stepping, self.asked_at) = (None, None);
+        self.stepping = None;
+        self.asked_at = None;
         self.behind.clear();
         machine.unanswered();
     }
@@ -190,7 +195,8 @@ impl Link {
         }
         let Some(connection) = self.open() else {
             self.disconnect(machine);
-            let (address, settings) = (self.address.clone(), self.settings());
+            let address = self.address.clone();
+            let settings = self.settings();
             self.stepping = Some(Box::pin(async move {
                 Step::Connected(Connection::open(&address, settings).await.map(Arc::new))
             }));

@@ -146,7 +146,8 @@ impl Machine {
                 Some(known) if known.followed == *followed => continue,
                 Some(known) => {
                     known.followed = followed.clone();
-                    (known.errors, known.is_new) = (0, true);
+                    known.errors = 0;
+                    known.is_new = true;
                 }
                 None => self.add(id, followed.clone()),
             }
@@ -155,8 +156,12 @@ impl Machine {
     }
 
     fn add(&mut self, id: TopicIdPartition, followed: Followed) {
-        let (phase, position) = (Phase::Outdated, Position::default());
-        let (lag, errors, is_new, turn) = (None, 0, true, self.next_turn);
+        let phase = Phase::Outdated;
+        let position = Position::default();
+        let lag = None;
+        let errors = 0;
+        let is_new = true;
+        let turn = self.next_turn;
         let locates_next = false;
         let partition =
             Partition { followed, phase, position, lag, errors, is_new, turn, locates_next };
@@ -203,8 +208,10 @@ impl Machine {
         if !cfg!(debug_assertions) {
             return;
         }
-        let (mut rounds, mut writing) = (Vec::new(), BTreeMap::new());
-        let (mut ready, mut delayed) = (0, BTreeSet::new());
+        let mut rounds = Vec::new();
+        let mut writing = BTreeMap::new();
+        let mut ready = 0;
+        let mut delayed = BTreeSet::new();
         for (id, partition) in &self.partitions {
             match partition.phase {
                 Phase::Busy(round) => rounds.push(round),
@@ -241,7 +248,8 @@ impl Machine {
 
     fn hand_out(&mut self, id: TopicIdPartition, task: Task, now: Millis) {
         let Some(partition) = self.partitions.get(&id) else { return };
-        let (leader_epoch, errors) = (partition.followed.leader_epoch, partition.errors);
+        let leader_epoch = partition.followed.leader_epoch;
+        let errors = partition.errors;
         let has_records = matches!(&task, Task::Append { records, .. } if !records.is_empty());
         let is_usual = matches!(&task, Task::Append { after, .. } if !after.is_doubtful);
         self.doubt.note(!is_usual, "a log must be checked");
@@ -448,7 +456,8 @@ impl Machine {
                 return self.astray.push(id);
             }
             Some(ErrorCode::OffsetMovedToTieredStorage) => {
-                let (followed, position) = (partition.followed.clone(), partition.position);
+                let followed = partition.followed.clone();
+                let position = partition.position;
                 self.moved.push(Moved { id, followed, position, errors: partition.errors });
                 return self.enter(id, Phase::Moved);
             }
@@ -463,7 +472,8 @@ impl Machine {
             return self.hand_out(id, Task::Truncate(diverging), now);
         }
         let leader = LeaderOffsets::of(&data);
-        let (after, records) = (partition.position, data.records.unwrap_or_default());
+        let after = partition.position;
+        let records = data.records.unwrap_or_default();
         partition.lag = Some((leader.high_watermark - after.end).max(0));
         // Only a replica that lags can be throttled.
         self.doubt.note(leader.high_watermark > after.end, "a replica lags");
@@ -594,7 +604,8 @@ fn report(partition: &Partition, id: TopicIdPartition, code: ErrorCode) {
             | ErrorCode::UnknownTopicId
             | ErrorCode::UnknownTopicOrPartition
     );
-    let (topic, number) = (&*partition.followed.topic, id.partition);
+    let topic = &*partition.followed.topic;
+    let number = id.partition;
     if (partition.errors == 0 && !is_usual) || partition.errors == LASTING_ERRORS {
         tracing::warn!(topic, partition = number, error = %code, "the leader rejected a follower's fetch");
     } else {

@@ -82,7 +82,8 @@ impl FetcherManager {
     /// A manager without fetchers.
     pub fn new(spec: ManagerSpec, watch: DeathWatch) -> Self {
         let plan = Plan::new(spec.node_id);
-        let (fetchers, leaving) = (BTreeMap::new(), BTreeSet::new());
+        let fetchers = BTreeMap::new();
+        let leaving = BTreeSet::new();
         Self { spec, plan, quota: Arc::default(), fetchers, leaving, watch }
     }
 

@@ -65,7 +65,8 @@ impl Follower {
         let (replica_id, replica_state) = match version {
             ..15 => (self.node_id, ReplicaState::default()),
             _ => {
-                let (replica_id, replica_epoch) = (self.node_id, broker_epoch);
+                let replica_id = self.node_id;
+                let replica_epoch = broker_epoch;
                 (-1, ReplicaState { replica_id, replica_epoch, ..Default::default() })
             }
         };

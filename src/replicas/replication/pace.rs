@@ -107,7 +107,8 @@ mod tests {
 
     #[test]
     fn requests_are_spread_over_a_round_trip() {
-        let (mut pace, machine) = (Pace::default(), Machine::new(1_000));
+        let mut pace = Pace::default();
+        let machine = Machine::new(1_000);
         pace.answered(100);
         pace.asked(7);
         assert_eq!([DEPTH - 1, DEPTH].map(|count| pace.due_at(&machine, count)), [Some(12), None]);

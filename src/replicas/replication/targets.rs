@@ -51,7 +51,9 @@ pub(super) struct Plan {
 impl Plan {
     /// The plan of the broker `node_id` before the first image.
     pub(crate) fn new(node_id: NodeId) -> Self {
-        let (image, addresses, targets) = (Arc::default(), BTreeMap::new(), BTreeMap::new());
+        let image = Arc::default();
+        let addresses = BTreeMap::new();
+        let targets = BTreeMap::new();
         Self { node_id, image, addresses, fetchers: 0, targets }
     }
 
@@ -66,7 +68,8 @@ impl Plan {
         let before = std::mem::replace(&mut self.image, image.clone());
         let addresses = self.addresses_in(image, listener);
         if (&addresses, fetchers) != (&self.addresses, self.fetchers) {
-            (self.addresses, self.fetchers) = (addresses, fetchers);
+            self.addresses = addresses;
+            self.fetchers = fetchers;
             self.targets.clear();
             image.topics.iter().for_each(|topic| self.add(topic));
             return;

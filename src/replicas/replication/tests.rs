@@ -94,7 +94,8 @@ impl Fetcher {
             }
             "ranged" => {
                 let id = partition_of(&word(&mut args)?)?;
-                let (start, end) = (number(&mut args, "start", 0)?, number(&mut args, "end", 0)?);
+                let start = number(&mut args, "start", 0)?;
+                let end = number(&mut args, "end", 0)?;
                 let range = code.map_or(Ok(LeaderRange { start, end, removals: None }), Err);
                 self.machine.ranged(id, number(&mut args, "epoch", 0)?, range, self.now);
             }
@@ -111,7 +112,8 @@ impl Fetcher {
                 };
                 if let Some(diverging) = named(&mut args, "diverging") {
                     let (end, epoch) = diverging.split_once('@').ok_or("end@epoch")?;
-                    let (epoch, end_offset) = (epoch.parse()?, end.parse()?);
+                    let epoch = epoch.parse()?;
+                    let end_offset = end.parse()?;
                     data.diverging_epoch =
                         EpochEndOffset { epoch, end_offset, ..Default::default() };
                 }
@@ -212,7 +214,8 @@ scripts!("replication/scripts", Fetcher::default(); errors pauses sessions strea
 #[test]
 fn a_partition_that_waits_for_remote_storage_holds_up_no_other() {
     let mut fetcher = Fetcher::default();
-    let (moved, live) = (partition_of("a-0").unwrap(), partition_of("a-1").unwrap());
+    let moved = partition_of("a-0").unwrap();
+    let live = partition_of("a-1").unwrap();
     let machine = &mut fetcher.machine;
     let assignment = |leader_epoch| -> Assignment {
         [moved, live]
@@ -275,7 +278,8 @@ fn image(leaders: &[(NodeId, LeaderEpoch)], fenced: &[NodeId]) -> Image {
             port: 9_000 + id as u16,
             ..Default::default()
         };
-        let (listeners, fenced) = (vec![endpoint], fenced.contains(&id));
+        let listeners = vec![endpoint];
+        let fenced = fenced.contains(&id);
         let broker = BrokerRegistration { id, listeners, fenced, ..Default::default() };
         image.cluster.brokers.insert(id, Arc::new(broker));
     }

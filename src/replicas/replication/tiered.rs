@@ -84,7 +84,8 @@ pub(super) async fn ask_targets(
         }
         connection.ask(&request).await.map_err(ErrorCode::from)
     };
-    let (earlier, own) = (epoch_ends(follower, &targets, 1), epoch_ends(follower, &targets, 0));
+    let earlier = epoch_ends(follower, &targets, 1);
+    let own = epoch_ends(follower, &targets, 0);
     let (earlier, own) = tokio::join!(biased; ask_ends(earlier), ask_ends(own));
     for (target, one) in &mut targets {
         let epoch_end = end_in(&own, one).ok().map(|(_, end)| end).filter(|end| *end >= 0);
@@ -159,7 +160,8 @@ pub(super) async fn next_task(
     let Moved { id, followed: Followed { topic, .. }, errors, .. } = moved;
     try_next_task(spec, moved, target).await.map_err(|error| {
         spec.metrics.tiering.count(topic, RemoteEvent::BuildError, 1);
-        let (topic, partition) = (&**topic, id.partition);
+        let topic = &**topic;
+let partition = id.partition;
         let is_usual = error.code() == ErrorCode::ReplicaNotAvailable;
         if (*errors == 0 && !is_usual) || *errors == LASTING_ERRORS {
             tracing::warn!(topic, partition, %error, "a follower cannot resume from remote storage");
@@ -171,7 +173,8 @@ pub(super) async fn next_task(
 }
 
 async fn try_next_task(spec: &FetcherSpec, moved: &Moved, target: Target) -> Result<Task, Error> {
-    let (id, after) = (&moved.id, moved.position);
+    let id = &moved.id;
+    let after = moved.position;
     let replica = spec.table.get(id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let Some(tier) = spec.table.tier() else {
         let text = "remote.log.storage.system.enable is false on this node";
@@ -210,13 +213,14 @@ async fn beginning(tier: &Tier, id: &TopicIdPartition, target: Target) -> Result
             at.start_offset - 1
         ))
     })?;
-    let (key, offset) = (copies.key(copy), copy.end_offset.saturating_add(1));
+    let key = copies.key(copy);
+    let offset = copy.end_offset.saturating_add(1);
     let last_epoch = copy.epochs().filter(|entry| entry.start_offset < offset).last();
     let index = async |kind| {
         tier.storage.index(&key, kind).await.map(Option::unwrap_or_default).map_err(store_error)
     };
-    let (text, producers) =
-        (index(IndexKind::LeaderEpochs).await?, index(IndexKind::Producers).await?);
+    let text = index(IndexKind::LeaderEpochs).await?;
+    let producers = index(IndexKind::Producers).await?;
     let checked =
         snapshot::decode(&producers).and_then(|_| epochs::decode(&text)).and_then(|epochs| {
             let fits = epochs.epoch_for_offset(offset - 1) == last_epoch.map(|entry| entry.epoch);

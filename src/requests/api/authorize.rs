@@ -25,7 +25,8 @@ impl Call {
         authorizer: &Authorizer,
         decide: impl FnOnce(&Image, Subject<'_>) -> T,
     ) -> T {
-        let (image, host) = (self.context.image.load(), self.session.host.as_str());
+        let image = self.context.image.load();
+        let host = self.session.host.as_str();
         let membership = self.session.authentication.membership(authorizer, &image, host);
         let principal = self.session.principal().as_str();
         decide(&image, Subject { principal, host, membership: membership.as_deref() })
@@ -154,7 +155,8 @@ impl Call {
         let probe = Permission { audit: AuditLevel::Probe, ..*permission };
         self.may_all(&probe, UNMATCHED_NAME, 0).await
             || self.with_subject(authorizer, |image, subject| {
-                let (operation, kind) = (permission.operation, permission.resource_type);
+                let operation = permission.operation;
+                let kind = permission.resource_type;
                 authorizer.decide_by_resource_type(image, subject, operation, kind)
             })
     }
@@ -189,7 +191,8 @@ impl Call {
         references: usize,
         rule: &Rule<'_>,
     ) -> bool {
-        let (principal, host) = (self.session.principal().as_str(), self.session.host.as_str());
+        let principal = self.session.principal().as_str();
+        let host = self.session.host.as_str();
         let subject = Subject { principal, host, membership: None };
         let action = Action {
             operation: permission.operation,
@@ -203,8 +206,9 @@ impl Call {
     /// Records an authorization decision in the audit topic.
     fn record(&self, line: &Line<'_>) {
         let Some(audit) = &self.context.audit else { return };
-        let (permission, action, is_allowed) =
-            (line.permission, line.action, line.rule.is_allowed());
+        let permission = line.permission;
+        let action = line.action;
+        let is_allowed = line.rule.is_allowed();
         let is_probe = !is_allowed && permission.audit == AuditLevel::Probe;
         // Allowed requests between nodes are routine, and very frequent.
         let is_routine = is_allowed && permission.operation == Operation::ClusterAction;
@@ -287,7 +291,8 @@ mod tests {
     fn a_name_cannot_inject_log_lines() {
         let line = |principal, name| {
             let permission = &crate::api::permissions::PRODUCE;
-            let (operation, resource_type) = (permission.operation, permission.resource_type);
+            let operation = permission.operation;
+            let resource_type = permission.resource_type;
             Line {
                 subject: Subject { principal, host: "10.0.0.1", membership: None },
                 permission,

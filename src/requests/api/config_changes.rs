@@ -70,7 +70,8 @@ pub(super) async fn validate_all<'a, R>(
     }
     let judge = async |resource: &'a R| {
         let own = id(resource);
-        let (kind, once) = (ResourceType(own.0), check_once(&named, meant(own)));
+        let kind = ResourceType(own.0);
+        let once = check_once(&named, meant(own));
         if let Some(ask) = loggers.filter(|_| kind == ResourceType::BROKER_LOGGER) {
             return check_granted(call, [ask; 3], own)
                 .await
@@ -106,7 +107,8 @@ async fn check_certificates(
     }
     let listeners = context.listeners.lock().clone().into_iter();
     let open = listeners.filter_map(|(name, one)| Some((name, one.upgrade()?.load_full())));
-    let (before, open) = (before.clone(), open.collect::<Vec<_>>());
+    let before = before.clone();
+    let open = open.collect::<Vec<_>>();
     let checked = spawn_blocking(move || changes::check_certificates(&before, &after, &open));
     let checked = checked.await.map_err(|_| ApiError::from(ErrorCode::UnknownServerError))?;
     checked.map_err(|why| dynamic::refused_by_component(&why))

@@ -227,7 +227,8 @@ impl LongRequests {
 
 /// Decodes and answers a request. The time of the thread counts for the client and its quota.
 async fn run(usage: &Usage, row: &'static Row, call: Call, body: Reader) -> Answer {
-    let (meter, is_undecided) = (call.meter.clone(), call.is_undecided.clone());
+    let meter = call.meter.clone();
+    let is_undecided = call.is_undecided.clone();
     let mut answer: Pending = Box::pin(async move {
         let peer = call.session.peer;
         match injected::serve(row, call, body) {
@@ -262,8 +263,9 @@ mod tests {
     fn clients_take_turns_and_a_slow_reader_holds_up_only_itself() {
         let all = Arc::new(LongRequests::default());
         all.memory.max.store(2 << 20, Relaxed);
-        let (loud, quiet, order) =
-            (Arc::default(), Arc::default(), Arc::new(Mutex::new(Vec::new())));
+        let loud = Arc::default();
+        let quiet = Arc::default();
+        let order = Arc::new(Mutex::new(Vec::new()));
         let ask = |client, name: &'static str| {
             let order = order.clone();
             let need = (name != "small").then_some(Need { bytes: 1 << 20, is_urgent: false });

@@ -218,7 +218,8 @@ fn find_row(
     let Some(&[k0, k1, v0, v1]) = frame.first_chunk::<4>() else {
         return Err(Refusal::Malformed(DecodeError::Truncated));
     };
-    let (api_key, version) = (i16::from_be_bytes([k0, k1]), i16::from_be_bytes([v0, v1]));
+    let api_key = i16::from_be_bytes([k0, k1]);
+    let version = i16::from_be_bytes([v0, v1]);
     let row = ApiKey::from_code(api_key).and_then(|key| table::find(key, session.kind));
     let row = row.or_else(|| schemas::envelope::row(context, session, api_key));
     Ok((row.ok_or(Refusal::Unsupported { api_key, version })?, version))
@@ -236,7 +237,8 @@ pub fn dispatch(
     }
     let (row, version) = find_row(context, session, &frame)?;
     admit(context, session, row.key, began)?;
-    let (api_key, supported) = (row.key.code(), row.key.versions().contains(&version));
+    let api_key = row.key.code();
+    let supported = row.key.versions().contains(&version);
     // ApiVersions is answered in any version, or a newer client could not connect. Its header may be newer than version
     // 1, but begins in the same way, and the rest is not read.
     if !supported && row.key != ApiKey::ApiVersions {

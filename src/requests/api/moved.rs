@@ -143,10 +143,12 @@ pub(super) fn is_stuck(call: &Call, key: &str) -> bool {
     {
         return false;
     }
-    let (now, mut search) = (call.context.clock.monotonic(), call.session.search.lock());
+    let now = call.context.clock.monotonic();
+    let mut search = call.session.search.lock();
     let key_hash = partition_for(key, i32::MAX as usize);
     if search.key_hash != key_hash || now >= search.ends_at {
-        (search.key_hash, search.refused_from) = (key_hash, now + SEARCH_MIN_MS);
+        search.key_hash = key_hash;
+        search.refused_from = now + SEARCH_MIN_MS;
     }
     search.ends_at = now + SEARCH_PAUSE_MS;
     let is_stuck = now >= search.refused_from;
@@ -235,7 +237,8 @@ async fn coordinators(call: Call, link: String, request: FindCoordinatorRequest)
     };
     let (mut response, other) = ask(&call, &link, &request).await?;
     for one in &mut response.coordinators {
-        let (key, node_id) = (std::mem::take(&mut one.key), one.node_id);
+        let key = std::mem::take(&mut one.key);
+        let node_id = one.node_id;
         let code = if denied.contains(&key) {
             permission.error
         } else {

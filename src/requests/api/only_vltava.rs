@@ -54,7 +54,8 @@ async fn obstacle(call: &Call) -> Option<(ErrorCode, String)> {
         let why = "only a Vltava broker can check that: send the request to one";
         return (!is_asked).then(|| (ErrorCode::InvalidConfig, why.to_owned()));
     }
-    let (context, image) = (&call.context, call.context.image());
+    let context = &call.context;
+    let image = call.context.image();
     if context.partitions.diskless().is_none() {
         let why = format!("broker {} lacks remote.log.storage.system.enable=true", context.node_id);
         return Some((ErrorCode::InvalidConfig, why));

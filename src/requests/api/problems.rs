@@ -198,7 +198,8 @@ pub fn of_switches(image: &Image) -> Option<String> {
 fn of_kept(context: &Context, kind: Kind, subject: &str) -> Option<Problem> {
     let mut kept = context.logs.as_ref()?.kept();
     kept.retain(|one| one.kind == kind);
-    let (count, bytes) = (kept.len(), kept.iter().map(|one| one.bytes).sum::<u64>());
+    let count = kept.len();
+    let bytes = kept.iter().map(|one| one.bytes).sum::<u64>();
     let paths = some(kept.iter().map(|one| one.path.display().to_string()).collect());
     let code = if kind == Kind::Aside { Code::RecordsSetAside } else { Code::LogsKept };
     let text = format!("{subject}, {bytes} bytes in {count} folders (docs/recovery.md): {paths}");

@@ -43,7 +43,8 @@ pub(super) fn check_cluster(context: &Context, cluster_id: Option<&str>) -> Resu
 /// Like `check_cluster`, with Kafka's error message.
 pub(super) fn check_cluster_id(context: &Context, id: Option<&str>) -> Result<(), ApiError> {
     check_cluster(context, id).map_err(|code| {
-        let (given, own) = (id.unwrap_or_default(), &context.cluster_id);
+        let given = id.unwrap_or_default();
+        let own = &context.cluster_id;
         ApiError::new(
             code,
             format!("The request is for the cluster \"{given}\", and this is \"{own}\""),

@@ -45,7 +45,8 @@ pub(super) struct Sequence {
 impl Sequence {
     /// None if the producer is not idempotent.
     pub(super) fn of(header: &BatchHeader) -> Option<Self> {
-        let (producer_id, epoch) = (header.producer_id, header.producer_epoch);
+        let producer_id = header.producer_id;
+        let epoch = header.producer_epoch;
         header.has_producer_id().then_some(Self { producer_id, epoch, first: header.base_sequence })
     }
 
@@ -178,10 +179,12 @@ impl RefusedBatches {
             for ((_, partition), producer_id, _) in all.old.keys() {
                 self.count(*partition, *producer_id).fetch_sub(1, Ordering::AcqRel);
             }
-            (all.old, all.since) = (std::mem::take(&mut all.young), now);
+            all.old = std::mem::take(&mut all.young);
+            all.since = now;
         }
         let before = all.young.remove(&key).or_else(|| all.old.remove(&key));
-        let (after, count) = (change(before), self.count(place.1, batch.producer_id));
+        let after = change(before);
+        let count = self.count(place.1, batch.producer_id);
         count.fetch_add(after.is_some().into(), Ordering::AcqRel);
         count.fetch_sub(before.is_some().into(), Ordering::AcqRel);
         all.young.extend(after.map(|earliest| (key, earliest)));

@@ -43,7 +43,8 @@ impl Rope {
         head: Head,
         sizes: impl IntoIterator<Item = usize>,
     ) -> Result<Self, EncodeError> {
-        let (version, flexible) = (head.version, R::Response::is_flexible(head.version));
+        let version = head.version;
+        let flexible = R::Response::is_flexible(head.version);
         let copied = sizes.into_iter().take_while(|size| *size <= COPY_BYTES_MAX);
         let room = copied.fold(FIELDS_BYTES, |room, size| room + size + FIELDS_BYTES);
         let mut writer = begin_frame_with_room::<R>(head, room.min(COPIED_BYTES_MAX))?;

@@ -37,7 +37,8 @@ pub(super) async fn member(
 }
 
 pub(super) fn settings(call: &Call, member: &Member) -> ShareSettings {
-    let (config, image) = (call.context.config.load(), call.context.image.load());
+    let config = call.context.config.load();
+    let image = call.context.image.load();
     ShareSettings::of(&config).of_group(&image, &member.group)
 }
 

@@ -187,7 +187,8 @@ where
     R: Request + 'static,
     F: Future<Output = R::Response> + 'static,
 {
-    let (head, charge) = (call.head(), TimeCharge::of::<R>(&call));
+    let head = call.head();
+    let charge = TimeCharge::of::<R>(&call);
     Box::pin(async move {
         let mut response = handler(call, request).await;
         if let Some(charge) = charge {

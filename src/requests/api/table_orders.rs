@@ -76,7 +76,8 @@ pub(super) async fn answer(call: &Call, name: &str, json: &[u8]) -> Result<Outco
         Some(json).filter(|it| it.len() <= ORDER_BYTES_MAX).and_then(|it| decode_all(it).ok());
     let order: Order =
         order.ok_or_else(|| invalid("The order is too large, or needs a later release."))?;
-    let (own, image) = (&call.context.tables, call.context.image());
+    let own = &call.context.tables;
+    let image = call.context.image();
     let entry = tables::entry(&image, name).ok_or_else(|| invalid("There is no such table."))?;
     own.lake.get().ok_or_else(|| invalid("This broker has no iceberg.location."))?;
     // The outcome tells whether the table has a value.

@@ -131,7 +131,9 @@ async fn ask_others(context: &Context, image: &Image) {
 }
 
 fn decide(context: &Context, image: &Image, mut all: Vec<Tenant>) {
-    let (state, mut refusing, mut full) = (&context.tenants, BTreeMap::new(), BTreeMap::new());
+    let state = &context.tenants;
+    let mut refusing = BTreeMap::new();
+    let mut full = BTreeMap::new();
     for tenant in &mut all {
         let partitions =
             tenants::topics(image, &tenant.prefix).flat_map(|topic| topic.registrations());

@@ -27,8 +27,10 @@ pub(super) async fn list(
     let Some(logs) = &context.logs else { return Ok(()) };
     let topic = std::str::from_utf8(topic).ok().filter(|topic| !topic.is_empty());
     let shown = *context.shown.borrow();
-    let (image, config) = (context.image(), context.config.load_full());
-    let (window_ms, orders) = (config.undo_window_ms(), config.undo_purge_orders().to_vec());
+    let image = context.image();
+    let config = context.config.load_full();
+    let window_ms = config.undo_window_ms();
+    let orders = config.undo_purge_orders().to_vec();
     // A purge reads the disks themselves, and needs no offsets.
     let needs_offsets = window_ms > 0 && topic.is_none();
     let is_keeping = needs_offsets && !has_kept(context, &image).await;
@@ -40,7 +42,8 @@ pub(super) async fn list(
     if let Some(topic) = topic {
         found.in_table = super::tables::with_records_of(context, topic).await;
     }
-    let (now, offset) = (context.clock.now(), shown.max(image.provenance.offset));
+    let now = context.clock.now();
+    let offset = shown.max(image.provenance.offset);
     let all = Holdings { now, window_ms, orders, offset, is_keeping, unasked, ..found };
     answer.push(tag::UNDO, encode(&all).as_bytes());
     Ok(())
@@ -59,7 +62,8 @@ async fn has_kept(context: &Context, image: &Image) -> bool {
         led(OFFSETS_TOPIC).map(|at| context.groups.send(at, GroupRequest::HasApplied(offset)));
     let of_transactions =
         led(TRANSACTION_TOPIC).map(|at| context.transactions.send(at, TransactionRequest::Survey));
-    let (of_groups, of_transactions) = (Vec::from_iter(of_groups), Vec::from_iter(of_transactions));
+    let of_groups = Vec::from_iter(of_groups);
+    let of_transactions = Vec::from_iter(of_transactions);
     for answer in of_groups {
         let Ok(answer) = answer else { return false };
         let Ok(GroupReply::HasApplied(true)) = answer.await else { return false };

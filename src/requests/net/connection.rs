@@ -130,7 +130,8 @@ impl Connection {
         let needs_login = session.authentication.frame_bytes_max().is_some();
         let memory = if needs_login { limits.login_memory() } else { limits.memory() };
         let share = Share::new(memory.clone());
-        let (unsent, now) = (Unsent::new(context.metrics.clone()), Instant::now());
+        let unsent = Unsent::new(context.metrics.clone());
+        let now = Instant::now();
         let authenticated_memory = needs_login.then(|| limits.memory().clone());
         Self {
             stream,
@@ -337,7 +338,8 @@ impl Connection {
             if let Err(closed) = self.give(answer, slot, moment) {
                 // Drops the later requests: with one response missing, the client could not match theirs.
                 self.in_flight.clear();
-                (self.in_flight_bytes, self.charged_bytes) = (0, 0);
+                self.in_flight_bytes = 0;
+                self.charged_bytes = 0;
                 return self.close_when_answered(closed);
             }
             progress = true;
@@ -452,7 +454,8 @@ impl Connection {
         cx: &mut Context<'_>,
     ) -> Result<(), Closed> {
         let key: [u8; 2] = frame.first_chunk().copied().unwrap_or_default();
-        let (bytes, mut own_share) = (frame.len(), None);
+        let bytes = frame.len();
+        let mut own_share = None;
         if self.share.is_held()
             && (api::is_large_produce(&frame) || api::is_long_poll(&self.session, &frame))
         {
@@ -565,7 +568,8 @@ impl Connection {
     /// Ends a connection that was idle or slow for too long. The timer is moved only when it fires, so that a busy
     /// connection has no cost for it.
     fn poll_deadline(&mut self, mut timer: Pin<&mut Sleep>, cx: &mut Context<'_>) -> Poll<Closed> {
-        let (stalls_at, heard_at) = (self.stalls_at(), self.session.mute.until());
+        let stalls_at = self.stalls_at();
+        let heard_at = self.session.mute.until();
         let soon = stalls_at.into_iter().chain(heard_at).min();
         if let Some(at) = soon.filter(|at| *at < timer.deadline()) {
             timer.as_mut().reset(at);

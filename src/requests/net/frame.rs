@@ -112,7 +112,9 @@ mod tests {
                     (!std::mem::replace(over, frame.is_err())).then_some(frame)
                 })
                 .collect();
-            let (mut input, mut found, mut rest) = (BytesMut::new(), Vec::new(), &stream[..]);
+            let mut input = BytesMut::new();
+            let mut found = Vec::new();
+            let mut rest = &stream[..];
             while !rest.is_empty() && found.last().is_none_or(Result::is_ok) {
                 let (piece, left) = rest.split_at(1 + random(rest.len() as u64) as usize);
                 input.extend_from_slice(piece);

@@ -58,7 +58,8 @@ pub(super) async fn greet(
     spec: &ListenerSpec,
 ) -> Result<(Stream, Authentication), Ungreeted> {
     let security = spec.security.load_full();
-    let (mut stream, mut principal) = (stream, Principal::anonymous());
+    let mut stream = stream;
+    let mut principal = Principal::anonymous();
     let metrics = &spec.context.metrics.authentication;
     if let Some(tls) = &security.tls {
         let deadline = Instant::now() + HANDSHAKE_MAX.min(spec.idle_max);
@@ -107,7 +108,8 @@ async fn protect(stream: Stream, tls: &tls::Server, deadline: Instant) -> io::Re
 
 /// Polls a TLS handshake as long work.
 async fn in_turn<T>(work: impl Future<Output = T>) -> T {
-    let (mut work, mut turn) = (pin!(work), Turn::default());
+    let mut work = pin!(work);
+    let mut turn = Turn::default();
     poll_fn(move |cx| {
         ready!(turn.poll_take(cx));
         work.as_mut().poll(cx)

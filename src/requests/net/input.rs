@@ -180,7 +180,9 @@ mod tests {
         let mut stream = Trickle { rest: stream, dice: Random::new(seed) };
         let mut cx = Context::from_waker(Waker::noop());
         let mut share = Share::new(RequestMemory::new(None));
-        let (mut input, mut frames, mut large) = (Input::default(), Vec::new(), 0);
+        let mut input = Input::default();
+        let mut frames = Vec::new();
+        let mut large = 0;
         loop {
             let is_large = input.large.is_some();
             while let Some(frame) = input.take(1 << 20).expect("sound frames") {

@@ -291,7 +291,8 @@ mod tests {
 
     #[test]
     fn connections_per_address_are_limited_and_freed_on_close() {
-        let (limits, name) = (limits(|bounds| bounds.per_ip = 1), Arc::from("A"));
+        let limits = limits(|bounds| bounds.per_ip = 1);
+        let name = Arc::from("A");
         let first = limits.place(&name).admit(HOME);
         assert!(first.is_some() && limits.place(&name).admit(HOME).is_none());
         drop(first);
@@ -302,7 +303,8 @@ mod tests {
     #[test]
     fn an_ipv4_address_and_its_ipv6_mapping_count_as_one() {
         let limits = limits(|bounds| bounds.per_ip_overrides.extend([(HOME, 1)]));
-        let (name, mapped) = (Arc::from("A"), "::ffff:127.0.0.1".parse().expect("an address"));
+        let name = Arc::from("A");
+        let mapped = "::ffff:127.0.0.1".parse().expect("an address");
         let held = limits.place(&name).admit(mapped);
         assert!(held.is_some() && limits.place(&name).admit(HOME).is_none());
         assert!(limits.place(&name).admit(mapped).is_none());
@@ -345,7 +347,8 @@ mod tests {
     fn clients_do_not_use_up_the_connections_of_nodes() {
         let nodes = ListenerBounds { is_for_nodes: true, ..ListenerBounds::NONE };
         let limits = limits(|bounds| {
-            (bounds.max, bounds.creation_rate) = (2, 2);
+            bounds.max = 2;
+            bounds.creation_rate = 2;
             bounds.listeners.extend([("NODES".to_owned(), nodes)]);
         });
         let now = Instant::now();
@@ -375,7 +378,8 @@ mod tests {
     #[test]
     fn connections_beyond_the_creation_rate_wait() {
         let limits = limits(|bounds| bounds.creation_rate = 2);
-        let (name, now) = (Arc::from("A"), Instant::now());
+        let name = Arc::from("A");
+        let now = Instant::now();
         for _ in 0..2 {
             assert_eq!(limits.wait("A", now), None);
             drop(limits.place(&name).admit(HOME));

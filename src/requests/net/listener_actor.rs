@@ -206,7 +206,8 @@ fn hold(stream: Stream, hold_ms: Millis, counted: Counted, held: &Arc<()>) {
     if Arc::strong_count(held) > HELD_MAX {
         return;
     }
-    let (held, time) = (held.clone(), Duration::from_millis(hold_ms.unsigned_abs()));
+    let held = held.clone();
+    let time = Duration::from_millis(hold_ms.unsigned_abs());
     task::spawn(async move {
         tokio::time::sleep(time).await;
         drop((stream, counted, held));
@@ -287,7 +288,8 @@ impl Door {
         let (Ok(stream), Some(alive)) = (prepared(stream), self.alive.upgrade()) else { return };
         let thread = &spec.threads[self.next_thread.get()];
         self.next_thread.set((self.next_thread.get() + 1) % spec.threads.len());
-        let (spec, shutdown) = (spec.clone(), self.shutdown.clone());
+        let spec = spec.clone();
+        let shutdown = self.shutdown.clone();
         thread.spawn_fn(move || {
             let Ok(stream) = stream.attach() else { return };
             task::spawn(async move {
@@ -412,7 +414,8 @@ fn prepared(stream: Stream) -> std::io::Result<Detached> {
 }
 
 fn log_close(session: &Session, closed: &Closed) {
-    let (listener, peer) = (&session.listener, session.peer);
+    let listener = &session.listener;
+    let peer = session.peer;
     match closed {
         // The other nodes try again many times a second.
         Closed::Refused(Refusal::NotFormatted) => {}

@@ -59,9 +59,11 @@ struct Spare {
 
 impl RequestMemory {
     pub(crate) fn new(max: Option<usize>) -> Arc<Self> {
-        let (held, overdrawn) = (AtomicUsize::new(0), AtomicBool::new(false));
+        let held = AtomicUsize::new(0);
+        let overdrawn = AtomicBool::new(false);
         let max = max.unwrap_or_else(default_bytes);
-        let (waiting, spare) = (Mutex::default(), Mutex::default());
+        let waiting = Mutex::default();
+        let spare = Mutex::default();
         Arc::new(Self { max, held, overdrawn, waiting, spare })
     }
 
@@ -166,8 +168,8 @@ impl Share {
     /// the last reference to either is dropped.
     pub(crate) fn hand_over(&mut self, frame: Bytes) -> (Bytes, Arc<Mutex<Self>>) {
         let mut share = Self::new(self.memory.clone());
-        (share.held, share.overdrawn) =
-            (self.held.min(frame.len()), std::mem::take(&mut self.overdrawn));
+        share.held = self.held.min(frame.len());
+        share.overdrawn = std::mem::take(&mut self.overdrawn);
         self.held -= share.held;
         let share = Arc::new(Mutex::new(share));
         (Bytes::from_owner(Paid { frame, _share: share.clone() }), share)
@@ -266,7 +268,8 @@ mod tests {
         assert!(buffers.iter().all(|buffer| buffer.len() == 1 << 20));
         drop(buffers);
         assert_eq!(spare(), [1 << 20; SPARE_MAX >> 20]);
-        let (one, other) = (share.buffer(1 << 20), share.buffer((1 << 20) + 1));
+        let one = share.buffer(1 << 20);
+        let other = share.buffer((1 << 20) + 1);
         assert_eq!((spare().len(), other.len()), ((SPARE_MAX >> 20) - 1, (1 << 20) + BUFFER_STEP));
         drop(one);
         share.keep(0);
@@ -281,7 +284,8 @@ mod tests {
     fn a_frame_holds_its_memory_until_its_last_slice_is_dropped() {
         let memory = RequestMemory::new(Some(1 << 20));
         let mut cx = Context::from_waker(Waker::noop());
-        let (mut share, mut other) = (Share::new(memory.clone()), Share::new(memory.clone()));
+        let mut share = Share::new(memory.clone());
+        let mut other = Share::new(memory.clone());
         assert!(share.may_hold(2 << 20, &mut cx) && other.may_hold(900 << 10, &mut cx));
         let (frame, _) = share.hand_over(vec![0; 2 << 20].into());
         assert!(!share.is_held());

@@ -399,7 +399,8 @@ mod tests {
     #[test]
     fn many_scrapers_at_once_are_served_in_turn() {
         actix_rt::System::new().block_on(async {
-            let (spec, gate) = (spec(), Arc::new(Semaphore::new(0)));
+            let spec = spec();
+            let gate = Arc::new(Semaphore::new(0));
             let closed = gate.clone();
             spec.metrics.on_scrape_ask(move || {
                 let gate = closed.clone();

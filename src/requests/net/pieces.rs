@@ -47,7 +47,8 @@ impl Pieces {
         head: &[u8],
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<(Bytes, usize)>> {
-        let (slice, from) = (&self.slice, self.read);
+        let slice = &self.slice;
+        let from = self.read;
         let mut piece = Piece::spare();
         let read = || match socket {
             Some(_) => slice.lend_piece(from, PIECE_BYTES, &mut piece.buffer),

@@ -47,7 +47,8 @@ impl Unsent {
         if left_bytes == 0 && self.first_since.is_none() {
             return self.responses.clear();
         }
-        let (now, taken) = (moment.now(), self.bytes - left_bytes as u64);
+        let now = moment.now();
+        let taken = self.bytes - left_bytes as u64;
         let gone = self.responses.iter().take_while(|response| response.end <= taken).count();
         for response in self.responses.drain(..gone) {
             // Skips the timing of responses that the socket accepted at once.
@@ -55,7 +56,8 @@ impl Unsent {
             let us = |from: Instant, to: Instant| {
                 u64::try_from(to.saturating_duration_since(from).as_micros()).unwrap_or(u64::MAX)
             };
-            let (queued_us, took_us) = (us(response.ready, since), us(since, now));
+            let queued_us = us(response.ready, since);
+            let took_us = us(since, now);
             self.metrics.requests.sent_late(response.slot, queued_us, took_us);
             self.first_since = Some(now);
         }

@@ -156,7 +156,8 @@ impl Child {
         A: Actor<Context = Context<A>> + Handler<Stop>,
     {
         let make = Arc::new(make);
-        let (starting, clearing) = (handle.clone(), handle.clone());
+        let starting = handle.clone();
+        let clearing = handle.clone();
         let start = move |watch| {
             let make = Arc::clone(&make);
             let addr = launch(host(), mailbox, move || make(watch));

@@ -107,7 +107,9 @@ impl fmt::Display for Status {
 /// Formats a duration as `45 s`, `12 min`, `3 h 5 min` or `2 d 4 h`.
 fn duration(ms: Millis) -> String {
     let seconds = ms / 1_000;
-    let (minutes, hours, days) = (seconds / 60, seconds / 3_600, seconds / 86_400);
+    let minutes = seconds / 60;
+    let hours = seconds / 3_600;
+    let days = seconds / 86_400;
     match () {
         () if minutes == 0 => format!("{seconds} s"),
         () if hours == 0 => format!("{minutes} min"),
@@ -241,7 +243,10 @@ mod tests {
     fn people_and_programs_read_the_same_tree() {
         let clock = Clock::manual(0);
         let tree = |name| StatusTree::new(name, clock.clone());
-        let (top, first, inner, leaf) = (tree("top"), tree("first"), tree("inner"), tree("leaf"));
+        let top = tree("top");
+        let first = tree("first");
+        let inner = tree("inner");
+        let leaf = tree("leaf");
         top.supervises();
         inner.supervises();
         top.add(0, first.clone());

@@ -255,7 +255,9 @@ impl Supervisor {
 
     fn end_next(&mut self, ctx: &mut Context<Self>) {
         // Children that are gone were removed, so this loop stays short however many there were.
-        let (mut stopping, mut together, mut next) = (0, true, Vec::new());
+        let mut stopping = 0;
+        let mut together = true;
+        let mut next = Vec::new();
         for (&id, slot) in self.slots.iter().rev() {
             match slot.state {
                 State::Stopped | State::Offline => continue,
@@ -320,7 +322,8 @@ impl Supervisor {
     /// Handles a child that died without being asked to stop.
     fn died(&mut self, id: u64, failed: bool, ctx: &mut Context<Self>) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
-        let (name, restart) = (Arc::clone(&slot.spec.name), slot.spec.restart);
+        let name = Arc::clone(&slot.spec.name);
+        let restart = slot.spec.restart;
         (slot.spec.clear)();
         slot.stop = None;
         if restart == Restart::OnPanic && !failed {

@@ -124,7 +124,8 @@ fn watched(supervisor: Supervisor) -> (Addr<Supervisor>, StatusTree, oneshot::Re
 #[test]
 fn a_panic_restarts_with_fresh_state_behind_the_same_handle() {
     System::new().block_on(async {
-        let (handle, event_log) = (Handle::default(), EventLog::default());
+        let handle = Handle::default();
+        let event_log = EventLog::default();
         let (_top, status, _) = watched(supervisor(3).child(counter("c", &handle, &event_log)));
         until(|| handle.is_up()).await;
         assert_eq!(handle.ask(Add(5)).await, Ok(5));
@@ -174,7 +175,9 @@ impl std::fmt::Debug for Add {
 #[test]
 fn too_many_deaths_end_the_supervisor_and_stop_the_siblings() {
     System::new().block_on(async {
-        let (a, b, event_log) = (Handle::default(), Handle::default(), EventLog::default());
+        let a = Handle::default();
+        let b = Handle::default();
+        let event_log = EventLog::default();
         let top =
             supervisor(1).child(counter("a", &a, &event_log)).child(counter("b", &b, &event_log));
         let (_top, status, end) = watched(top);
@@ -192,7 +195,9 @@ fn too_many_deaths_end_the_supervisor_and_stop_the_siblings() {
 #[test]
 fn deaths_outside_the_window_do_not_count() {
     System::new().block_on(async {
-        let (handle, event_log, clock) = (Handle::default(), EventLog::default(), Clock::manual(0));
+        let handle = Handle::default();
+        let event_log = EventLog::default();
+        let clock = Clock::manual(0);
         let top = Supervisor::new("top", Intensity::per_minute(1), clock.clone())
             .child(counter("c", &handle, &event_log));
         let (_top, status, _) = watched(top);
@@ -209,7 +214,9 @@ fn deaths_outside_the_window_do_not_count() {
 #[test]
 fn the_restart_policy_decides_about_an_actor_that_stops_by_itself() {
     System::new().block_on(async {
-        let (once, vital, event_log) = (Handle::default(), Handle::default(), EventLog::default());
+        let once = Handle::default();
+        let vital = Handle::default();
+        let event_log = EventLog::default();
         let top = supervisor(9)
             .child(counter("once", &once, &event_log).restart(Restart::OnPanic))
             .child(counter("vital", &vital, &event_log).restart(Restart::Never));
@@ -226,8 +233,10 @@ fn the_restart_policy_decides_about_an_actor_that_stops_by_itself() {
 #[test]
 fn children_stop_last_to_first_and_a_late_one_is_left_behind() {
     System::new().block_on(async {
-        let (a, b, c, event_log) =
-            (Handle::default(), Handle::default(), Handle::default(), EventLog::default());
+        let a = Handle::default();
+        let b = Handle::default();
+        let c = Handle::default();
+        let event_log = EventLog::default();
         let late = slow_counter("b", &b, &event_log, Duration::from_secs(600))
             .stop_within(Duration::from_millis(20));
         let top = supervisor(0)
@@ -248,11 +257,13 @@ fn children_stop_last_to_first_and_a_late_one_is_left_behind() {
 #[test]
 fn an_inner_supervisor_gives_up_and_its_parent_starts_the_subtree_again() {
     System::new().block_on(async {
-        let (leaf, sibling, event_log) =
-            (Handle::default(), Handle::default(), EventLog::default());
+        let leaf = Handle::default();
+        let sibling = Handle::default();
+        let event_log = EventLog::default();
         let inner: Handle<Supervisor> = Handle::default();
-        let (inner_leaf, inner_sibling, inner_log) =
-            (leaf.clone(), sibling.clone(), Arc::clone(&event_log));
+        let inner_leaf = leaf.clone();
+        let inner_sibling = sibling.clone();
+        let inner_log = Arc::clone(&event_log);
         let subtree = Child::new("inner", 64, &inner, move |watch| {
             Supervisor::new("inner", Intensity::per_minute(1), Clock::manual(0))
                 .under(watch)
@@ -287,7 +298,9 @@ fn an_inner_supervisor_gives_up_and_its_parent_starts_the_subtree_again() {
 #[test]
 fn children_come_and_go_and_one_goes_offline_alone() {
     System::new().block_on(async {
-        let (a, b, event_log) = (Handle::default(), Handle::default(), EventLog::default());
+        let a = Handle::default();
+        let b = Handle::default();
+        let event_log = EventLog::default();
         let lost = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&lost);
         let (top, status, _end) = watched(supervisor(0));
@@ -325,7 +338,8 @@ fn children_come_and_go_and_one_goes_offline_alone() {
 #[test]
 fn a_child_lives_and_is_restarted_on_its_arbiter() {
     System::new().block_on(async {
-        let (handle, event_log) = (Handle::default(), EventLog::default());
+        let handle = Handle::default();
+        let event_log = EventLog::default();
         let arbiter = Arbiter::new();
         let child_log = Arc::clone(&event_log);
         let child = Child::on_arbiter("far", arbiter.handle(), 4, &handle, move |watch| Counter {
@@ -350,7 +364,8 @@ fn a_child_lives_and_is_restarted_on_its_arbiter() {
 #[test]
 fn a_factory_that_panics_is_a_child_that_dies() {
     System::new().block_on(async {
-        let (handle, tries) = (Handle::<Counter>::default(), Arc::new(AtomicUsize::new(0)));
+        let handle = Handle::<Counter>::default();
+        let tries = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&tries);
         let child = Child::new("bad", 4, &handle, move |_watch| {
             count.fetch_add(1, Ordering::SeqCst);
@@ -365,7 +380,8 @@ fn a_factory_that_panics_is_a_child_that_dies() {
 #[test]
 fn a_full_mailbox_refuses() {
     System::new().block_on(async {
-        let (handle, event_log) = (Handle::default(), EventLog::default());
+        let handle = Handle::default();
+        let event_log = EventLog::default();
         let (_top, _, _end) = watched(supervisor(0).child(counter("c", &handle, &event_log)));
         until(|| handle.is_up()).await;
         let mut taken = 0;
@@ -402,10 +418,13 @@ impl Handler<Stop> for Sociable {
 #[test]
 fn neighbours_that_stop_together_do_not_wait_for_each_other() {
     System::new().block_on(async {
-        let (first, last, event_log) = (Handle::default(), Handle::default(), EventLog::default());
+        let first = Handle::default();
+        let last = Handle::default();
+        let event_log = EventLog::default();
         let all = Arc::new(Barrier::new(3));
         let sociable = |name: &'static str| {
-            let (all, event_log) = (Arc::clone(&all), Arc::clone(&event_log));
+            let all = Arc::clone(&all);
+            let event_log = Arc::clone(&event_log);
             let make = move |watch| Sociable {
                 all: Arc::clone(&all),
                 event_log: Arc::clone(&event_log),

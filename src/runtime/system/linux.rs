@@ -153,7 +153,8 @@ impl System for Linux {
     fn usage(&self) -> Usage {
         // Read once: the fallback can vary by a second between readings, which would look like a restart.
         static BOOT: LazyLock<f64> = LazyLock::new(|| boot_seconds(&text("/proc/stat")));
-        let (stat, traffic) = (text("/proc/self/stat"), text("/proc/self/io"));
+        let stat = text("/proc/self/stat");
+        let traffic = text("/proc/self/io");
         // The fields after the name, which may contain anything, are those of proc(5) from the third on.
         let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
         let field = |at: usize| fields.split_whitespace().nth(at)?.parse::<f64>().ok();

@@ -23,7 +23,8 @@ fn pair(reader: Id, writer: Id) -> Pair {
 
 impl Rules<'_> {
     fn judge(&self, ids: Pair, run: &mut Comparison) {
-        let (reader, writer) = (&self.readers[ids.reader], &self.writers[ids.writer]);
+        let reader = &self.readers[ids.reader];
+        let writer = &self.writers[ids.writer];
         if reader.keyword() == writer.keyword() {
             names(reader, writer, run);
         }

@@ -114,7 +114,8 @@ impl<'a> Decoder<'a> {
     }
 
     fn array(&mut self, id: Id, depth: usize) -> Result<Value, Mismatch> {
-        let (mut items, mut left) = (Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut left = 0;
         while self.has_next(&mut left)? {
             let item = self.value(id, depth);
             items.push(item.map_err(|error| error.within(&items.len().to_string()))?);
@@ -123,7 +124,8 @@ impl<'a> Decoder<'a> {
     }
 
     fn map(&mut self, id: Id, depth: usize) -> Result<Value, Mismatch> {
-        let (mut values, mut left) = (Map::new(), 0);
+        let mut values = Map::new();
+        let mut left = 0;
         while self.has_next(&mut left)? {
             self.budget.spend(64)?;
             let key = self.string()?;

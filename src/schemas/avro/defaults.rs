@@ -27,7 +27,8 @@ pub(super) fn check(types: &[Type]) -> Result<(), SchemaError> {
                 ),
                 None => "is too large, or contains itself".to_owned(),
             };
-            let (field, owner) = (short(&field.name), short(owner.label()));
+            let field = short(&field.name);
+            let owner = short(owner.label());
             return Err(SchemaError::invalid(format!(
                 "the default of the field \"{field}\" of {owner} {problem}"
             )));

@@ -19,7 +19,8 @@ pub(super) fn encode(
     rounded: &Rounded,
     out: &mut Vec<u8>,
 ) -> Result<(), SchemaError> {
-    let (start, budget) = (out.len(), Budget::for_payload(usize::MAX));
+    let start = out.len();
+    let budget = Budget::for_payload(usize::MAX);
     let mut encoder = Encoder { types: &schema.types, rounded, out, budget, is_default: false };
     encoder.value(schema.root, value, 0)?;
     if schema.is_bare_bytes() {
@@ -207,7 +208,8 @@ impl Encoder<'_> {
             |position: &usize| !self.is_default && types[branches[*position]].is(Primitive::Float);
         let (late, early): (Vec<_>, Vec<_>) = (0..branches.len()).partition(is_late);
         let bare = early.into_iter().chain(late).map(|position| (position, value));
-        let (start, mut best) = (self.out.len(), None::<Mismatch>);
+        let start = self.out.len();
+        let mut best = None::<Mismatch>;
         for (attempt, (position, value)) in wrapped.into_iter().chain(bare).enumerate() {
             write_zigzag(position as i64, self.out);
             let Err(error) = self.value(branches[position], value, depth) else { return Ok(()) };

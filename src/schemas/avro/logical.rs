@@ -178,7 +178,9 @@ pub(crate) fn unscaled(bytes: &[u8]) -> Option<i128> {
 
 fn show_time(number: i64, digits: u32) -> Option<String> {
     let unit = 10_i64.pow(digits);
-    let (seconds, fraction, width) = (number.div_euclid(unit), number % unit, digits as usize);
+    let seconds = number.div_euclid(unit);
+    let fraction = number % unit;
+    let width = digits as usize;
     (0..DAY_SECONDS)
         .contains(&seconds)
         .then(|| format!("{}.{fraction:0width$}", show_clock(seconds)))

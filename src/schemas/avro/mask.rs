@@ -83,12 +83,15 @@ impl AvroSchema {
         approval: &Approval,
         work: &mut Work,
     ) -> Result<AvroPlan, SchemaError> {
-        let (mut steps, mut bytes, mut states) = (Vec::new(), 0, Numbered::new(Vec::new()));
+        let mut steps = Vec::new();
+        let mut bytes = 0;
+        let mut states = Numbered::new(Vec::new());
         let mut member = |states: &mut Numbered<_>, place: Place, id: Id, approval: Approval| {
             work.spend(16 + approval.cost())?;
             let is_approved =
                 approval.is_listed() || !approval.is_empty() && self.holds_only_records(id);
-            let (is_hidden, mut blank) = (!is_approved || hidden.contains(&place), Vec::new());
+            let is_hidden = !is_approved || hidden.contains(&place);
+            let mut blank = Vec::new();
             if is_hidden && !self.put_empty(id, &mut Vec::new(), &mut blank, work)? {
                 return Err(SchemaError::invalid("the type of a hidden field has no empty value"));
             }
@@ -212,7 +215,8 @@ impl AvroSchema {
 
 /// Whether the whole value can have a hidden field. A reference may define types that it does not use.
 fn reaches_hidden(steps: &[Step]) -> bool {
-    let (mut left, mut seen) = (vec![steps.len() - 1], HashSet::new());
+    let mut left = vec![steps.len() - 1];
+    let mut seen = HashSet::new();
     while let Some(id) = left.pop() {
         match &steps[id] {
             _ if !seen.insert(id) => {}
@@ -366,7 +370,8 @@ impl Run<'_, '_> {
             let after = std::mem::replace(&mut self.rest, before);
             self.flush();
             write_zigzag(count, self.out.bytes);
-            (self.rest, self.pending) = (after, after);
+            self.rest = after;
+            self.pending = after;
         }
         Ok(count)
     }

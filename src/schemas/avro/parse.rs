@@ -250,7 +250,8 @@ impl Parser {
     /// Whether two definitions are the same but for docs and aliases.
     fn is_same(&self, a: &Type, b: &Type) -> bool {
         let same_ids = |a: &Id, b: &Id| {
-            let (first, second) = (&self.types[*a], &self.types[*b]);
+            let first = &self.types[*a];
+            let second = &self.types[*b];
             a == b || (first.name.is_none() && second.name.is_none() && self.is_same(first, second))
         };
         let same_fields = |(a, b): (&Field, &Field)| {

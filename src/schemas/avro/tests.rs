@@ -150,7 +150,8 @@ fn primitives_are_promoted_only_as_avro_allows() {
 fn each_rule_of_resolution_names_its_place() {
     let symbols = |rest: &str| format!(r#"{{"type":"enum","name":"E","symbols":{rest}}}"#);
     let fixed = |rest: &str| format!(r#"{{"type":"fixed",{rest}}}"#);
-    let (a, b) = (r#"{"name":"a","type":"int"}"#, r#"{"name":"b","type":"int"}"#);
+    let a = r#"{"name":"a","type":"int"}"#;
+    let b = r#"{"name":"b","type":"int"}"#;
     let renamed = r#"{"name":"b","type":"long","aliases":["a"]}"#;
     let list = |of: &str| {
         record(&format!(r#"{{"name":"n","type":["null","R"]}},{{"name":"v","type":"{of}"}}"#))

@@ -41,8 +41,10 @@ pub fn readable(described: &Value) -> String {
 
 /// The lines of two described schemas, with their references, metadata and rules, and the diff status of each.
 pub fn between(old: &Value, new: &Value) -> Vec<(Change, String)> {
-    let (old, new) = (with_extras(old), with_extras(new));
-    let (old, new): (Vec<_>, Vec<_>) = (old.lines().collect(), new.lines().collect());
+    let old = with_extras(old);
+    let new = with_extras(new);
+    let old: Vec<_> = old.lines().collect();
+    let new: Vec<_> = new.lines().collect();
     // A property gains a comma when another is added after it, which does not count as a change.
     let is_same = |(one, other): &(&&str, &&str)| bare(one) == bare(other);
     let head = old.iter().zip(&new).take_while(is_same).count();
@@ -90,7 +92,8 @@ fn bare(line: &str) -> &str {
 fn with_extras(described: &Value) -> String {
     let mut text = readable(described);
     for reference in described["references"].as_array().into_iter().flatten() {
-        let (name, subject) = (&reference["name"], &reference["subject"]);
+        let name = &reference["name"];
+        let subject = &reference["subject"];
         text.push_str(&format!("\nreference {name}: {subject}, version {}", reference["version"]));
     }
     for extra in ["metadata", "ruleSet"].into_iter().filter(|extra| described[extra].is_object()) {
@@ -115,7 +118,9 @@ fn compare(old: &[&str], new: &[&str]) -> Vec<(Change, String)> {
             };
         }
     }
-    let (mut row, mut column, mut lines) = (0, 0, Vec::new());
+    let mut row = 0;
+    let mut column = 0;
+    let mut lines = Vec::new();
     loop {
         let at = row * width + column;
         let (change, line) = match (old.get(row), new.get(column)) {

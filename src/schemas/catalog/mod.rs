@@ -284,7 +284,9 @@ impl<S: Source> Catalog<S> {
         described: &Value,
         subject: &str,
     ) -> Result<Vec<(String, String)>, Refusal> {
-        let (mut found, mut seen, mut bytes) = (Vec::new(), HashSet::new(), 0);
+        let mut found = Vec::new();
+        let mut seen = HashSet::new();
+        let mut bytes = 0;
         let mut steps = fetches(described, described["subject"].as_str().unwrap_or(subject));
         while let Some(step) = steps.pop() {
             match step {

@@ -154,7 +154,8 @@ fn an_id_and_its_references_count_in_the_context_of_the_topic() {
         ("GET /subjects/C/versions/1?deleted=true", symbols("USUAL")),
         ("GET /subjects/%3A.x%3AC/versions/1?deleted=true", symbols("STAGED")),
     ]);
-    let (mut readers, bytes) = (Readers::default(), [0, 0, 0, 0, 7, 0]);
+    let mut readers = Readers::default();
+    let bytes = [0, 0, 0, 0, 7, 0];
     for (of, symbol) in
         [(VALUES, "STAGED"), (("t", Part::Key), "USUAL"), (("u", Part::Value), "USUAL")]
     {

@@ -38,7 +38,8 @@ pub(super) struct Judge<'a> {
 
 impl Judge<'_> {
     fn pair(&self, reader: Id, writer: Id) -> Pair {
-        let (reader, writer) = (self.reader.follow(reader), self.writer.follow(writer));
+        let reader = self.reader.follow(reader);
+        let writer = self.writer.follow(writer);
         Pair { reader, writer, is_swapped: self.is_swapped }
     }
 
@@ -62,7 +63,8 @@ impl Judge<'_> {
     }
 
     fn nodes(&mut self, reader_id: Id, writer_id: Id) {
-        let (reader, writer) = (&self.reader.nodes[reader_id], &self.writer.nodes[writer_id]);
+        let reader = &self.reader.nodes[reader_id];
+        let writer = &self.writer.nodes[writer_id];
         let is_same_type = match (&reader.kind, &writer.kind) {
             (Kind::Any, _) | (_, Kind::Never) => true,
             (Kind::Combined(reader, readers), Kind::Combined(writer, writers)) => {
@@ -184,7 +186,8 @@ impl Judge<'_> {
             return self.refuse("COMBINED_TYPE_CHANGED", "");
         }
         self.run.spend(readers.len() + writers.len());
-        let (readers, writers) = (distinct(readers), distinct(writers));
+        let readers = distinct(readers);
+        let writers = distinct(writers);
         if readers.len() > writers.len() && reader == Criterion::All {
             self.refuse("PRODUCT_TYPE_EXTENDED", "");
         } else if readers.len() < writers.len() && writer != Criterion::All {

@@ -34,7 +34,8 @@ impl JsonPlan {
         guesses: &BTreeSet<&str>,
         work: &mut Work,
     ) -> Result<Listing, SchemaError> {
-        let (paths, counts_tags) = (only.unwrap_or(&self.matchers.paths), only.is_none());
+        let paths = only.unwrap_or(&self.matchers.paths);
+        let counts_tags = only.is_none();
         let (open, visits, found) = Default::default();
         let mut walk = Walk { plan: self, paths, counts_tags, guesses, open, visits, found, work };
         let mut matched = paths.start().to_vec();
@@ -87,7 +88,8 @@ impl Walk<'_> {
         });
         let others = self.guesses.iter().copied().chain(["*"]).take_while(|_| is_open);
         for (name, inner, is_required) in named.chain(others.map(|name| (name, state.rest, None))) {
-            let (mut matched, longer) = (key.1.clone(), format!("{path}.{name}"));
+            let mut matched = key.1.clone();
+            let longer = format!("{path}.{name}");
             self.work.spend(16 + longer.len() + 8 * matched.len())?;
             match self.paths.advance(&mut matched, &longer.as_bytes()[path.len()..]) {
                 true => self.hide(inner, &longer, is_required == Some(true)),

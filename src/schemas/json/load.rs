@@ -180,7 +180,8 @@ impl<'a> Loader<'a> {
         let properties = self.modern_child(json, "unevaluatedProperties")?;
         let items = self.modern_child(json, "unevaluatedItems")?;
         let node = &mut self.nodes[id];
-        (node.unevaluated_properties, node.unevaluated_items) = (properties, items);
+        node.unevaluated_properties = properties;
+        node.unevaluated_items = items;
         node.meaning = Meaning::in_json(json);
         node.has_default = json.get("default").is_some();
         node.is_connect_bytes = json.get("connect.type").and_then(Json::as_str) == Some("bytes");
@@ -196,7 +197,8 @@ impl<'a> Loader<'a> {
         self.combinations(json, &mut parts)?;
         self.types(json, &mut parts)?;
         if self.draft != Draft::Four && json.get("if").is_some() {
-            let (test, then) = (self.child(json, "if")?, self.child(json, "then")?);
+            let test = self.child(json, "if")?;
+            let then = self.child(json, "then")?;
             let otherwise = self.child(json, "else")?;
             parts.push(self.part("if", Kind::Conditional { test, then, otherwise }));
         }
@@ -275,7 +277,8 @@ impl<'a> Loader<'a> {
         let expected =
             "array, boolean, integer, null, number, object or string, or a list of these";
         let demanded = self.get(json, "type", expected, read)?;
-        let (mut names, mut branches) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut branches = Vec::new();
         for name in demanded.iter().flatten() {
             if !names.contains(name) {
                 names.push(*name);
@@ -335,7 +338,8 @@ impl<'a> Loader<'a> {
     fn limits(&self, json: &'a Json, measures: &[Measure]) -> Loaded<Vec<Limit>> {
         let mut limits = Vec::new();
         for bound in BOUNDS.iter().filter(|bound| measures.contains(&bound.measure)) {
-            let (key, is_count) = (bound.keyword, bound.measure != Measure::Value);
+            let key = bound.keyword;
+            let is_count = bound.measure != Measure::Value;
             let is_exclusive = key.starts_with("exclusive");
             let has_contains = self.draft == Draft::Modern && json.get("contains").is_some();
             if bound.measure == Measure::Contained && !has_contains {
@@ -451,7 +455,8 @@ impl<'a> Loader<'a> {
     /// Points each `$ref` at the end of its chain.
     fn shorten_refs(&mut self) -> Loaded<()> {
         for start in 0..self.nodes.len() {
-            let (mut chain, mut end) = (HashSet::new(), start);
+            let mut chain = HashSet::new();
+            let mut end = start;
             while let Kind::Ref(target) = self.nodes[end].kind {
                 chain.insert(end);
                 end = target;

@@ -91,7 +91,8 @@ impl JsonPlan {
         scratch.paths.extend(paths.start());
         paths.advance(&mut scratch.paths, b"$");
         let rest = payload.strip_prefix("\u{feff}".as_bytes()).unwrap_or(payload);
-        let (steps_left, outcome) = (64 * payload.len() + 10_000, Outcome::default());
+        let steps_left = 64 * payload.len() + 10_000;
+        let outcome = Outcome::default();
         let mut run = Run { plan: self, rest, out, scratch, steps_left, outcome };
         let root = &self.states[self.root];
         if let Some(tag) = run.pseudonym(root, false).filter(|_| root.is_hidden) {
@@ -143,14 +144,16 @@ impl<'a> Run<'a, '_> {
         if self.peek() != Some(b'"') {
             return Err(NOT_JSON);
         }
-        let (mut end, mut has_escape) = (1, false);
+        let mut end = 1;
+        let mut has_escape = false;
         loop {
             let rest = self.rest.get(end..).ok_or(NOT_JSON)?;
             end += rest.iter().position(|byte| matches!(byte, b'"' | b'\\')).ok_or(NOT_JSON)?;
             if self.rest[end] == b'"' {
                 return Ok((self.rest.split_off(..=end).ok_or(NOT_JSON)?, has_escape));
             }
-            (end, has_escape) = (end + 2, true);
+            end = end + 2;
+            has_escape = true;
         }
     }
 
@@ -181,7 +184,8 @@ impl<'a> Run<'a, '_> {
 
     /// Replaces a text or a whole number by its pseudonym, and any other scalar but null by a blank.
     fn hash(&mut self, tag: usize, state: &State) -> Result<(), Misfit> {
-        let (value, pseudonyms) = (self.scalar()?, &mut self.out.pseudonyms[tag]);
+        let value = self.scalar()?;
+        let pseudonyms = &mut self.out.pseudonyms[tag];
         if let [b'"', text @ .., b'"'] = value {
             let hashed = match text.contains(&b'\\') {
                 true => unescape(text, &mut self.scratch.name)
@@ -234,7 +238,8 @@ impl<'a> Run<'a, '_> {
         }
         self.rest = &self.rest[1..];
         self.out.bytes.push(first);
-        let (start, mut is_closed) = (self.out.bytes.len(), self.takes(close));
+        let start = self.out.bytes.len();
+        let mut is_closed = self.takes(close);
         while !is_closed {
             if kind == OBJECT {
                 self.property(state, depth + 1)?;
@@ -264,7 +269,8 @@ impl<'a> Run<'a, '_> {
 
     /// Reads a property. Unless it is left out, appends it with a comma.
     fn property(&mut self, owner: &State, depth: usize) -> Result<(), Misfit> {
-        let (plan, (quoted, has_escape)) = (self.plan, self.string()?);
+        let plan = self.plan;
+        let (quoted, has_escape) = self.string()?;
         if !self.takes(b':') {
             return Err(NOT_JSON);
         }
@@ -274,7 +280,8 @@ impl<'a> Run<'a, '_> {
             unescape(name, unescaped).ok_or(NOT_JSON)?;
             name = unescaped.as_slice();
         }
-        let (paths, outer) = (&plan.matchers.paths, open.len());
+        let paths = &plan.matchers.paths;
+        let outer = open.len();
         let outer_path = path.len();
         let is_on_path = paths.words() > 0 && {
             if !plan.without.is_empty() {

@@ -49,7 +49,8 @@ impl<'a> Origins<'a> {
     fn schema(&mut self, json: &'a Json, subject: &str, name: u64) {
         for (key, value) in json.as_object().unwrap_or_default() {
             let key = if key == "$defs" { "definitions" } else { key };
-            let (name, entries) = (hash((name, key)), value.as_object().unwrap_or_default());
+            let name = hash((name, key));
+            let entries = value.as_object().unwrap_or_default();
             match key {
                 "default" | "examples" | "const" | "enum" => {}
                 "$dynamicAnchor" | "$recursiveAnchor" => self.dynamic.push(json),

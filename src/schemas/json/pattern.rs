@@ -91,7 +91,8 @@ impl Patterns {
         let tree = Expr::parse_tree(&source).ok()?;
         let pieces = backtracking_parts(&tree.expr);
         let folding = wide_folds(&tree.expr).saturating_mul(FOLD_COST);
-        let (states, rereads) = (states(&tree.expr), pieces.is_some() && !looks_once(&tree.expr));
+        let states = states(&tree.expr);
+        let rereads = pieces.is_some() && !looks_once(&tree.expr);
         SIZES.into_iter().find_map(|size| {
             let cost = size.saturating_mul(pieces.unwrap_or(1)).saturating_add(folding);
             let pay = |spent: usize| spent.checked_add(cost).filter(|all| *all <= ALL_SIZES_MAX);
@@ -108,7 +109,9 @@ impl Patterns {
 
 /// The number of parts of an expression, if it needs more than an automaton: look-around, or a back reference.
 fn backtracking_parts(root: &Expr) -> Option<usize> {
-    let (mut left, mut count, mut is_plain) = (vec![root], 0, true);
+    let mut left = vec![root];
+    let mut count = 0;
+    let mut is_plain = true;
     while let Some(expr) = left.pop() {
         match expr {
             Expr::Empty | Expr::Literal { .. } | Expr::Assertion(_) => {}
@@ -125,7 +128,8 @@ fn backtracking_parts(root: &Expr) -> Option<usize> {
 
 /// The number of parts of an expression, with its counted repetitions written out.
 fn states(root: &Expr) -> usize {
-    let (mut left, mut count) = (vec![(root, 1_usize)], 0_usize);
+    let mut left = vec![(root, 1_usize)];
+    let mut count = 0_usize;
     while let Some((expr, times)) = left.pop() {
         count = count.saturating_add(times);
         let copies = match expr {
@@ -149,7 +153,8 @@ fn looks_once(root: &Expr) -> bool {
 
 /// The number of parts of classes that ignore case and may reach beyond ASCII: escapes, inner classes, other letters.
 fn wide_folds(root: &Expr) -> usize {
-    let (mut left, mut count) = (vec![root], 0);
+    let mut left = vec![root];
+    let mut count = 0;
     while let Some(expr) = left.pop() {
         if let Expr::Delegate { inner, casei: true } = expr {
             let members = inner.strip_prefix('[').unwrap_or(inner.as_str());
@@ -177,7 +182,9 @@ pub(super) fn check_syntax(source: &str) -> Result<(), String> {
 
 /// In JSON Schema `\d` and `\w` are ASCII, an escaped sign is that sign, and a class has no classes or operators in it.
 fn translate(source: &str) -> String {
-    let (mut out, mut in_class, mut characters) = (String::new(), false, source.chars().peekable());
+    let mut out = String::new();
+    let mut in_class = false;
+    let mut characters = source.chars().peekable();
     while let Some(character) = characters.next() {
         match character {
             '\\' => match characters.next() {

@@ -102,7 +102,8 @@ impl<'a> Index<'a> {
     }
 
     fn enter(&mut self, json: &'a Json, outer: &Scope<'a>) -> Scope<'a> {
-        let (mut scope, draft) = (outer.clone(), outer.top.1);
+        let mut scope = outer.clone();
+        let draft = outer.top.1;
         let text = |key: &str| json.get(key).and_then(Json::as_str);
         let id = text(if draft == Draft::Four { "id" } else { "$id" }).unwrap_or_default();
         let (id, anchor) = id.split_once('#').unwrap_or((id, ""));

@@ -196,7 +196,8 @@ impl Graph {
         for uri in REF_KEYWORDS.into_iter().filter_map(|key| json.get(key)?.as_str()) {
             match index.find(json, uri) {
                 Some((target, _)) => {
-                    let (id, (definition, steps)) = (numbering.id(target), origins.way_to(target));
+                    let id = numbering.id(target);
+                    let (definition, steps) = origins.way_to(target);
                     node.same_value.push(id);
                     if !steps.is_empty() {
                         self.parts.insert(id, (numbering.id(definition), steps));
@@ -236,7 +237,8 @@ impl Graph {
     /// Sets the paths with a hidden tag, after the last version, and finds the parts in all versions.
     pub(crate) fn finish(&mut self, paths: Paths, work: &mut Work) -> Result<(), SchemaError> {
         self.matchers = Arc::new(Matchers { paths, patterns: std::mem::take(&mut self.patterns) });
-        let (parts, mut has_grown) = (std::mem::take(&mut self.parts), true);
+        let parts = std::mem::take(&mut self.parts);
+        let mut has_grown = true;
         // The way to one part may lead through a `$ref` to another.
         while std::mem::take(&mut has_grown) {
             for (id, (definition, steps)) in &parts {
@@ -260,7 +262,8 @@ impl Graph {
         work: &mut Work,
     ) -> Result<(Set, bool), SchemaError> {
         let mut set = self.applying(vec![from], &(0..0), work)?;
-        let (mut is_tagged, paths) = (self.is_tagged(&set), &self.matchers.paths);
+        let mut is_tagged = self.is_tagged(&set);
+        let paths = &self.matchers.paths;
         let mut path = paths.start().to_vec();
         for step in steps {
             let starts = match step {
@@ -279,7 +282,8 @@ impl Graph {
 
     /// The schemas that `set` has for a property.
     fn of_property(&self, set: &Set, name: &str, work: &mut Work) -> Result<Vec<Id>, SchemaError> {
-        let (mut found, nodes) = (Vec::<Id>::new(), set.iter().map(|id| &self.nodes[*id]));
+        let mut found = Vec::<Id>::new();
+        let nodes = set.iter().map(|id| &self.nodes[*id]);
         for node in nodes.clone() {
             work.spend(2)?;
             let before = found.len();
@@ -337,7 +341,8 @@ impl Graph {
         own: &Range<Id>,
         work: &mut Work,
     ) -> Result<Set, SchemaError> {
-        let (mut set, mut names) = (Set::new(), BTreeSet::new());
+        let mut set = Set::new();
+        let mut names = BTreeSet::new();
         while let Some(id) = left.pop() {
             work.spend(8)?;
             if set.insert(id) {
@@ -366,7 +371,8 @@ impl Graph {
         // The first state describes nothing.
         compiler.state_of(Vec::new(), Approval::All)?;
         let root = compiler.state_of(vec![root], approval.clone())?;
-        let (mut states, mut bytes) = (Vec::new(), 0);
+        let mut states = Vec::new();
+        let mut bytes = 0;
         while let Some((set, approval)) = compiler.states.values.get(states.len()).cloned() {
             let state = compiler.state(&set, &approval)?;
             bytes += size_of::<State>() + state.blank.len() + 96 * state.properties.len();
@@ -403,7 +409,8 @@ impl<'a> Compiler<'a> {
     }
 
     fn state(&mut self, set: &Set, approval: &Approval) -> Result<State, SchemaError> {
-        let (graph, own) = (self.graph, self.own_nodes(set));
+        let graph = self.graph;
+        let own = self.own_nodes(set);
         let kinds = own.iter().fold(0, |all, node| all | node.kinds);
         let kinds = if kinds == 0 { SCALAR | ARRAY | OBJECT } else { kinds };
         let kinds = if approval.is_listed() { kinds } else { kinds & !SCALAR };
@@ -427,8 +434,8 @@ impl<'a> Compiler<'a> {
         let required: BTreeSet<_> = own.iter().flat_map(|node| &node.required).collect();
         let names = nodes().flat_map(|(_, node)| node.properties.keys());
         for name in names.chain(required.iter().copied()).collect::<BTreeSet<_>>() {
-            let (starts, is_required) =
-                (graph.of_property(set, name, self.work)?, required.contains(name));
+            let starts = graph.of_property(set, name, self.work)?;
+            let is_required = required.contains(name);
             let is_named = is_required || self.has_own(&starts);
             let state_id =
                 if is_named { Some(self.state_of(starts, approval.of(name))?) } else { None };

@@ -112,7 +112,8 @@ fn a_change_in_a_reference_is_a_change_of_the_schema() {
 
 #[test]
 fn a_wider_schema_reads_a_narrower_one_and_not_the_reverse() {
-    let (text, number) = (json!({"type": "string"}), json!({"type": "number"}));
+    let text = json!({"type": "string"});
+    let number = json!({"type": "number"});
     let closed =
         |properties: Value| json!({"properties": properties, "additionalProperties": false});
     let tree = |leaf: &str| json!({"properties": {"next": {"$ref": "#"}, "leaf": {"type": leaf}}});
@@ -188,10 +189,8 @@ fn branches_are_paired_even_if_the_first_choice_must_be_undone() {
 
 #[test]
 fn an_open_object_gains_a_property_only_under_the_lenient_policy_and_the_message_says_so() {
-    let (old, new) = (
-        parse(&json!({"type": "object"})),
-        parse(&json!({"properties": {"a": {"type": "string"}}})),
-    );
+    let old = parse(&json!({"type": "object"}));
+    let new = parse(&json!({"properties": {"a": {"type": "string"}}}));
     let message = new.incompatibilities(&old, Policy::Strict)[0].message(Reader::New);
     for words in [
         "{errorType:\"OPTIONAL_PROPERTY_ADDED",

@@ -80,12 +80,14 @@ impl Validator<'_> {
         let node = &self.schema.nodes[id];
         let watches = node.unevaluated_properties.or(node.unevaluated_items).is_some();
         let start = self.evaluated.len();
-        (self.depth, self.watchers) = (self.depth + 1, self.watchers + usize::from(watches));
+        self.depth = self.depth + 1;
+        self.watchers = self.watchers + usize::from(watches);
         let mut result = self.kind(&node.kind, value);
         if watches && result.is_ok() {
             result = self.unevaluated(node, value, start);
         }
-        (self.depth, self.watchers) = (self.depth - 1, self.watchers - usize::from(watches));
+        self.depth = self.depth - 1;
+        self.watchers = self.watchers - usize::from(watches);
         if result.is_err() {
             self.evaluated.truncate(start);
         }
@@ -165,7 +167,8 @@ impl Validator<'_> {
     }
 
     fn combined(&mut self, criterion: Criterion, branches: &[Branch], value: &Value) -> Checked {
-        let (mut matches, mut deepest) = (0, None::<Mismatch>);
+        let mut matches = 0;
+        let mut deepest = None::<Mismatch>;
         for branch in branches {
             match self.check(branch.id, value) {
                 Ok(()) if criterion == Criterion::Any && self.watchers == 0 => return Ok(()),

@@ -44,7 +44,8 @@ impl Outline {
     /// The fields that a value can have. A reference may define types that are not used.
     pub(super) fn reachable(&self) -> Vec<(Place, &Record, &Field)> {
         let mut left = Vec::from_iter(self.0.len().checked_sub(1));
-        let (mut seen, mut found) = (HashSet::new(), Vec::new());
+        let mut seen = HashSet::new();
+        let mut found = Vec::new();
         while let Some(owner) = left.pop() {
             for (index, field) in self.0[owner].fields.iter().enumerate() {
                 left.extend(field.holds.iter().filter(|held| seen.insert(**held)));
@@ -160,7 +161,8 @@ impl<'a> Lineage<'a> {
     }
 
     fn join_fields(&mut self, a: usize, b: usize, work: &mut Work) -> Result<(), SchemaError> {
-        let (a, b) = (self.fields.find(a), self.fields.find(b));
+        let a = self.fields.find(a);
+        let b = self.fields.find(b);
         if a == b {
             return Ok(());
         }
@@ -225,10 +227,12 @@ pub(super) fn trace(
     paths: &Paths,
     work: &mut Work,
 ) -> Result<Traced, SchemaError> {
-    let (mut lineage, mut by_name, mut by_subject) =
-        (Lineage::default(), HashMap::new(), HashMap::new());
+    let mut lineage = Lineage::default();
+    let mut by_name = HashMap::new();
+    let mut by_subject = HashMap::new();
     for (outline, subject) in outlines.iter().zip(subjects) {
-        let (base, mut last) = (lineage.members.len(), None);
+        let base = lineage.members.len();
+        let mut last = None;
         for record in &outline.0 {
             let id = lineage.add(record, base);
             for name in &record.names {
@@ -242,14 +246,17 @@ pub(super) fn trace(
         // One version at a time, so that each is compared with all before it.
         lineage.settle(work)?;
     }
-    let (mut classes, mut tagged_types, mut ids) = (Vec::new(), HashSet::new(), 0..);
+    let mut classes = Vec::new();
+    let mut tagged_types = HashSet::new();
+    let mut ids = 0..;
     for outline in outlines {
         let own = ids.by_ref().take(outline.0.len()).map(|id| lineage.records.find(id));
         let own: Vec<_> = own.collect();
         tagged_types.extend(outline.0.iter().zip(&own).filter(|it| it.0.is_tagged).map(|it| *it.1));
         classes.push(own);
     }
-    let (mut tagged, mut places) = (HashSet::new(), Vec::new());
+    let mut tagged = HashSet::new();
+    let mut places = Vec::new();
     for (version, outline) in outlines.iter().enumerate() {
         let is_tagged = |at: usize| tagged_types.contains(&classes[version][at]);
         for (owner, record) in outline.0.iter().enumerate() {

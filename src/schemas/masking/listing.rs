@@ -27,8 +27,9 @@ pub struct Listing {
 impl Tagging {
     /// Lists the hidden fields of the source at `index`, which has this plan.
     pub fn list(&self, index: usize, plan: &Plan) -> Result<Listing, SchemaError> {
-        let (outline, mut listing, mut work) =
-            (&self.outlines[index], Listing::default(), Work::new());
+        let outline = &self.outlines[index];
+        let mut listing = Listing::default();
+        let mut work = Work::new();
         let name = |&(owner, at): &Place| {
             let record = &outline.0[owner];
             let names = record.names.first().zip(record.fields[at].names.first());
@@ -48,8 +49,8 @@ impl Tagging {
             Compiled::Json(plan) => listing = plan.list(None, &guesses, &mut work)?,
         }
         for (subject, path) in &self.paths {
-            let (mut is_used, typed) =
-                (false, Paths::new(&[path.trim_start_matches('.').to_owned()].into())?);
+            let mut is_used = false;
+            let typed = Paths::new(&[path.trim_start_matches('.').to_owned()].into())?;
             if let Compiled::Json(plan) = &plan.0 {
                 let only = Paths::new(&[json_path(subject, path)].into())?;
                 is_used = !plan.list(Some(&only), &guesses, &mut work)?.tagged.is_empty();

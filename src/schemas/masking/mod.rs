@@ -131,7 +131,9 @@ impl Tagging {
         sources: &[Source<'_>],
         paths: &[(&str, &str)],
     ) -> Result<Self, SchemaError> {
-        let (mut outlines, mut graph, mut bytes) = (Vec::new(), Graph::default(), 0);
+        let mut outlines = Vec::new();
+        let mut graph = Graph::default();
+        let mut bytes = 0;
         for source in sources {
             bytes += source.references.iter().map(|it| it.text.len()).sum::<usize>();
             bytes += source.text.len();
@@ -223,8 +225,10 @@ impl Tagging {
 
     /// Compiles the plan for `source`, which was at `index` among the sources.
     pub fn plan(&self, index: usize, source: &Source<'_>) -> Result<Plan, SchemaError> {
-        let (places, mut work) = (&self.traced.places[index], Work::new());
-        let (approval, without) = (&self.approval, self.without.iter());
+        let places = &self.traced.places[index];
+        let mut work = Work::new();
+        let approval = &self.approval;
+        let without = self.without.iter();
         let compiled = match source.parse()? {
             Parsed::Avro(schema) => {
                 let without = Vec::from_iter(without.map(|it| &it.traced.places[index]));

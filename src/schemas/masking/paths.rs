@@ -32,7 +32,8 @@ pub(crate) struct Paths {
 }
 
 fn parts(path: &str) -> Vec<Part> {
-    let (path, mut parts) = (path.replace("**.*", "**"), Vec::new());
+    let path = path.replace("**.*", "**");
+    let mut parts = Vec::new();
     let mut bytes = path.bytes();
     while let Some(byte) = bytes.next() {
         match (byte, parts.last_mut()) {
@@ -56,7 +57,8 @@ impl Paths {
         }
         let words = places.div_ceil(64);
         let [mut start, mut ends, mut stars, mut deep] = [(); 4].map(|()| vec![0; words]);
-        let (mut bytes, mut place) = (vec![0; 256 * words], 0);
+        let mut bytes = vec![0; 256 * words];
+        let mut place = 0;
         let set = |bits: &mut [u64], place: usize| bits[place / 64] |= 1 << (place % 64);
         for parts in paths.iter().map(|path| parts(path)) {
             set(&mut start, place);
@@ -100,7 +102,8 @@ impl Paths {
                 let next = (moved << 1) | carry | (*bits & staying[word]);
                 // A star may stand for nothing, and is never followed by another.
                 let passed = next & self.stars[word];
-                (*bits, carry) = (next | (passed << 1), (moved | passed) >> 63);
+                *bits = next | (passed << 1);
+                carry = (moved | passed) >> 63;
             }
         }
         state.iter().zip(&self.ends).any(|(bits, ends)| bits & ends != 0)

@@ -25,7 +25,8 @@ impl Pseudonyms {
     pub fn text(&mut self, value: &[u8]) -> [u8; 36] {
         const PLACES: [usize; 16] = [0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34];
         const DIGITS: &[u8; 16] = b"0123456789abcdef";
-        let (mut bytes, mut text) = (self.hash(value).to_be_bytes(), [b'-'; 36]);
+        let mut bytes = self.hash(value).to_be_bytes();
+        let mut text = [b'-'; 36];
         (bytes[6], bytes[8]) = (bytes[6] & 0x0f | 0x80, bytes[8] & 0x3f | 0x80);
         for (byte, at) in bytes.into_iter().zip(PLACES) {
             (text[at], text[at + 1]) =

@@ -12,7 +12,8 @@ pub(super) fn new_schema(schema: &ProtobufSchema) -> Result<()> {
         return invalid("the schema is empty");
     }
     imports(&schema.references)?;
-    let (file, package) = (&schema.file, schema.package());
+    let file = &schema.file;
+    let package = schema.package();
     declarations(package, Vec::new(), &file.messages, &file.enums, &file.extends)?;
     for method in file.services.iter().flat_map(|service| &service.methods) {
         for argument in [&method.request, &method.response] {

@@ -65,7 +65,8 @@ impl Check {
     fn field(self, scope: Scope<'_>, field: &Field) -> Result<()> {
         let own = field.options.iter().filter(|it| !it.is("default") && !it.is("json_name"));
         options(Owner::Field, scope, own)?;
-        let (name, kind) = (&field.name, scope.kind(&field.kind));
+        let name = &field.name;
+        let kind = scope.kind(&field.kind);
         let can_be_packed =
             field.is_repeated() && scope.shape(field).key.is_none() && kind.can_be_packed();
         if word(&field.options, "packed") == Some("true") && !can_be_packed {

@@ -142,7 +142,8 @@ impl<'a> Comparer<'a> {
         for name in
             declared.writer.iter().map(|message| &message.name).filter(|name| seen.insert(*name))
         {
-            let (inner, path) = (scopes.map(|scope| scope.child(name)), format!("{path}/{name}"));
+            let inner = scopes.map(|scope| scope.child(name));
+            let path = format!("{path}/{name}");
             if kept.contains(name) {
                 self.message(inner, &path);
             } else if inner.writer.map_entry().is_none() {
@@ -241,8 +242,8 @@ impl<'a> Comparer<'a> {
     }
 
     fn field(&mut self, scopes: Pair<Scope<'a>>, fields: Pair<&'a Field>, path: &str) {
-        let (writer, reader) =
-            (scopes.writer.shape(fields.writer), scopes.reader.shape(fields.reader));
+        let writer = scopes.writer.shape(fields.writer);
+        let reader = scopes.reader.shape(fields.reader);
         let differs = |writer: &str, reader: &str, advice: &str| {
             format!(
                 "The field '{}' at '{path}' is {writer} in the {WRITER} schema and {reader} in the {READER} schema: {advice}",
@@ -296,7 +297,8 @@ impl<'a> Comparer<'a> {
             |scope: Scope<'_>, file| scope.file().is_some_and(|own| std::ptr::eq(own, file));
         let are_own =
             is_in(types.writer, self.files.writer) && is_in(types.reader, self.files.reader);
-        let (writer, reader) = (types.writer.id, types.reader.id);
+        let writer = types.writer.id;
+        let reader = types.reader.id;
         if (are_own && !has_group) || (writer.is_bundled && writer == reader) {
             return None;
         }
@@ -316,7 +318,8 @@ fn field_path(path: &str, message: &Message, field: &Field) -> String {
 
 /// The name of a type without its package.
 fn local_name(scope: Scope<'_>) -> String {
-    let (name, package) = (scope.full_name(), scope.file().map_or("", |file| &file.package));
+    let name = scope.full_name();
+    let package = scope.file().map_or("", |file| &file.package);
     name.strip_prefix(package).unwrap_or(&name).trim_start_matches('.').to_owned()
 }
 

@@ -130,7 +130,9 @@ impl<'a> Cursor<'a> {
 
     /// Reads a string literal both as text, with one character for each escaped byte, and as raw bytes.
     fn string_and_bytes(&mut self) -> Result<(String, Vec<u8>)> {
-        let (mut result, mut bytes, mut end) = (String::new(), Vec::new(), self.at);
+        let mut result = String::new();
+        let mut bytes = Vec::new();
+        let mut end = self.at;
         while let Some(quote @ (b'"' | b'\'')) = self.peek()? {
             let start = self.at;
             self.at += 1;

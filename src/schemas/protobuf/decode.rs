@@ -173,7 +173,8 @@ impl Decoder {
             Some(Value::String(text)) => text,
             _ => String::new(),
         };
-        let (url, digits) = (text("typeUrl"), text("value"));
+        let url = text("typeUrl");
+        let digits = text("value");
         if url.is_empty() && digits.is_empty() {
             return Ok(Value::Object(Map::new()));
         }

@@ -111,7 +111,8 @@ fn any(scope: Scope<'_>, object: &Map<String, Value>, depth: usize) -> Result<Ve
 /// Encodes the members of a JSON object in the order of their Protobuf field numbers.
 fn fields(scope: Scope<'_>, members: Vec<(&str, &Value)>, depth: usize) -> Result<Vec<u8>> {
     let table = scope.table();
-    let (mut given, mut chosen) = (BTreeMap::new(), HashMap::new());
+    let mut given = BTreeMap::new();
+    let mut chosen = HashMap::new();
     for (name, value) in members {
         let Some(column) = table.column_named(name) else {
             return invalid(format!("'{}' has no field '{name:.100}'", scope.full_name()));

@@ -212,7 +212,8 @@ fn reserved(fields: &Fields<'_>, list: i32, beyond: i32) -> Result<Vec<Vec<Reser
 }
 
 fn extends(fields: &Fields<'_>, list: i32, is_proto3: bool) -> Result<Vec<Extend>> {
-    let (mut extends, mut places) = (Vec::new(), HashMap::new());
+    let mut extends = Vec::new();
+    let mut places = HashMap::new();
     for (target, field) in each(fields, list, |own| Ok((name(own, 2)?, field(own, is_proto3)?)))? {
         let place = *places.entry(target).or_insert_with_key(|target| {
             extends.push(Extend { target: target.clone(), fields: Vec::new() });

@@ -82,7 +82,8 @@ impl ProtobufPlan {
         payload: &[u8],
         out: Output<'_>,
     ) -> Result<Outcome, Misfit> {
-        let (start, own) = (out.bytes.len(), &self.layouts[layout]);
+        let start = out.bytes.len();
+        let own = &self.layouts[layout];
         let mut run =
             Run { plan: self, out, has_dropped: false, is_foreign: false, is_wary: false };
         run.message(layout, payload, 0)?;
@@ -101,7 +102,8 @@ impl ProtobufPlan {
 
     /// The action for the value of an `Any`, which is dropped unless the schema has its type.
     fn packed(&self, bytes: &[u8]) -> Result<Action, Misfit> {
-        let (mut input, mut url) = (Input(bytes), &[][..]);
+        let mut input = Input(bytes);
+        let mut url = &[][..];
         while let Some((number, raw)) = input.field().map_err(|_| CUT_OFF)? {
             if let (ANY_URL, Raw::Bytes(text)) = (number, raw) {
                 url = text;
@@ -131,7 +133,9 @@ impl Run<'_, '_> {
         let layout = &plan.layouts[layout];
         let packed = if layout.is_any { Some(plan.packed(bytes)?) } else { None };
         // `pending` begins at the first byte that is neither copied nor dropped.
-        let (mut input, mut pending, is_wary) = (Input(bytes), bytes, self.is_wary && depth == 0);
+        let mut input = Input(bytes);
+        let mut pending = bytes;
+        let is_wary = self.is_wary && depth == 0;
         loop {
             let before = input.0.len();
             let Some((number, raw)) = input.field().map_err(|_| CUT_OFF)? else { break };
@@ -223,7 +227,8 @@ impl Run<'_, '_> {
             length @ ..0x80 => out[start] = length as u8,
             length => {
                 write_varint(length as u64, out);
-                let (mut digits, count) = ([0; 10], out.len() - end);
+                let mut digits = [0; 10];
+                let count = out.len() - end;
                 digits[..count].copy_from_slice(&out[end..]);
                 out.copy_within(start + 1..end, start + count);
                 out[start..start + count].copy_from_slice(&digits[..count]);

@@ -91,7 +91,9 @@ impl ProtobufSchema {
         strictness: Strictness,
     ) -> Result<Self> {
         let file = Arc::new(read(text, strictness, Reading::Exact)?);
-        let (mut names, mut files, mut ordered) = (Names::new(), HashMap::new(), Vec::new());
+        let mut names = Names::new();
+        let mut files = HashMap::new();
+        let mut ordered = Vec::new();
         for Reference { name, text } in references {
             let in_reference = |error: SchemaError| SchemaError {
                 message: format!("in the reference '{name}': {error}"),
@@ -188,7 +190,8 @@ impl ProtobufSchema {
             "" => name,
             package => name.strip_prefix(package)?.strip_prefix('.')?,
         };
-        let (mut messages, mut indexes) = (&file.messages, Vec::new());
+        let mut messages = &file.messages;
+        let mut indexes = Vec::new();
         for part in name.split('.') {
             let index = messages.iter().position(|message| message.name == part)?;
             indexes.push(i32::try_from(index).ok()?);

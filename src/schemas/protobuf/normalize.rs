@@ -41,7 +41,8 @@ fn message(scope: Scope<'_>, declared: &Message) -> Arc<Message> {
     let mut fields: Vec<Field> = declared.fields.iter().map(|own| field(scope, own)).collect();
     fields.sort_by_key(|field| field.number);
     // Oneofs are sorted by their lowest field numbers.
-    let (mut oneofs, mut places) = (Vec::new(), HashMap::new());
+    let mut oneofs = Vec::new();
+    let mut places = HashMap::new();
     for index in fields.iter_mut().filter_map(|field| field.oneof.as_mut()) {
         let Some(oneof) = declared.oneofs.get(*index) else { continue };
         *index = *places.entry(*index).or_insert_with(|| {
@@ -109,7 +110,8 @@ pub(super) fn qualified(scope: Scope<'_>, name: &str) -> String {
 }
 
 fn extends(scope: Scope<'_>, declared: &[Extend]) -> Vec<Extend> {
-    let (mut extends, mut places) = (Vec::new(), HashMap::new());
+    let mut extends = Vec::new();
+    let mut places = HashMap::new();
     for extend in declared {
         let place = *places.entry(qualified(scope, &extend.target)).or_insert_with_key(|target| {
             extends.push(Extend { target: target.clone(), fields: Vec::new() });

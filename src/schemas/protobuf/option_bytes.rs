@@ -71,7 +71,8 @@ pub(super) fn read(owner: Owner, bytes: &[u8]) -> Result<Vec<Setting>> {
 
 /// Decodes the fields of an options message. No such message contains itself, so the recursion ends.
 fn read_entries(message: Scope<'_>, bytes: &[u8]) -> Result<Vec<(String, Literal)>> {
-    let (fields, mut entries) = (Fields::read(bytes)?, Vec::new());
+    let fields = Fields::read(bytes)?;
+    let mut entries = Vec::new();
     for column in &message.table().columns {
         if UNKNOWN_TO_CONFLUENT.contains(&column.name.as_str()) {
             continue;
@@ -93,8 +94,8 @@ fn read_entries(message: Scope<'_>, bytes: &[u8]) -> Result<Vec<(String, Literal
 fn read_value(message: Scope<'_>, column: &Column, raw: Raw<'_>) -> Result<Option<Literal>> {
     if column.key.is_some() {
         let fields = Fields::read(raw.bytes())?;
-        let (key, value) =
-            (fields.text(1)?.unwrap_or_default(), fields.text(2)?.unwrap_or_default());
+        let key = fields.text(1)?.unwrap_or_default();
+        let value = fields.text(2)?.unwrap_or_default();
         // Confluent's registry prints the two parameters of decimals the other way round.
         let is_reversed = key == "precision" || key == "scale";
         let mut entry = vec![

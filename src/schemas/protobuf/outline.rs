@@ -98,7 +98,8 @@ impl Reader<'_> {
     }
 
     fn keep_sign(&mut self) {
-        let (text, start) = (self.text, self.cursor.at);
+        let text = self.text;
+        let start = self.cursor.at;
         self.cursor.at += 1;
         self.put(start, &text[start..=start]);
     }
@@ -137,7 +138,9 @@ impl Reader<'_> {
             is_oneof: keyword == "oneof",
             ..Statement::default()
         };
-        let (mut bytes, mut commas, mut may_have_options) = (0, 0, false);
+        let mut bytes = 0;
+        let mut commas = 0;
+        let mut may_have_options = false;
         loop {
             let next = self.cursor.peek()?;
             let start = self.cursor.at;
@@ -154,7 +157,8 @@ impl Reader<'_> {
                 Some(b'"' | b'\'') => statement.strings.push(self.string(keyword)?),
                 Some(b',') => {
                     self.cursor.count()?;
-                    (bytes, commas) = (0, commas + 1);
+                    bytes = 0;
+                    commas = commas + 1;
                     self.keep_sign();
                 }
                 Some(b'(' | b')' | b'<' | b'>' | b'=') => self.keep_sign(),

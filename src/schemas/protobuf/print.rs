@@ -236,7 +236,8 @@ impl Printer {
         self.put(&format!("service {} {{", service.name));
         self.section(1, self.shown(&service.options), Self::option);
         self.section(1, &service.methods, |printer, method| {
-            let (request, response) = (argument(&method.request), argument(&method.response));
+            let request = argument(&method.request);
+            let response = argument(&method.response);
             printer.put(&format!("rpc {} {request} returns {response}", method.name));
             let options = printer.shown(&method.options);
             if !options.is_empty() {

@@ -35,7 +35,8 @@ pub(crate) struct Catalog(HashMap<usize, Class>, HashMap<usize, Class>);
 
 impl Catalog {
     pub(crate) fn new(outlines: &[Outline], traced: &Traced) -> Self {
-        let (mut all, mut left) = (HashMap::<usize, Class>::new(), Vec::new());
+        let mut all = HashMap::<usize, Class>::new();
+        let mut left = Vec::new();
         let has_hidden = traced.places.iter().any(|places| !places.is_empty());
         for ((outline, classes), places) in outlines.iter().zip(&traced.classes).zip(&traced.places)
         {
@@ -103,7 +104,8 @@ impl Readings<'_> {
 
     /// The messages with hidden fields that a number may hold. None if a reading hides the number itself.
     pub(super) fn held(&self, message: usize, rivals: &Classes, number: i32) -> Option<Classes> {
-        let (own, mut found) = (self.traced.classes[self.version][message], Classes::new());
+        let own = self.traced.classes[self.version][message];
+        let mut found = Classes::new();
         for id in rivals.iter().chain([&own]) {
             let Some(class) = self.catalog.0.get(id) else { continue };
             match class.numbers.get(&number) {
@@ -153,13 +155,15 @@ impl Readings<'_> {
     pub(super) fn positions(&self, work: &mut Work) -> Result<Vec<Position>, SchemaError> {
         let file = |version: usize| (version, self.outlines[version].0.len() - 1);
         let files: BTreeSet<_> = self.peers.iter().map(|peer| file(*peer)).collect();
-        let (mut open, mut positions) =
-            (vec![(file(self.version).1, files, Vec::new())], Vec::new());
+        let mut open = vec![(file(self.version).1, files, Vec::new())];
+        let mut positions = Vec::new();
         while let Some((message, meant, suspects)) =
             open.get_mut(positions.len()).map(std::mem::take)
         {
-            let (record, first) = (&self.outlines[self.version].0[message], open.len());
-            let (own, hiders) = (declared(record), self.hiders(&meant, work)?);
+            let record = &self.outlines[self.version].0[message];
+            let first = open.len();
+            let own = declared(record);
+            let hiders = self.hiders(&meant, work)?;
             for index in (0..own.len() + record.implied).filter(|_| !own.is_empty()) {
                 let mut inner = BTreeSet::new();
                 for &(version, outer) in &meant {

@@ -11,7 +11,8 @@ use crate::sample::Budget;
 
 pub(super) fn message(scope: Scope<'_>, depth: usize, budget: &Budget) -> Option<Value> {
     let (table, is_full) = (scope.table(), budget.spend(depth)?);
-    let (mut fields, mut oneofs) = (Map::new(), BTreeSet::new());
+    let mut fields = Map::new();
+    let mut oneofs = BTreeSet::new();
     for (at, column) in table.columns.iter().enumerate() {
         let is_wanted = is_full && column.oneof.is_none_or(|oneof| oneofs.insert(oneof));
         if !is_wanted && !table.required.contains(&at) {

@@ -166,7 +166,8 @@ impl ProtobufSchema {
             enums.number(self.package().child(&declared.name).id);
         }
         records.extend(enums.values.into_iter().map(|id| all.root.at(id)).map(|scope| {
-            let (names, is_tagged) = (vec![scope.full_name()], is_type_tagged(scope, hidden));
+            let names = vec![scope.full_name()];
+            let is_tagged = is_type_tagged(scope, hidden);
             Record { names, is_tagged, is_leaf: true, ..Record::default() }
         }));
         records.push(Record { fields: vec![outermost], ..Record::default() });
@@ -195,10 +196,13 @@ impl ProtobufSchema {
             (layout, it.nested)
         });
         let positions: Vec<_> = positions.collect();
-        let (mut layouts, mut ambiguous, mut bytes) =
-            (Vec::new(), BTreeSet::new(), 48 * positions.len());
+        let mut layouts = Vec::new();
+        let mut ambiguous = BTreeSet::new();
+        let mut bytes = 48 * positions.len();
         while let Some(state) = states.values.get(layouts.len()).cloned() {
-            let (index, rivals, approval) = (state.0, &state.1, &state.2);
+            let index = state.0;
+            let rivals = &state.1;
+            let approval = &state.2;
             let ((name, slots, _), scope) =
                 (&messages[index], all.root.at(all.nodes.values[index].0));
             work.spend((128 + 16 * slots.len()) * (1 + rivals.len() + approval.cost() / 16))?;

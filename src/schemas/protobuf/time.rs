@@ -71,7 +71,8 @@ fn numbers<const N: usize>(
     separator: char,
     ranges: [RangeInclusive<i64>; N],
 ) -> Option<[i64; N]> {
-    let (mut parts, mut result) = (text.split(separator), [0; N]);
+    let mut parts = text.split(separator);
+    let mut result = [0; N];
     for (place, range) in result.iter_mut().zip(ranges) {
         *place = number(parts.next()?).filter(|number| range.contains(number))?;
     }

@@ -56,7 +56,8 @@ impl Out {
 }
 
 pub(super) fn file(schema: &ProtobufSchema) -> Vec<u8> {
-    let (file, scope) = (&schema.file, schema.package());
+    let file = &schema.file;
+    let scope = schema.package();
     let writer = Writer {
         is_proto3: file.is_proto3(),
         has_groups: is_delimited(&file.options).unwrap_or(false),
@@ -211,7 +212,8 @@ impl Writer {
         for (number, name, kind) in
             [(1, "key", Type::Scalar(*key)), (2, "value", (**value).clone())]
         {
-            let (name, options) = (name.to_owned(), Vec::new());
+            let name = name.to_owned();
+            let options = Vec::new();
             let part = Field { label: None, kind, name, number, oneof: None, options };
             out.message(2, &Self { has_groups: false, ..self }.field(scope, &part));
         }

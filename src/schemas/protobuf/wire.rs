@@ -126,7 +126,8 @@ impl<'a> Input<'a> {
     }
 
     fn group(&mut self, number: i32) -> Result<Raw<'a>> {
-        let (all, mut open) = (self.0, vec![number]);
+        let all = self.0;
+        let mut open = vec![number];
         loop {
             let length = all.len() - self.0.len();
             match self.tag()? {
@@ -174,7 +175,8 @@ pub(super) struct Fields<'a>(Vec<(i32, Raw<'a>)>);
 
 impl<'a> Fields<'a> {
     pub(super) fn read(bytes: &'a [u8]) -> Result<Self> {
-        let (mut input, mut fields) = (Input(bytes), Vec::new());
+        let mut input = Input(bytes);
+        let mut fields = Vec::new();
         while let Some(field) = input.field()? {
             fields.push(field);
         }

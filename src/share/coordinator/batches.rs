@@ -124,7 +124,8 @@ mod tests {
                 };
                 (0..4).map(|_| one()).collect::<Vec<_>>()
             };
-            let (known, new) = (some(), some());
+            let known = some();
+            let new = some();
             let start = random.below(12) as Offset;
             assert_eq!(
                 combine(&known, &new, start),

@@ -111,7 +111,8 @@ impl Machine for ShareMachine {
     }
 
     fn decide(&mut self, ticket: Ticket, request: ShareRequest, now: Millis) -> Decision<Self> {
-        let (mut out, of) = (Decision::default(), &request.partition);
+        let mut out = Decision::default();
+        let of = &request.partition;
         let reply = match &request.operation {
             Operation::Initialize(wanted) => {
                 self.initialize(of, wanted, now, &mut out).map(ShareReply::Initialize)
@@ -142,7 +143,8 @@ impl Machine for ShareMachine {
                 // An update record should follow a snapshot. Without one, it is taken as the share partition's whole
                 // state.
                 let unknown = || {
-                    let (start_offset, complete_count) = (Offset::from(NONE), NONE);
+                    let start_offset = Offset::from(NONE);
+                    let complete_count = NONE;
                     let snapshot_epoch = update.snapshot_epoch;
                     let state = Snapshot {
                         snapshot_epoch,

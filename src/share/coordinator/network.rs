@@ -165,7 +165,8 @@ impl Network {
         let mut open: BTreeMap<Key, R::Partition> =
             topics.into_iter().flat_map(keyed).collect_map();
         let mut results: BTreeMap<Key, R::Result> = BTreeMap::new();
-        let (deadline, mut backoff) = (Instant::now() + TRIES_MAX, BACKOFF);
+        let deadline = Instant::now() + TRIES_MAX;
+        let mut backoff = BACKOFF;
         loop {
             for (key, result) in self.try_once::<R>(&group_id, &open).await {
                 if !self.may_pass(key, R::outcome(&result).1) {

@@ -153,7 +153,8 @@ impl ShareMachine {
     pub(super) fn summary(&self, of: &SharePartition) -> Result<summary::PartitionResult, Refusal> {
         require(of.partition >= 0, NEGATIVE_PARTITION)?;
         self.require_topic(of)?;
-        let (partition, start_offset) = (of.partition, Offset::from(NONE));
+        let partition = of.partition;
+        let start_offset = Offset::from(NONE);
         let none = summary::PartitionResult { partition, start_offset, ..Default::default() };
         Ok(self.states.get(of).map_or(none, |known| summary::PartitionResult {
             partition,

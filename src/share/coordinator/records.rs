@@ -113,7 +113,8 @@ pub(super) fn parse(record: &StoredRecord) -> Result<Entry, DecodeError> {
     let value = record.value.clone();
     match ShareKey::decode(record.key.clone())? {
         ShareKey::ShareSnapshot(key) => {
-            let (topic_id, partition) = (key.topic_id, key.partition);
+            let topic_id = key.topic_id;
+            let partition = key.partition;
             let of = SharePartition { topic_id, partition, group_id: key.group_id.into() };
             let Some(value) = value else { return Ok(Entry::Snapshot(of, None)) };
             match ShareValue::decode(SNAPSHOT, value)? {
@@ -122,7 +123,8 @@ pub(super) fn parse(record: &StoredRecord) -> Result<Entry, DecodeError> {
             }
         }
         ShareKey::ShareUpdate(key) => {
-            let (topic_id, partition) = (key.topic_id, key.partition);
+            let topic_id = key.topic_id;
+            let partition = key.partition;
             let of = SharePartition { topic_id, partition, group_id: key.group_id.into() };
             let value = value.map(|value| ShareValue::decode(UPDATE, value)).transpose()?;
             match value {

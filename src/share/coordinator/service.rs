@@ -40,7 +40,8 @@ impl ShareCoordinator {
         if group_id.is_empty() {
             return R::response(Vec::new());
         }
-        let (group_id, began) = (Arc::from(group_id), self.clock.monotonic());
+        let group_id = Arc::from(group_id);
+        let began = self.clock.monotonic();
         let deadline = Instant::now() + (self.settings)().write_timeout;
         // Sends the requests of all partitions to their shards before awaiting the first reply.
         let send = |(topic_id, partitions): (TopicId, Vec<R::Partition>)| {

@@ -109,7 +109,8 @@ impl Machine {
         order: &AcquireOrder,
     ) -> Span {
         if self.runs.is_empty() && within.first > self.next {
-            (self.start, self.next) = (within.first, within.first);
+            self.start = within.first;
+            self.next = within.first;
         } else if within.first > self.next {
             // The log has no records between the last tracked offset and the first fetched one.
             self.push(Span::new(self.next, within.first - 1), State::Archived, 0);
@@ -142,7 +143,8 @@ impl Machine {
             && let Some((records, run)) = self.runs.next_available(from)
             && records.first <= within.last
         {
-            let (records, run) = (records.and(within), run.clone());
+            let records = records.and(within);
+            let run = run.clone();
             if run.batch != acquisition.portion.batch {
                 // The first batch is acquired in any case, so it is not searched for often-delivered records.
                 let is_often = acquisition.taken > 0

@@ -22,7 +22,8 @@ impl SharePartition {
     async fn write_letters(self: Arc<Self>) {
         while let Some(letters) = self.next_letters() {
             if let Err(code) = self.node.write_letters(DeadLetters::new(&self, &letters)).await {
-                let (group, name) = (&self.group, &self.replica.name);
+                let group = &self.group;
+                let name = &self.replica.name;
                 tracing::error!(%group, partition = %name, %code, "cannot write to the dead-letter queue; the records are archived without dead letters");
             }
             let (mut state, _, settings) = self.begin();

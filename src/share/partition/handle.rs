@@ -336,8 +336,8 @@ impl SharePartition {
     pub(super) fn begin(
         self: &Arc<Self>,
     ) -> (MutexGuard<'_, SharedState>, Millis, DeliverySettings) {
-        let (now, settings) =
-            (self.node.clock.monotonic(), self.settings.now(&self.node, &self.group));
+        let now = self.node.clock.monotonic();
+        let settings = self.settings.now(&self.node, &self.group);
         let mut state = self.state.lock();
         self.keep_time(&mut state, now, &settings);
         (state, now, settings)

@@ -126,7 +126,8 @@ mod tests {
                 let value = record.value.map(<[u8]>::to_vec);
                 found.push((value, texts.collect::<Vec<_>>().join("/")));
             }
-            (next, batches) = (behind, batches + 1);
+            next = behind;
+            batches = batches + 1;
         }
         let text = |offset, deliveries| format!("orders/3/{offset}/packers/{deliveries}/{why}");
         let expected =

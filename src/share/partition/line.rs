@@ -139,7 +139,8 @@ mod tests {
             assert!(!is_woken(second.as_mut()).await, "the event is for the first one");
         }
         assert!(is_woken(second.as_mut()).await, "the first one is gone");
-        let (mut some, mut others) = (pin!(line.wait(false)), pin!(line.wait(false)));
+        let mut some = pin!(line.wait(false));
+        let mut others = pin!(line.wait(false));
         assert!(!is_woken(some.as_mut()).await && !is_woken(others.as_mut()).await);
         line.wake();
         assert!(is_woken(some.as_mut()).await && is_woken(others.as_mut()).await);

@@ -203,7 +203,8 @@ impl Machine {
     pub(super) fn forget_before(&mut self, log_start: Offset) {
         if log_start > self.start {
             self.runs.forget_before(log_start);
-            (self.start, self.next) = (log_start, self.next.max(log_start));
+            self.start = log_start;
+            self.next = self.next.max(log_start);
             self.advance();
         }
     }

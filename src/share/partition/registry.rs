@@ -116,7 +116,8 @@ impl SharePartitions {
             return Ok(partition);
         }
         let place = self.current_place(group, id)?;
-        let (node, group) = (self.node.clone(), group.to_owned());
+        let node = self.node.clone();
+        let group = group.to_owned();
         let opening = task::spawn(async move {
             let RegistryEntry { replica, leader_epoch, cell, former } = place;
             let open = || opening::open(&node, &group, replica, leader_epoch, former);
@@ -201,7 +202,8 @@ mod tests {
         actix_rt::System::new().block_on(async {
             let (replica, _partition) = running().await;
             let place = |result| {
-                let (replica, cell) = (replica.clone(), Arc::new(OnceCell::new_with(result)));
+                let replica = replica.clone();
+                let cell = Arc::new(OnceCell::new_with(result));
                 RegistryEntry { replica, leader_epoch: 0, cell, former: None }
             };
             assert!(place(None).is_current(), "it is being opened");

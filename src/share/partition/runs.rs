@@ -307,7 +307,9 @@ impl Runs {
     #[cfg(test)]
     pub(super) fn assert_invariants(&self, span: Span) {
         let mut next = span.first;
-        let (mut available, mut ending, mut complete) = (BTreeSet::new(), BTreeSet::new(), 0);
+        let mut available = BTreeSet::new();
+        let mut ending = BTreeSet::new();
+        let mut complete = 0;
         let mut held: HashMap<Arc<str>, BTreeSet<Offset>> = HashMap::new();
         let mut before: Option<&Run> = None;
         for (at, run) in self.iter() {
@@ -325,7 +327,8 @@ impl Runs {
                 held.entry(member.clone()).or_default().insert(at.first);
             }
             complete += if run.state.is_complete() { at.len() } else { 0 };
-            (next, before) = (at.last + 1, Some(run));
+            next = at.last + 1;
+            before = Some(run);
         }
         assert_eq!(next, span.last + 1, "the runs end with the last record");
         assert_eq!(

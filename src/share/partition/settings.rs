@@ -97,7 +97,8 @@ pub(super) struct LiveSettings(Mutex<Option<CachedSettings>>);
 impl LiveSettings {
     /// The settings of `group` at this moment.
     pub(super) fn now(&self, node: &Dependencies, group: &str) -> DeliverySettings {
-        let (config, image) = (node.config.load_full(), node.image.load());
+        let config = node.config.load_full();
+        let image = node.image.load();
         let own = image.configs.get(ResourceType::GROUP, group);
         let has_dead_letters = node.letters.is_some() && has_queue(&image, own);
         let is_same = |cached: &CachedSettings| {

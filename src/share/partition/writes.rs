@@ -207,7 +207,9 @@ impl SharePartition {
     pub(super) fn written(self: &Arc<Self>, writes: Vec<Write>, code: i16, stored: Stored) {
         let result = result_for_members(code);
         if result.is_err() {
-            let (group, name, error) = (&self.group, &self.replica.name, ErrorCode::name_of(code));
+            let group = &self.group;
+            let name = &self.replica.name;
+            let error = ErrorCode::name_of(code);
             tracing::warn!(%group, partition = %name, %error, "cannot store the state of a share partition");
         }
         let settings = self.settings.now(&self.node, &self.group);

@@ -22,7 +22,8 @@ const PAUSE_MS: usize = 800;
 /// Copies until the run is over and nothing is left.
 pub(super) async fn run(mut client: Client) {
     let input = TopicPartition::new(INPUT, 0);
-    let (mut least, mut last_end) = (0, None);
+    let mut least = 0;
+    let mut last_end = None;
     loop {
         client.pause(PAUSE_MS).await;
         let Ok(mut producer) = begin(&mut client).await else { continue };
@@ -36,7 +37,8 @@ pub(super) async fn run(mut client: Client) {
             let is_drained = client.is_over() && client.shared.is_fed.get();
             match copy(&mut client, producer, position, &mut last_end).await {
                 Ok(Some((next, successor))) => {
-                    (position, producer) = (next, successor);
+                    position = next;
+                    producer = successor;
                     client.succeeded();
                 }
                 // A new leader may not know yet that its last records are committed, and returns none.

@@ -32,8 +32,9 @@ async fn rebalance(client: &mut Client, group: &str) -> Result<(), ClientError> 
     let joined = connection.send(&join(group, ""), JOIN).await?;
     ClientError::check(joined.error_code, None)?;
     client.shared.event_log.count(Event::Rebalance, 1);
-    let (group_id, member_id, generation_id) =
-        (group.to_owned(), joined.member_id, joined.generation_id);
+    let group_id = group.to_owned();
+    let member_id = joined.member_id;
+    let generation_id = joined.generation_id;
     let assignment = SyncGroupRequestAssignment {
         member_id: member_id.clone(),
         assignment: Bytes::from_static(b"all"),

@@ -295,7 +295,8 @@ impl Client {
         wait_ms: i32,
     ) -> Result<PartitionData, ClientError> {
         let mut request = fetch(&place.topic, place.partition, offset);
-        (request.max_wait_ms, request.min_bytes) = (wait_ms, wait_ms.min(1));
+        request.max_wait_ms = wait_ms;
+        request.min_bytes = wait_ms.min(1);
         request.isolation_level = i8::from(committed);
         let mut answer = self.ask_leader(place, &request, FETCH).await?;
         let topic = answer.responses.pop().and_then(|mut topic| topic.partitions.pop());

@@ -18,7 +18,8 @@ pub(super) async fn run(mut client: Client) {
     while !client.is_over() {
         client.pause(PAUSE_MS).await;
         let node = 1 + client.random.below(NODES as usize) as NodeId;
-        let (disk, place) = (*client.random.one(&DISKS), client.random.one(&places).clone());
+        let disk = *client.random.one(&DISKS);
+        let place = client.random.one(&places).clone();
         if ask(client.shared.clone(), node, disk, vec![place.clone()]).await {
             client.shared.event_log.note(format!("node {node} moves {place} to {disk}"));
             client.succeeded();

@@ -39,7 +39,8 @@ pub(crate) async fn run(
     while let Some(id) = new_producer(&mut client).await {
         let mut sequences = 0..;
         for _ in 0..=client.random.below(2) {
-            let (count, now) = (2 + client.random.below(IN_FLIGHT_MAX - 1), client.clock.now());
+            let count = 2 + client.random.below(IN_FLIGHT_MAX - 1);
+            let now = client.clock.now();
             let batches = sequences.by_ref().take(count).map(|sequence| {
                 let value = format!("{id}/{sequence}");
                 let bytes = records::write(&[], [&value], (id, 0, sequence), false, now);
@@ -88,7 +89,8 @@ async fn send(
     batches: &VecDeque<Batch>,
     on_connected: impl FnOnce(),
 ) -> Vec<Result<Offset, ErrorCode>> {
-    let (mut in_flight, mut answers) = (Vec::new(), Vec::new());
+    let mut in_flight = Vec::new();
+    let mut answers = Vec::new();
     let Ok(leader) = client.cluster.find_leader(place).await else { return answers };
     let Ok(connection) = client.cluster.node(leader).await else { return answers };
     on_connected();

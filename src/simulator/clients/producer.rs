@@ -68,7 +68,8 @@ async fn send(
     let now = client.clock.now();
     let records = records::write(&key, values, (producer_id, 0, sequence), false, now);
     let outcome = client.deliver(place, records, ErrorCode::is_retriable).await;
-    let (name, log) = (client.name, &client.shared.event_log);
+    let name = client.name;
+    let log = &client.shared.event_log;
     let report = |code| {
         log.find(format!("{name} got {code:?} for {place}, {values:?}, sequence {sequence}"))
     };

@@ -55,8 +55,10 @@ pub(crate) fn parse(
     from: Offset,
 ) -> Result<(Vec<(Offset, String)>, Offset), String> {
     begun.sort_unstable();
-    let (mut begun, mut aborted) = (begun.into_iter().peekable(), BTreeSet::new());
-    let (mut found, mut next) = (Vec::new(), from);
+    let mut begun = begun.into_iter().peekable();
+    let mut aborted = BTreeSet::new();
+    let mut found = Vec::new();
+    let mut next = from;
     for batch in split(batches) {
         let batch = batch.map_err(|error| error.to_string())?;
         batch.check_crc().map_err(|error| error.to_string())?;

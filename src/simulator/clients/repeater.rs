@@ -13,7 +13,8 @@ pub(crate) struct Sent(Vec<(String, Bytes)>);
 
 /// Writes five batches of a new producer.
 pub(crate) async fn send(client: &mut Client) -> Option<Sent> {
-    let (id, now) = (new_producer(client).await?, client.clock.now());
+    let id = new_producer(client).await?;
+    let now = client.clock.now();
     let batch = |sequence| {
         let value = format!("repeater-{id}/{sequence}");
         let bytes = records::write(&[], [&value], (id, 0, sequence), false, now);

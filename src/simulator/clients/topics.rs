@@ -127,7 +127,8 @@ fn creation(
     let created = &mut request.topics[0];
     created.replication_factor = if client.shared.site.features.single_node { 1 } else { replicas };
     if let Some(node) = client.shared.site.sole_keeper.filter(|_| topic == PLUMS) {
-        (created.num_partitions, created.replication_factor) = (-1, -1);
+        created.num_partitions = -1;
+        created.replication_factor = -1;
         created.assignments = assignments([(0, vec![node])]);
     }
     request

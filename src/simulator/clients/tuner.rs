@@ -55,7 +55,8 @@ impl Changes {
     /// Describes a setting of `image` that has none of the values that it may have.
     pub(crate) fn find_wrong(&self, image: &Image) -> Option<String> {
         self.0.iter().find_map(|((kind, name, key), values)| {
-            let (found, wanted) = (image.configs.value(*kind, name, key), values.acknowledged?);
+            let found = image.configs.value(*kind, name, key);
+            let wanted = values.acknowledged?;
             (found != wanted && !values.unanswered.contains(&found))
                 .then(|| format!("{key} of {name:?} is {found:?}, and was set to {wanted:?}"))
         })
@@ -89,7 +90,8 @@ pub(super) async fn run(mut client: Client) {
 
 /// A setting of a topic, of all brokers, or of `node`.
 fn choose(client: &mut Client, node: NodeId) -> (ResourceType, String, Choice) {
-    let (site, random) = (&client.shared.site, &mut client.random);
+    let site = &client.shared.site;
+    let random = &mut client.random;
     let mut names = vec!["apples", PEARS, INPUT, OUTPUT];
     names.extend(site.features.compaction.then_some(LEDGER));
     let topic = *random.one(&names);

@@ -92,7 +92,8 @@ impl Worker {
             self.client.ask_coordinator(CoordinatorKind::Group, GROUP, &request, 1).await?;
         if let Err(error) = ClientError::check(answer.error_code, None) {
             if !error.is_retriable() {
-                (self.member_epoch, self.is_assigned) = (0, false);
+                self.member_epoch = 0;
+                self.is_assigned = false;
             }
             return Err(error);
         }

@@ -71,7 +71,8 @@ fn any_place(client: &mut Client) -> TopicPartition {
 
 /// Produces with idempotence, from epoch 0 and sequence 0 on.
 async fn write(mut client: Client, id: i64, book: Rc<RefCell<Book>>) {
-    let (mut epoch, mut sequences) = (0, [0; PARTITIONS as usize]);
+    let mut epoch = 0;
+    let mut sequences = [0; PARTITIONS as usize];
     while !client.is_over() {
         let place = any_place(&mut client);
         let batch = book.borrow_mut().draft(id, 1 + client.random.below(3));
@@ -84,7 +85,8 @@ async fn write(mut client: Client, id: i64, book: Rc<RefCell<Book>>) {
         client.succeeded();
         if client.random.below(40) == 0 {
             // Bumps the epoch, as producers do after some errors (KIP-360). It must not fence the other cluster's.
-            (epoch, sequences) = (epoch + 1, [0; PARTITIONS as usize]);
+            epoch = epoch + 1;
+            sequences = [0; PARTITIONS as usize];
         }
         client.pause(PAUSE_MS).await;
     }
@@ -130,7 +132,8 @@ async fn transaction(
     (id, epoch): Producer,
     book: &RefCell<Book>,
 ) -> Result<Producer, ClientError> {
-    let (mut places, mut sequence) = (Vec::new(), 0);
+    let mut places = Vec::new();
+    let mut sequence = 0;
     for _ in 0..=client.random.below(2) {
         let batch = book.borrow_mut().draft(id, 1 + client.random.below(3));
         let count = batch.values.len() as i32;

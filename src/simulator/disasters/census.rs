@@ -28,15 +28,20 @@ impl Census {
     pub(super) fn of<'a>(homes: impl IntoIterator<Item = &'a Home>) -> Self {
         let mut census = Self::default();
         for (home, disk) in homes.into_iter().flat_map(|home| DISKS.map(|disk| (home, disk))) {
-            let (mut last_folder, mut next, mut is_whole) = (PathBuf::new(), 0, true);
+            let mut last_folder = PathBuf::new();
+            let mut next = 0;
+            let mut is_whole = true;
             for path in files_below(home.files(), Path::new(disk)) {
-                let (text, folder) = (path.to_string_lossy(), path.parent().unwrap_or(&path));
+                let text = path.to_string_lossy();
+                let folder = path.parent().unwrap_or(&path);
                 if !text.contains(TOPIC) || !text.ends_with(names::LOG) || text.contains("-delete")
                 {
                     continue;
                 }
                 if last_folder != folder {
-                    (last_folder, next, is_whole) = (folder.to_owned(), 0, true);
+                    last_folder = folder.to_owned();
+                    next = 0;
+                    is_whole = true;
                 }
                 let name = folder.strip_prefix(disk).unwrap_or(folder).to_string_lossy();
                 let records = intact(&home.files().read(&path).unwrap_or_default());

@@ -63,8 +63,8 @@ impl Disaster {
     }
 
     fn cut_clients_off(&self) {
-        let (clients, cut) =
-            (self.world.site.ip_of(CLIENTS), Link { is_cut: true, ..Link::default() });
+        let clients = self.world.site.ip_of(CLIENTS);
+        let cut = Link { is_cut: true, ..Link::default() };
         self.world.homes.iter().for_each(|home| self.world.network.set_link(clients, home.ip, cut));
     }
 
@@ -106,7 +106,8 @@ impl Disaster {
 
     /// Most controllers, or all nodes, get earlier copies of their metadata. Leaders have changed since.
     pub(super) async fn start_old_controllers(&mut self) -> Option<()> {
-        let (copies, restarts) = (self.copy_disks(), 1 + self.world.random.below(2));
+        let copies = self.copy_disks();
+        let restarts = 1 + self.world.random.below(2);
         self.roll(restarts).await?;
         // Applications create internal topics, which the old copies may lack.
         let is_all_old = !self.has_applications && self.one_in(3);
@@ -180,7 +181,8 @@ impl Disaster {
     async fn recover(&mut self, survivors: &[usize]) -> Option<()> {
         let controllers = self.controllers();
         controllers.iter().for_each(|node| self.world.kill_node(*node));
-        let (is_dynamic, is_careless) = (self.world.site.voters != Voters::Fixed, self.one_in(2));
+        let is_dynamic = self.world.site.voters != Voters::Fixed;
+        let is_careless = self.one_in(2);
         let (voters, others) = controllers.split_at(if is_dynamic { 1 } else { controllers.len() });
         let mut rejoining =
             Vec::from_iter(others.iter().copied().filter(|node| !survivors.contains(node)));
@@ -228,7 +230,8 @@ impl Disaster {
         survivors: &[usize],
         copies: &[MemoryFiles],
     ) -> Result<(), Error> {
-        let (home, standalone) = (&self.world.homes[node], self.world.site.voters != Voters::Fixed);
+        let home = &self.world.homes[node];
+        let standalone = self.world.site.voters != Voters::Fixed;
         let mut request = Request { standalone, replace: true, ..Request::default() };
         for node in survivors {
             let to = PathBuf::from(format!("/copy-{node}"));

@@ -17,7 +17,8 @@ impl Disaster {
     /// One node's clock is wrong for some seconds, in which it or another node may restart. Then leaders change.
     pub(super) async fn set_clock_wrong(&mut self) -> Option<()> {
         let order = self.shuffled(self.world.homes.len());
-        let (node, by_ms) = (order[0], if self.one_in(4) { -MONTH_MS } else { MONTH_MS });
+        let node = order[0];
+        let by_ms = if self.one_in(4) { -MONTH_MS } else { MONTH_MS };
         let restarted = order[..2].get(self.world.random.below(4)).copied();
         if let Some(restarted) = restarted {
             self.end(restarted).await;
@@ -39,7 +40,8 @@ impl Disaster {
 
     /// Slows the links between the nodes, so that clients hear of a leader before it knows that it leads.
     pub(super) fn delay_metadata(&mut self) {
-        let (homes, slow) = (&self.world.homes, Link { is_cut: false, delay_max_ms: 900 });
+        let homes = &self.world.homes;
+        let slow = Link { is_cut: false, delay_max_ms: 900 };
         let late = &homes[self.world.random.below(BROKERS)];
         for other in homes.iter().filter(|other| other.id != late.id) {
             self.world.network.set_link(other.ip, late.ip, slow);

@@ -129,7 +129,8 @@ impl Disaster {
             ..Features::default()
         };
         let mut site = Site::new(&mut random, features, 0);
-        (site.is_durable, site.has_elr) = (false, random.below(5) > 0);
+        site.is_durable = false;
+        site.has_elr = random.below(5) > 0;
         site.defaults = SETTINGS.to_vec();
         event_log.note(format!("the disaster: {kind:?}, with applications {has_applications}"));
         let receipts = Rc::new(RefCell::new(Receipts::new(event_log.clone())));

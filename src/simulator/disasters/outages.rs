@@ -78,7 +78,9 @@ impl Disaster {
     /// The brokers fail one after the other, and the last stays away. The operator forces an election among the others.
     pub(super) async fn force_election(&mut self) -> Option<()> {
         let order = self.shuffled(BROKERS);
-        let (stale, better, last) = (order[0], order[1], order[2]);
+        let stale = order[0];
+        let better = order[1];
+        let last = order[2];
         self.end(stale).await;
         self.write().await?;
         self.write().await?;

@@ -62,8 +62,8 @@ impl Receipts {
 
     /// Notes a producer that cannot go on. Only the loss of its earlier records explains that.
     pub(crate) fn give_up(&self, place: &TopicPartition, producer: i64, code: ErrorCode) {
-        let (own, text) =
-            (format!("{producer}/"), format!("producer {producer} got {code:?} for {place}"));
+        let own = format!("{producer}/");
+        let text = format!("producer {producer} got {code:?} for {place}");
         match self.all.iter().any(|one| one.duty < Duty::Serve && one.value.starts_with(&own)) {
             true => self.event_log.note(text),
             false => self.event_log.find(text),

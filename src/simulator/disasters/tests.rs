@@ -21,8 +21,9 @@ fn clusters_survive_each_disaster() {
 
 #[test]
 fn a_record_that_a_disk_had_is_served_or_reported() {
-    let (place, none, one) =
-        (TopicPartition::new("t", 0), Values::new(), Values::from(["7/0".to_owned()]));
+    let place = TopicPartition::new("t", 0);
+    let none = Values::new();
+    let one = Values::from(["7/0".to_owned()]);
     let is_wrong = |before: &Values, duty, at: Option<i64>, aside: &Values, reported: &Values| {
         let event_log = EventLog::new(false);
         let mut receipts = Receipts::new(event_log.clone());
@@ -45,7 +46,8 @@ fn a_record_that_a_disk_had_is_served_or_reported() {
 #[test]
 fn a_gap_is_wrong_unless_a_power_failure_has_left_it() {
     let is_wrong = |left_at| {
-        let (place, event_log) = (TopicPartition::new("t", 0), EventLog::new(false));
+        let place = TopicPartition::new("t", 0);
+        let event_log = EventLog::new(false);
         let mut known = Known::new(event_log.clone());
         known.allow_gap(place.clone(), left_at);
         known.check_gaps(&place, &[0, 1, 5].map(|offset| (offset, String::new())).into());

@@ -14,7 +14,8 @@ impl Disaster {
         self.gather().await?;
         // The followers learn what is committed with their next fetch.
         self.world.pass(Duration::from_secs(1)).await;
-        let (world, mut client) = (&self.world, Client::aside("judge", &self.world.shared));
+        let world = &self.world;
+        let mut client = Client::aside("judge", &self.world.shared);
         let problems = problems::of_brokers(&mut client.cluster, Vec::new()).await;
         let problems = problems.map_err(|error| world.event_log.find(error)).ok()?;
         problems.iter().for_each(|it| self.note(format!("node {} reports: {}", it.node, it.text)));

@@ -70,7 +70,9 @@ impl Backups {
 
     /// Takes one backup, and checks it. The error is the message of the command.
     fn take(&self, shared: &Shared) -> impl Future<Output = Result<Saved, String>> + use<> {
-        let (place, saved, shared) = (self.place.clone(), self.saved.clone(), shared.clone());
+        let place = self.place.clone();
+        let saved = self.saved.clone();
+        let shared = shared.clone();
         let now = self.clock.now();
         async move {
             let mut cluster = shared.tool(RETRIES_MAX);
@@ -95,7 +97,8 @@ impl Saved {
     fn read(place: &Memory, name: &str) -> Option<Self> {
         let manifest = place.object(&format!("backups/{name}.json"))?;
         let manifest: Value = serde_json::from_slice(&manifest).ok()?;
-        let (mut partitions, mut is_incremental) = (BTreeMap::new(), false);
+        let mut partitions = BTreeMap::new();
+        let mut is_incremental = false;
         for topic in manifest["topics"].as_array()? {
             for (number, partition) in (0..).zip(topic["partitions"].as_array()?) {
                 let claimed = partition["start"].as_i64()?..partition["end"].as_i64()?;
@@ -168,7 +171,8 @@ impl World {
         };
         self.event_log.note(format!("a backup begins, to a storage with {faults:?}"));
         backups.place.set_faults(faults);
-        let (backup, event_log) = (backups.take(&self.shared), self.event_log.clone());
+        let backup = backups.take(&self.shared);
+        let event_log = self.event_log.clone();
         backups.running = Some(task::spawn(async move {
             if let Err(why) = backup.await {
                 event_log.note(format!("the backup fails: {why}"));
@@ -251,8 +255,10 @@ impl World {
     /// Restores a backup, and reads it back. The command may only fail if a node restarts meanwhile.
     async fn restore(&mut self, backups: &Backups, saved: &Saved) {
         self.event_log.note(format!("the backup {} is restored", saved.name));
-        let (mut cluster, store) = (self.shared.tool(RETRIES_MAX), backups.place.store());
-        let (name, now) = (saved.name.clone(), backups.clock.now());
+        let mut cluster = self.shared.tool(RETRIES_MAX);
+        let store = backups.place.store();
+        let name = saved.name.clone();
+        let now = backups.clock.now();
         let restoring = task::spawn(async move {
             restore(&mut cluster, &store, Some(&name), ".*", Some(2), now).await
         });
@@ -275,7 +281,8 @@ impl World {
             let read = self.read_up_to(&mut client, place, records.len() as Offset).await;
             let Some(found) = read else { return };
             if !found.values().eq(records.iter().map(|(_, value)| value)) {
-                let (found, saved) = (found.len(), records.len());
+                let found = found.len();
+                let saved = records.len();
                 self.event_log
                     .find(format!("{place} has {found} records, not the {saved} saved ones"));
             }

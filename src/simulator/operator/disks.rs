@@ -78,7 +78,8 @@ impl World {
         }
         let Some(copies) = &self.operator.copies else { return };
         self.event_log.note(format!("the cluster runs from copies of {:?} ago", taken.elapsed()));
-        let (network, mut present) = (Network::new(self.random.next_u64()), Vec::new());
+        let network = Network::new(self.random.next_u64());
+        let mut present = Vec::new();
         for home in &mut self.homes {
             present.push(home.files().after_kill());
             let Some(copy) = copies.disks.get(&home.id) else { continue };
@@ -112,7 +113,8 @@ impl World {
         if !self.gather().await || !self.may_lose(node) || self.homes[node].is_sole_keeper() {
             return;
         }
-        let (id, copies) = (self.homes[node].id, self.operator.copies.as_ref());
+        let id = self.homes[node].id;
+        let copies = self.operator.copies.as_ref();
         let Some((old, node_with_damage)) =
             copies.and_then(|all| Some((all.disks.get(&id)?, all.node_with_damage)))
         else {
@@ -139,7 +141,8 @@ pub(crate) fn with_directories(
     old: &MemoryFiles,
     directories: &[&str],
 ) -> io::Result<MemoryFiles> {
-    let (files, root) = (files.after_kill(), Path::new("/"));
+    let files = files.after_kill();
+    let root = Path::new("/");
     for directory in directories.iter().map(Path::new) {
         files.remove_dir(directory)?;
         files.fsync_dir(root)?;
@@ -156,7 +159,8 @@ pub(crate) fn copy_directory(
 ) -> io::Result<()> {
     to.create_dir(target)?;
     for entry in from.list(source)? {
-        let (old, new) = (source.join(&entry.name), target.join(&entry.name));
+        let old = source.join(&entry.name);
+        let new = target.join(&entry.name);
         match entry.is_dir {
             true => copy_directory((from, &old), (to, &new))?,
             false => replace(to, &new, &from.read(&old)?, Durability::Content)?,

@@ -73,7 +73,8 @@ impl World {
         let stems = own.filter_map(|key| key.strip_suffix(".rsm-manifest"));
         let with_offsets = stems.filter_map(|stem| {
             let bytes = self.bucket.store.object(&format!("{stem}.log"))?;
-            let (first, last) = (split(&bytes).next()?.ok()?, split(&bytes).last()?.ok()?);
+            let first = split(&bytes).next()?.ok()?;
+            let last = split(&bytes).last()?.ok()?;
             Some((stem, first.header().base_offset..last.header().next_offset()))
         });
         let deleted = self.shared.known.borrow().deleted(&place());
@@ -94,7 +95,8 @@ impl World {
 
     /// Counts the records that were lost with the object, and those of them that a backup has.
     pub(crate) fn count_lost_records(&self) {
-        let (place, known) = (place(), self.shared.known.borrow());
+        let place = place();
+        let known = self.shared.known.borrow();
         let lost: Vec<_> = known.kept(&place).filter(|at| known.is_excused(&place, *at)).collect();
         self.event_log.count(Event::LostRecord, lost.len());
         self.event_log.count(Event::SavedRecord, self.operator.backups.count_saved(&place, &lost));
@@ -107,7 +109,8 @@ impl World {
         }
         // Resets the clocks: no record would expire on a clock that is an hour behind.
         self.homes.iter().for_each(|home| home.clock.set_by(-home.clock.ahead_ms()));
-        let (place, began) = (place(), Instant::now());
+        let place = place();
+        let began = Instant::now();
         let end = self.known_end(&place);
         self.shared.known.borrow_mut().delete(&place, Offset::MAX);
         self.event_log.note(format!("{PEARS} get a retention of {RETENTION_MS} ms"));

@@ -45,7 +45,8 @@ pub(super) struct Racks {
 
 impl Racks {
     pub(super) fn new(event_log: &EventLog) -> Self {
-        let (event_log, settled) = (event_log.clone(), BTreeMap::new());
+        let event_log = event_log.clone();
+        let settled = BTreeMap::new();
         Self { event_log, seen: -1, settled, changes: 0, is_healer_on: false, last_id: NODES + 1 }
     }
 
@@ -157,7 +158,8 @@ impl World {
     }
 
     async fn wait_for_move(&mut self, most: Duration) {
-        let (began, before) = (Instant::now(), self.operator.racks.changes);
+        let began = Instant::now();
+        let before = self.operator.racks.changes;
         while began.elapsed() < most
             && self.operator.racks.changes == before
             && !self.event_log.has_findings()

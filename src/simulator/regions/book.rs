@@ -98,8 +98,9 @@ pub(crate) struct Book {
 
 impl Book {
     pub(super) fn new(event_log: EventLog, is_compacted: bool) -> Self {
-        let (clock, entries, owed) =
-            (Clock::simulated(BEGINNING, 0), Entries::new(), BTreeMap::new());
+        let clock = Clock::simulated(BEGINNING, 0);
+        let entries = Entries::new();
+        let owed = BTreeMap::new();
         Self { event_log, clock, is_compacted, entries, owed, values: 0 }
     }
 
@@ -108,7 +109,8 @@ impl Book {
         let numbers = self.values..self.values + count;
         self.values += count;
         let values = numbers.map(|number| format!("{producer_id}/{number}")).collect();
-        let (timestamp, made_at) = (self.clock.now(), Instant::now());
+        let timestamp = self.clock.now();
+        let made_at = Instant::now();
         Batch { producer_id, values, tombstone: None, timestamp, made_at }
     }
 
@@ -275,7 +277,8 @@ mod tests {
     use vltava_protocol::mirrors::state::Point;
 
     fn stop(offset: Offset, aborted: Vec<(i64, Offset)>) -> Stop {
-        let (at, aborted_count) = (Point { offset, epoch: 0 }, aborted.len());
+        let at = Point { offset, epoch: 0 };
+        let aborted_count = aborted.len();
         Stop { at, own_epoch: 1, source_end: None, aborted, aborted_count, is_sealed: true }
     }
 
@@ -302,7 +305,8 @@ mod tests {
     #[test]
     fn compaction_may_remove_only_replaced_and_deleted_values() {
         let mut book = Book::new(EventLog::new(false), true);
-        let (first, doomed) = (book.draft(7, 1), book.draft_with_own_key(7));
+        let first = book.draft(7, 1);
+        let doomed = book.draft_with_own_key(7);
         book.enter((0, 0), first, Fate::Visible, Instant::now());
         book.enter((0, 1), doomed, Fate::Deleted, Instant::now());
         let is_wrong = |found: &[(Offset, &str)]| {
@@ -319,7 +323,8 @@ mod tests {
     async fn a_graceful_stop_may_only_miss_the_last_writes() {
         for (ends, is_wrong) in [([1, 1], false), ([1, 0], false), ([0, 0], false), ([0, 1], true)]
         {
-            let (event_log, asked_at) = (EventLog::new(false), Instant::now());
+            let event_log = EventLog::new(false);
+            let asked_at = Instant::now();
             let mut book = Book::new(event_log.clone(), false);
             for partition in 0..2 {
                 tokio::time::sleep(Duration::from_millis(1)).await;

@@ -24,7 +24,8 @@ const READ_BYTES: usize = 1 << 20;
 
 /// The open logs of a partition, each with its node.
 pub(super) fn views(world: &World, partition: PartitionId) -> Vec<(NodeId, Arc<PartitionView>)> {
-    let (place, mut found) = (TopicPartition::new(topic_in(world), partition), Vec::new());
+    let place = TopicPartition::new(topic_in(world), partition);
+    let mut found = Vec::new();
     for home in &world.homes {
         let Some(node) = &home.node else { continue };
         for replica in node.replicas().all().iter().filter(|replica| replica.name == place) {
@@ -68,7 +69,8 @@ pub(super) fn last_batch(world: &World, partition: PartitionId) -> Option<BatchH
 
 /// The batches of a log that have these offsets, or those before the first that cannot be read.
 pub(super) fn bytes_of(view: &PartitionView, offsets: Range<Offset>) -> Vec<u8> {
-    let (mut from, end) = (offsets.start.max(view.log_start_offset()), offsets.end);
+    let mut from = offsets.start.max(view.log_start_offset());
+    let end = offsets.end;
     let mut all = Vec::new();
     while from < end {
         let read = view.read(from, READ_BYTES, true, view.high_watermark());
@@ -171,7 +173,8 @@ impl Regions {
 
     /// The phase of the destination's mirror.
     pub(super) fn phase(&self) -> Option<Phase> {
-        let (image, id) = (self.image(&self.destination)?, self.topic_id(&self.destination)?);
+        let image = self.image(&self.destination)?;
+        let id = self.topic_id(&self.destination)?;
         mirrors::mirror_of(image, id).map(|mirror| mirror.phase)
     }
 
@@ -239,7 +242,8 @@ impl Regions {
     pub(super) fn check_transactions(&self, partition: PartitionId, stop: &Stop) {
         let event_log = &self.destination.event_log;
         for (node, view) in views(&self.destination, partition) {
-            let (name, end) = (view.topic_partition(), view.high_watermark());
+            let name = view.topic_partition();
+            let end = view.high_watermark();
             if end < stop.at.offset {
                 event_log.find(format!("node {node} ends at {end} in {name}, before {stop:?}"));
             }

@@ -94,14 +94,16 @@ impl Regions {
     async fn elect_uncleanly(&mut self, loss: Loss) -> Option<(Vec<Offset>, Entries)> {
         self.end_writers().await?;
         self.reach("a mirror that has caught up", None, 0, Self::is_fully_caught_up).await?;
-        let (mut nodes, mut left) = ([0, 1, 2], self.book.borrow().entries());
+        let mut nodes = [0, 1, 2];
+        let mut left = self.book.borrow().entries();
         self.random.shuffle(&mut nodes);
         let [behind, wiped, last] = nodes;
         self.is_source_dead = true;
         self.source.stop_node(behind).await;
         self.write_doomed_records(loss).await?;
         self.source.stop_node(wiped).await;
-        let (id, source) = (self.topic_id(&self.source), &mut self.source);
+        let id = self.topic_id(&self.source);
+        let source = &mut self.source;
         source.homes[last].kill(&source.network);
         source.homes[wiped].wipe(&source.network, source.site.disks());
         source.replicas.ignore(id);

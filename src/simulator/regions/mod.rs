@@ -197,7 +197,8 @@ impl Regions {
     /// Lets producers write to the source, through some faults, until each one has been served.
     async fn start_writers(&mut self) -> Option<()> {
         self.source.event_log.note("the producers write here");
-        let (shared, earlier) = (&self.source.shared, self.writer_starts);
+        let shared = &self.source.shared;
+        let earlier = self.writer_starts;
         self.writers = writers::start(&mut self.random, shared, &self.book, earlier);
         self.writer_starts += 1;
         self.inject_faults(self.stretch / 2).await?;
@@ -286,7 +287,9 @@ impl Regions {
         self.heal();
         self.read_back(&self.destination).await?;
         std::mem::swap(&mut self.source, &mut self.destination);
-        (self.is_source_dead, self.may_fail, self.writer_starts) = (false, false, 0);
+        self.is_source_dead = false;
+        self.may_fail = false;
+        self.writer_starts = 0;
         Some(())
     }
 
@@ -299,7 +302,8 @@ impl Regions {
             is_over.set(true);
             self.pass(LATE).await?;
         }
-        let (asked_at, late_ms) = (Instant::now(), self.random.below(8_000) as u64);
+        let asked_at = Instant::now();
+        let late_ms = self.random.below(8_000) as u64;
         let ending = task::spawn(async move {
             tokio::time::sleep(Duration::from_millis(late_ms)).await;
             is_over.set(true);

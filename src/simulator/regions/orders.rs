@@ -45,7 +45,8 @@ pub(super) fn operator(world: &World) -> Client {
 
 impl Regions {
     pub(super) async fn ask(&self, order: Order) -> Result<(), ClientError> {
-        let (mut here, mut there) = (operator(&self.destination), operator(&self.source));
+        let mut here = operator(&self.destination);
+        let mut there = operator(&self.source);
         let start = |truncate| Start { truncate, replication_factor: Some(3) };
         let topic = topic_in(&self.destination);
         match order {

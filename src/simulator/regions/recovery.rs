@@ -64,7 +64,8 @@ impl Regions {
         let id = self.topic_id(&self.destination);
         self.destination.replicas.ignore(id);
         self.common_ends.clear();
-        let (goal, faults) = ("the source's records in the mirror", self.stretch / 2);
+        let goal = "the source's records in the mirror";
+        let faults = self.stretch / 2;
         self.reach(goal, Some(Order::Recover), faults, Self::has_caught_up).await?;
         self.may_fail = false;
         self.destination.replicas.ignore(None);

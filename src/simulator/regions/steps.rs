@@ -47,7 +47,8 @@ impl Regions {
         faults_max: usize,
         is_reached: impl Fn(&Self) -> bool,
     ) -> Option<()> {
-        let (mut faults, mut calm_since) = (self.random.below(faults_max + 1), Instant::now());
+        let mut faults = self.random.below(faults_max + 1);
+        let mut calm_since = Instant::now();
         let mut answer = None;
         self.look()?;
         while !is_reached(self) {
@@ -99,7 +100,8 @@ impl Regions {
         partition: PartitionId,
         draft: impl Fn(&mut Book) -> Batch,
     ) -> Option<(Offset, Vec<String>)> {
-        let (mut client, began) = (operator(&self.source), Instant::now());
+        let mut client = operator(&self.source);
+        let began = Instant::now();
         while began.elapsed() < GOAL_MAX {
             let batch = draft(&mut self.book.borrow_mut());
             let values = batch.values.clone();

@@ -60,7 +60,8 @@ impl Regions {
     fn command(&self, serial: i64, cancels: bool, life: Duration) -> JoinHandle<()> {
         let [mut source, mut destination] =
             [&self.source, &self.destination].map(|it| it.shared.tool(Duration::from_secs(3)));
-        let (event_log, topics) = (self.event_log.clone(), vec![TOPIC.to_owned()]);
+        let event_log = self.event_log.clone();
+        let topics = vec![TOPIC.to_owned()];
         let terms =
             Terms { topics: switch::checksum_of(&topics), moves_clients: true, ..Terms::default() };
         let order = switch::Order {

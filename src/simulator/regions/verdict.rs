@@ -34,7 +34,8 @@ impl Regions {
     pub(super) fn check_replicas(&self, world: &World) -> Option<()> {
         for (partition, required) in (0..).zip(self.required_starts(world)) {
             for (node, view) in views(world, partition) {
-                let (end, book) = (view.last_stable_offset(), self.book.borrow());
+                let end = view.last_stable_offset();
+                let book = self.book.borrow();
                 let Some(found) = committed_records(&view, end) else { continue };
                 let found = found.into_iter().collect_map();
                 if let Some(difference) = book.difference(partition, &found, required..end) {
@@ -49,7 +50,8 @@ impl Regions {
     /// in a mirror's backup file.
     pub(super) fn check_survivors(&self) {
         for partition in 0..PARTITIONS {
-            let (mut found, mut aside) = (Vec::new(), Vec::new());
+            let mut found = Vec::new();
+            let mut aside = Vec::new();
             for world in [&self.source, &self.destination] {
                 for (_, view) in views(world, partition) {
                     found.extend(values(&bytes_of(&view, 0..view.high_watermark())));
@@ -78,7 +80,8 @@ fn values(batches: &[u8]) -> Vec<(Offset, String)> {
 
 /// The content of each file that a mirror has set aside on this machine, for a partition.
 fn set_aside(home: &Home, partition: PartitionId) -> Vec<Vec<u8>> {
-    let (files, log) = (home.files(), Path::new(DISKS[0]).join(format!("{TOPIC}-{partition}")));
+    let files = home.files();
+    let log = Path::new(DISKS[0]).join(format!("{TOPIC}-{partition}"));
     let paths_in = |dir: &Path| -> Vec<PathBuf> {
         files.list(dir).unwrap_or_default().into_iter().map(|entry| dir.join(entry.name)).collect()
     };

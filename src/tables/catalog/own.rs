@@ -20,7 +20,8 @@ fn hint_url(folder: &Folder) -> String {
 
 /// Writes a metadata file, and returns its address.
 pub(super) async fn write(folder: &Folder, metadata: &Metadata) -> Result<String> {
-    let (version, id) = (metadata.last_sequence_number, show_guid(&entropy()));
+    let version = metadata.last_sequence_number;
+    let id = show_guid(&entropy());
     let url = format!("{}{version:05}-{id}{METADATA_ENDING}", folder.metadata());
     let text = metadata.file().to_string();
     if text.len() > READ_BYTES_MAX {

@@ -187,7 +187,8 @@ impl Remote {
         let bearer = format!("Bearer {token}");
         let mut headers = vec![("Content-Type", "application/json")];
         headers.extend((!token.is_empty()).then_some(("Authorization", bearer.as_str())));
-        let (body, mut signature) = (body.map(Value::to_string), Vec::new());
+        let body = body.map(Value::to_string);
+        let mut signature = Vec::new();
         if let Some((service, identity)) = &self.signer {
             signature = identity.sign(service, (&self.endpoint.url, path), body.as_deref()).await?;
         }

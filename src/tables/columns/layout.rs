@@ -55,7 +55,8 @@ impl Layout {
 
     /// The column at a path with dots, and those that its field has got for other types or in other messages.
     pub(crate) fn find(&self, path: &str) -> Vec<&Field> {
-        let (mut found, mut within) = (Vec::new(), vec![&self.schema.fields[..]]);
+        let mut found = Vec::new();
+        let mut within = vec![&self.schema.fields[..]];
         for name in path.split('.') {
             let is_its_key =
                 |key: &String| key.trim_end_matches(AS_JSON).rsplit('.').next() == Some(name);

@@ -51,7 +51,9 @@ impl Leaf {
 
     /// All values and nulls, each with the number of its row. Any number is a [`Cell::Long`].
     pub(crate) fn entries(&self) -> impl Iterator<Item = (usize, Levels, Cell<'_>)> {
-        let (mut rows, mut numbers, mut bytes) = (0_usize, self.numbers.iter(), &self.bytes[..]);
+        let mut rows = 0_usize;
+        let mut numbers = self.numbers.iter();
+        let mut bytes = &self.bytes[..];
         self.definitions.iter().zip(&self.repetitions).map(move |(&definition, &repetition)| {
             rows += usize::from(repetition == 0);
             let cell = match (definition == self.defined).then(|| numbers.next()).flatten() {

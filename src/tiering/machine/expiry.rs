@@ -53,13 +53,15 @@ pub(crate) fn plan(copies: &RemoteSegments, leader: &Leader, now: Millis) -> Pla
         .collect();
     let total_bytes = leader.only_local_bytes + links.iter().map(|link| link.2).sum::<u64>();
     let limit = u64::try_from(leader.retention.1).unwrap_or(u64::MAX);
-    let (mut excess, mut log_start) = (total_bytes.saturating_sub(limit), leader.log_start);
+    let mut excess = total_bytes.saturating_sub(limit);
+    let mut log_start = leader.log_start;
     for (copy, end, bytes) in links {
         // A segment is deleted by size only if the remaining log is still at least `retention.bytes` large.
         if !is_too_old(copy, leader, now) && (excess == 0 || excess < bytes) {
             break;
         }
-        (excess, log_start) = (excess.saturating_sub(bytes), end);
+        excess = excess.saturating_sub(bytes);
+        log_start = end;
     }
     let doomed = copies.iter().filter(|copy| is_doomed(copy, copies, leader, log_start, now));
     Plan { log_start, doomed: doomed.cloned().collect(), total_bytes }
@@ -145,8 +147,8 @@ mod tests {
         let epochs = vec![EpochEntry { epoch, start_offset: offsets.start }];
         let mut copy = RemoteSegment::new(Uuid::from_bytes([name; 16]), offsets.clone(), epochs)
             .expect("valid");
-        (copy.state, copy.size) =
-            (RemoteSegmentState::Finished, 10 * (offsets.end - offsets.start) as u32);
+        copy.state = RemoteSegmentState::Finished;
+        copy.size = 10 * (offsets.end - offsets.start) as u32;
         copy.max_timestamp = copy.end_offset;
         copy
     }
@@ -156,7 +158,8 @@ mod tests {
         state: RemoteSegmentState,
         changed_at: Millis,
     ) -> RemoteSegment {
-        (copy.state, copy.changed_at) = (state, changed_at);
+        copy.state = state;
+        copy.changed_at = changed_at;
         copy
     }
 

@@ -104,7 +104,8 @@ impl Help<'_> {
 
 impl fmt::Display for Help<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (purpose, usage) = (self.program.purpose, self.usage());
+        let purpose = self.program.purpose;
+        let usage = self.usage();
         write!(out, "{purpose}\n\n{usage}\nExamples:\n{}{}", self.examples(), self.body())?;
         if !self.program.commands.is_empty() {
             writeln!(out, "\n'{} COMMAND --help' shows the options of a command.", self.name())?;
@@ -120,8 +121,8 @@ fn wrap<'a>(
     indent: usize,
     mark: &str,
 ) -> String {
-    let (mut text, mut line) =
-        (String::new(), format!("{start}{}", parts.next().unwrap_or_default()));
+    let mut text = String::new();
+    let mut line = format!("{start}{}", parts.next().unwrap_or_default());
     for part in parts {
         if line.len() + 1 + part.len() + mark.len() > COLUMNS {
             text += &format!("{line}{mark}\n");

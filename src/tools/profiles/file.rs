@@ -119,7 +119,8 @@ pub fn names() -> Vec<String> {
 }
 
 fn missing(name: &str) -> String {
-    let (names, folder) = (names(), folder().unwrap_or_default());
+    let names = names();
+    let folder = folder().unwrap_or_default();
     let found = if names.is_empty() { format!("no file NAME{ENDING}") } else { names.join(", ") };
     format!(
         "there is no profile '{name}': {} has {found}. 'vltava profiles create' makes one",
@@ -170,7 +171,8 @@ fn is_secret(name: &str, value: &str) -> bool {
 /// The number of the line in which each property begins.
 fn first_lines(bytes: &[u8]) -> Vec<usize> {
     let text = encoding::decode_lossy(bytes).replace("\r\n", "\n");
-    let (mut numbers, mut continues) = (Vec::new(), false);
+    let mut numbers = Vec::new();
+    let mut continues = false;
     for (at, line) in text.split(['\n', '\r']).enumerate() {
         let line = line.trim_start_matches([' ', '\t', '\u{c}']);
         if !continues {

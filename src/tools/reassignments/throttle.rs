@@ -85,11 +85,13 @@ pub async fn between_log_dirs(
 pub async fn clear(cluster: &mut Cluster, assignment: &Assignment) -> Result<(), Exception> {
     let mut brokers: BTreeSet<NodeId> = cluster.node_ids().await?.into_iter().collect();
     brokers.extend(assignment.values().flatten());
-    let (ending, list) = (plural(brokers.len()), joined(&brokers));
+    let ending = plural(brokers.len());
+    let list = joined(&brokers);
     say(&format!("Clearing broker-level throttles on broker{ending} {list}\n"));
     clear_brokers(cluster, &brokers).await?;
     let topics: BTreeSet<_> = assignment.keys().map(|partition| partition.topic.as_str()).collect();
-    let (ending, list) = (plural(topics.len()), joined(&topics));
+    let ending = plural(topics.len());
+    let list = joined(&topics);
     say(&format!("Clearing topic-level throttles on topic{ending} {list}\n"));
     alter(cluster, without_lists(&topics)).await
 }
@@ -143,7 +145,8 @@ async fn alter(
         }
     }
     if !down.is_empty() {
-        let (ending, list) = (plural(down.len()), joined(down));
+        let ending = plural(down.len());
+        let list = joined(down);
         say(&format!(
             "Warning: cannot change the throttles of broker{ending} {list}: no answer.\n"
         ));

@@ -153,7 +153,8 @@ impl Script {
     }
 
     fn init(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome<String> {
-        let (id, timeout_ms) = (word(args)?, number(args, "timeout", 60_000)?);
+        let id = word(args)?;
+        let timeout_ms = number(args, "timeout", 60_000)?;
         let expected = args.lookup("as").map(|text| producer(&text.value)).transpose()?;
         let replies = self.shard.ask_fully(|fresh_id| TransactionRequest::Init {
             transactional_id: id.clone(),
@@ -165,7 +166,8 @@ impl Script {
     }
 
     fn add(&mut self, args: &mut ArgumentConsumer<'_>, verify_only: bool) -> Outcome<String> {
-        let (id, (producer_id, producer_epoch)) = (word(args)?, producer(&word(args)?)?);
+        let id = word(args)?;
+        let (producer_id, producer_epoch) = producer(&word(args)?)?;
         let client_version = number(args, "version", 0)?;
         let named = args.rest_pos();
         let partitions: Outcome<_> = named.iter().map(|one| partition(&one.value)).collect();
@@ -180,7 +182,8 @@ impl Script {
     }
 
     fn end(&mut self, args: &mut ArgumentConsumer<'_>, committed: bool) -> Outcome<String> {
-        let (id, (producer_id, producer_epoch)) = (word(args)?, producer(&word(args)?)?);
+        let id = word(args)?;
+        let (producer_id, producer_epoch) = producer(&word(args)?)?;
         let client_version = number(args, "version", 2)?;
         let replies = self.shard.ask_fully(|fresh_id| TransactionRequest::End {
             transactional_id: id.clone(),
@@ -211,7 +214,8 @@ impl Script {
 
     /// Writes a record as another writer would: `put id 5/3 Ongoing t-0`.
     fn put(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome<String> {
-        let (id, (producer_id, producer_epoch)) = (word(args)?, producer(&word(args)?)?);
+        let id = word(args)?;
+        let (producer_id, producer_epoch) = producer(&word(args)?)?;
         let name = word(args)?;
         let status = Status::ALL.into_iter().find(|status| status.name() == name);
         let mut state = Transaction::new(producer_id, 60_000, self.shard.now);
@@ -243,8 +247,8 @@ impl Runner for Script {
                 self.ask(TransactionRequest::AwaitMarkers { afresh, max })
             }
             "written" => {
-                let (id, (producer_id, producer_epoch)) =
-                    (word(&mut args)?, producer(&word(&mut args)?)?);
+                let id = word(&mut args)?;
+                let (producer_id, producer_epoch) = producer(&word(&mut args)?)?;
                 let transactional_id = id.as_str().into();
                 let one = Written { transactional_id, producer_id, producer_epoch };
                 self.ask(TransactionRequest::MarkersWritten(vec![one]))

@@ -51,7 +51,8 @@ impl Actor for HttpListenerActor {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         let start = self.start.take().expect("an actor is started once");
-        let (thread, (ended, end)) = (Arbiter::new(), oneshot::channel());
+        let thread = Arbiter::new();
+        let (ended, end) = oneshot::channel();
         thread.spawn_fn(move || start(ended));
         self.thread = Some(thread);
         ctx.spawn(wrap_future::<_, Self>(end).map(|outcome, actor, ctx| {

@@ -36,7 +36,8 @@ pub type Users = Arc<dyn Fn() -> Option<Arc<ListenerSecurity>> + Send + Sync>;
 
 /// Whether a listener of the broker authenticates its clients.
 pub(crate) fn asks(config: &Config, listener: &Listener) -> bool {
-    let (protocol, key) = (listener.security_protocol, "ssl.client.auth");
+    let protocol = listener.security_protocol;
+    let key = "ssl.client.auth";
     let is_required = |mode: String| mode.eq_ignore_ascii_case("required");
     protocol.has_sasl()
         || protocol.has_tls()

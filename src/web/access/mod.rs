@@ -73,7 +73,8 @@ pub(crate) fn rights_differ_by_host(registry: &Registry, caller: &Caller) -> boo
     if registry.context().policy.is_some() {
         return true;
     }
-    let (image, user) = (registry.context().image(), caller.principal.as_str());
+    let image = registry.context().image();
+    let user = caller.principal.as_str();
     let mut acls = image.acls.by_id().values();
     let has_groups = registry.context().config.load().authorizer_groups_enable();
     let groups = caller.principal.groups();

@@ -55,7 +55,8 @@ impl Ticket {
     pub(crate) async fn take(share: Share, peer: Peer) -> Option<Self> {
         let mut place = share.requests();
         wait_for(&mut place, 1).await.then(|| {
-            let (body, parsed) = (share.bodies(), share.parsed());
+            let body = share.bodies();
+            let parsed = share.parsed();
             Self { share, peer, place: RefCell::new(place), body, parsed }
         })
     }

@@ -39,7 +39,8 @@ struct Answers {
 
 /// A client with the user's own login; none if all brokers run Vltava, or this user's login cannot be used.
 pub(super) async fn cluster(node: &Node, login: &Login, caller: &Caller) -> Option<Cluster> {
-    let (image, now_ms) = (node.registry.context().image(), node.clock.monotonic());
+    let image = node.registry.context().image();
+    let now_ms = node.clock.monotonic();
     let others: Vec<_> = image.cluster.alive_brokers().filter(|one| one.id != node.id).collect();
     let brokers: Vec<_> = others.iter().map(|one| (one.id, one.epoch)).collect();
     let is_current = |known: &&Answers| known.brokers == brokers && now_ms < known.valid_until_ms;
@@ -74,7 +75,8 @@ async fn is_kafka(address: Option<String>, settings: Settings) -> Option<bool> {
 
 /// The settings of a client with this login. None for a token or a certificate, which cannot be passed on.
 fn settings(node: &Node, login: &Login, caller: &Caller) -> Option<Settings> {
-    let (config, name) = (node.registry.context().config.load_full(), &node.gate.listener);
+    let config = node.registry.context().config.load_full();
+    let name = &node.gate.listener;
     let protocol = config.security_protocol(name)?;
     let login = match protocol.has_sasl() {
         true => Some(login.password().map(|(by, user, password)| {

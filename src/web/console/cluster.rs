@@ -44,7 +44,8 @@ pub(super) async fn describe(cluster: &mut Cluster, node: &Node) -> Result<Value
 
 pub(super) async fn disks(cluster: &mut Cluster) -> Result<Value, Fault> {
     let mut topics: BTreeMap<String, i64> = BTreeMap::new();
-    let (mut brokers, mut refusal) = (Vec::new(), None);
+    let mut brokers = Vec::new();
+    let mut refusal = None;
     let ids = cluster.node_ids().await?;
     for (id, dirs) in log_dirs::describe_each(cluster, &ids).await {
         match dirs.map_err(Fault::from) {

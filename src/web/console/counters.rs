@@ -116,7 +116,8 @@ impl Counters {
     }
 
     pub(super) fn to_json(&self) -> Value {
-        let (mut groups, mut gaps) = (json!({}), json!({}));
+        let mut groups = json!({});
+        let mut gaps = json!({});
         for (group, lags) in &self.groups {
             groups[group] = json!({});
             for (topic, lag) in lags {

@@ -42,7 +42,8 @@ pub(super) async fn empty(cluster: &mut Cluster, asked: &Asked) -> Result<Value,
     for (leader, ends) in leaders {
         outcomes.extend(delete(cluster, leader, &ends).await);
     }
-    let (all, done) = (outcomes.len(), outcomes.iter().flatten().count());
+    let all = outcomes.len();
+    let done = outcomes.iter().flatten().count();
     let Some(mut fault) = outcomes.into_iter().find_map(Result::err) else { return Ok(json!({})) };
     if fault.code == ErrorCode::PolicyViolation.name() {
         fault.message =

@@ -85,7 +85,8 @@ pub(super) struct Sampled {
 
 /// A record with all fields of a schema, as text.
 pub(super) async fn sample(schemas: &Schemas, asked: Sampled) -> Result<Value, Fault> {
-    let (naming, choice) = (Naming::Subject(asked.subject), Choice::Version(asked.version));
+    let naming = Naming::Subject(asked.subject);
+    let choice = Choice::Version(asked.version);
     let writer =
         schemas.writer(("", Part::Value), &naming, &choice, asked.message.as_deref()).await?;
     let sample = schemas.source.work(move |_| writer.sample()).await?;
@@ -122,7 +123,8 @@ pub(super) async fn encode(
             }
         }
     };
-    let (naming, choice) = (Naming::Subject(subject.clone()), Choice::Version(version));
+    let naming = Naming::Subject(subject.clone());
+    let choice = Choice::Version(version);
     let writer = schemas.writer((topic, part), &naming, &choice, message.as_deref()).await;
     let writer = writer.map_err(|refusal| {
         let message = format!("The {name} cannot be encoded by {subject}: {refusal}");

@@ -73,7 +73,8 @@ impl<'a> FieldSearch<'a> {
         shown: &dyn Fn(PartitionId, &Record<'_>) -> Value,
         budget: &mut usize,
     ) -> Result<bool, Fault> {
-        let (whole, mut left) = (*budget, *budget);
+        let whole = *budget;
+        let mut left = *budget;
         let show = |partition, record: &Record<'_>| {
             let collect = |id, header: Option<&[u8]>, data: &[u8]| {
                 self.collect(id, (partition, record.offset), header, data);
@@ -153,9 +154,12 @@ impl<'a> FieldSearch<'a> {
                 self.skip(&refusal.message);
                 continue;
             }
-            let (field, topic, part) = (self.field.clone(), self.topic.to_owned(), self.part);
+            let field = self.field.clone();
+            let topic = self.topic.to_owned();
+            let part = self.part;
             let searching = move |job: &Job| {
-                let (mut found, mut skipped) = (Vec::new(), None);
+                let mut found = Vec::new();
+                let mut skipped = None;
                 for Encoded { place, header, data } in records {
                     if job.is_over() {
                         return (found, Some("they take too long to decode".to_owned()));

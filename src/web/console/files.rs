@@ -84,7 +84,8 @@ pub(super) fn page(request: &Head) -> Reply {
     let Some(at) = FILES.iter().position(|file| file.path == request.path) else {
         return Reply::text(404, "there is no such page\n");
     };
-    let (file, tag) = (&FILES[at], TAGS[at].clone());
+    let file = &FILES[at];
+    let tag = TAGS[at].clone();
     let is_known = request.header("If-None-Match").is_some_and(|known| known.contains(&tag));
     let (status, text) = if is_known { (304, "") } else { (200, file.text) };
     let body = text.as_bytes().to_vec();

@@ -82,7 +82,8 @@ pub fn listener(config: &Config) -> Result<&Listener, String> {
             )),
         };
     }
-    let (passwords, tokens) = (first(|gate| gate.takes_passwords), first(|gate| gate.takes_tokens));
+    let passwords = first(|gate| gate.takes_passwords);
+    let tokens = first(|gate| gate.takes_tokens);
     let has_sign_on = !config.console_oidc_issuer_url().is_empty();
     let with_users = if has_sign_on { tokens.or(passwords) } else { passwords.or(tokens) };
     match with_users.or(all.first().filter(|_| !is_secured(config))) {

@@ -59,7 +59,8 @@ pub(super) async fn describe(cluster: &mut Cluster, asked: &Named) -> Result<Val
     let starts = offsets(cluster, places.iter().cloned(), EARLIEST).await?;
     let ends = offsets(cluster, places.iter().cloned(), LATEST).await?;
     let rows = places.iter().map(|place| {
-        let (offset, end) = (committed.get(place).map(|one| one.offset), ends.get(place).copied());
+        let offset = committed.get(place).map(|one| one.offset);
+        let end = ends.get(place).copied();
         let lag = Lag::of(offset, starts.get(place).copied(), end);
         let owner = members.iter().find(|member| member.owns(place));
         json!({

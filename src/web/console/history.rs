@@ -146,7 +146,8 @@ mod tests {
 
     #[test]
     fn silent_coordinators_leave_a_gap_in_the_lag() {
-        let (mut history, whole) = (History::default(), || counters(&[("a", Some(4))]));
+        let mut history = History::default();
+        let whole = || counters(&[("a", Some(4))]);
         history.add(0, whole(), true);
         history.add(1, Counters { groups: BTreeMap::new(), ..whole() }, false);
         history.add(2, whole(), true);

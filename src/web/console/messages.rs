@@ -157,8 +157,11 @@ pub(super) async fn search(
     } else {
         1
     };
-    let (mut span, mut span_max) = (least.max(each as i64), i64::MAX);
-    let (mut edges, mut records, mut budget) = (first.clone(), Vec::new(), BYTES_MAX);
+    let mut span = least.max(each as i64);
+    let mut span_max = i64::MAX;
+    let mut edges = first.clone();
+    let mut records = Vec::new();
+    let mut budget = BYTES_MAX;
     while records.len() < limit && budget > 0 {
         let stretches = edges.iter().filter_map(|(partition, edge)| {
             let stretch = direction.next(*edge, *bounds.get(partition)?, span);
@@ -186,7 +189,8 @@ pub(super) async fn search(
         // A backward search passes only whole ranges. If none fits into the budget, it would never advance.
         if budget == 0 && span > 1 && edges == first {
             span = (span / 16).max(1);
-            (span_max, budget) = (span, BYTES_MAX);
+            span_max = span;
+            budget = BYTES_MAX;
         }
         // Widen the next offset range: transactions and compaction leave gaps without records.
         span = span.saturating_mul(4).min(span_max);

@@ -70,7 +70,8 @@ pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
     for link in &links {
         let own: Vec<_> =
             topics.iter().filter(|it| it.mirror.link == link.name).map(topic).collect();
-        let (source, link_sync) = (link.get(BOOTSTRAP), link_sync(cluster, &link.name).await);
+        let source = link.get(BOOTSTRAP);
+        let link_sync = link_sync(cluster, &link.name).await;
         rows.push(json!({"name": link.name, "source": source, "copier": link_sync, "topics": own}));
     }
     let notes = questions::ask(cluster, &BrokersQuestion).await.unwrap_or_default().remarks;

@@ -74,7 +74,8 @@ pub(super) async fn describe(
     };
     let (login, refusal) = with_directory(given, node).await?;
 
-    let (image, host) = (context.image(), asked.host.as_deref().unwrap_or(WILDCARD));
+    let image = context.image();
+    let host = asked.host.as_deref().unwrap_or(WILDCARD);
     let membership = authorizer.membership(&image, &login, host);
     let subject = Subject { principal: login.as_str(), host, membership: membership.as_ref() };
     let judge = Judge { authorizer: &authorizer, image: &image, subject };

@@ -34,7 +34,8 @@ pub(super) async fn run(
     route: Route,
     (history, looked_at): (&RefCell<History>, &Cell<Option<Instant>>),
 ) -> io::Result<()> {
-    let (context, began) = (access.spec.registry.context(), Instant::now());
+    let context = access.spec.registry.context();
+    let began = Instant::now();
     let mut cluster = None;
     loop {
         // Before the broker serves, its metadata may lack topics, whose records would then look newly written.
@@ -61,7 +62,8 @@ async fn wait(pause: Duration, brokers: impl Fn() -> usize, looked_at: &Cell<Opt
 }
 
 fn own_client(context: &Context, route: &Route) -> Option<Cluster> {
-    let (image, listener) = (context.image(), context.config.load().inter_broker_listener_name());
+    let image = context.image();
+    let listener = context.config.load().inter_broker_listener_name();
     let endpoint = image.cluster.endpoint(context.node_id, &listener)?;
     let client_id = format!("console-history-{}", context.node_id);
     let settings = Settings { client_id, route: route.clone(), ..Settings::default() };
@@ -74,7 +76,8 @@ async fn sample(context: &Context, cluster: &mut Cluster) -> (Counters, bool) {
         Some(_) => timeout(ASKING_MAX, committed(cluster)).await.ok().and_then(Result::ok),
         None => Some(BTreeMap::new()),
     };
-    let (has_lags, committed) = (committed.is_some(), committed.unwrap_or_default());
+    let has_lags = committed.is_some();
+    let committed = committed.unwrap_or_default();
     let (mut ends, mut starts) = in_memory(context);
     let elsewhere = ends.iter().filter(|(_, end)| end.is_none()).map(|(place, _)| place.clone());
     let found = ask(cluster, elsewhere.collect(), LATEST).await;
@@ -87,7 +90,9 @@ async fn sample(context: &Context, cluster: &mut Cluster) -> (Counters, bool) {
 
 /// All partitions with the ends that this node knows, and the starts of its open logs.
 fn in_memory(context: &Context) -> (BTreeMap<TopicPartition, Option<Offset>>, Offsets) {
-    let (image, mut ends, mut starts) = (context.image(), BTreeMap::new(), Offsets::new());
+    let image = context.image();
+    let mut ends = BTreeMap::new();
+    let mut starts = Offsets::new();
     for topic in image.topics.iter() {
         for (id, state) in topic.registrations() {
             let place = TopicPartition::new(&*topic.name, id.partition);

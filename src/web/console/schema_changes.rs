@@ -35,7 +35,8 @@ pub(super) struct Deletion {
 
 pub(super) async fn delete(schemas: &Schemas, asked: Deletion) -> Result<Value, Fault> {
     let version = asked.version.map(|number| format!("/versions/{number}")).unwrap_or_default();
-    let (subject, permanent) = (in_path(&asked.subject)?, asked.permanent);
+    let subject = in_path(&asked.subject)?;
+    let permanent = asked.permanent;
     let target = format!("/subjects/{subject}{version}?permanent={permanent}");
     schemas.source.call("DELETE", &target, None).await?;
     Ok(json!({}))

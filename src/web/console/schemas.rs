@@ -237,7 +237,8 @@ pub(super) async fn decode(
     mut records: Vec<Value>,
     bytes_max: usize,
 ) -> Result<Vec<Value>, Fault> {
-    let (mut readers, mut work) = (Readers::default(), Vec::new());
+    let mut readers = Readers::default();
+    let mut work = Vec::new();
     for at in 0..records.len() {
         for part in [Part::Key, Part::Value] {
             let Some((header, data)) = records[at].get_mut(part.name()).and_then(take_framed)

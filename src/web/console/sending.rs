@@ -124,7 +124,8 @@ async fn write(
     (topic, partition): (&str, PartitionId),
     batch: Bytes,
 ) -> Result<Value, Fault> {
-    let (at, leader) = (Target::new(topic, partition), cluster.leader(topic, partition));
+    let at = Target::new(topic, partition);
+    let leader = cluster.leader(topic, partition);
     let node = cluster.node(leader.ok_or_else(|| Fault::unknown("The partition has no leader."))?);
     let offset = produce::send(&*node.await?, at, batch, SEND_MS).await?;
     Ok(json!({"partition": partition, "offset": offset}))

@@ -66,8 +66,10 @@ pub async fn serve_console(
     status: StatusTree,
     route: Route,
 ) -> io::Result<()> {
-    let (registry, port) = (spec.registry.clone(), spec.socket.local_addr()?.port());
-    let (id, clock) = (registry.context().node_id, registry.context().clock.clone());
+    let registry = spec.registry.clone();
+    let port = spec.socket.local_addr()?.port();
+    let id = registry.context().node_id;
+    let clock = registry.context().clock.clone();
     let users = spec.users.clone();
     let access = Access::new("console", spec);
     let service = Rc::new(Service {
@@ -193,7 +195,8 @@ impl Service {
         address: IpAddr,
     ) -> Result<Option<Rc<Session>>, Fault> {
         guard::check_origin(head, &self.access.spec.host_names)?;
-        let (gate, config) = (&self.node.gate, self.node.registry.context().config.load_full());
+        let gate = &self.node.gate;
+        let config = self.node.registry.context().config.load_full();
         // Refuse calls if a listener with authentication was added after the console started without logins.
         if !gate.needs_login() && config.console_broker_listener().is_empty() && is_secured(&config)
         {
@@ -251,7 +254,8 @@ impl Service {
         (session, address): (&Rc<Session>, IpAddr),
         ticket: &mut Ticket,
     ) -> Result<Value, Fault> {
-        let (registry, values) = (&self.node.registry, values_in(body));
+        let registry = &self.node.registry;
+        let values = values_in(body);
         if values > VALUES_MAX {
             return Err(Fault::too_large(format!("A call has at most {VALUES_MAX} values.")));
         }
@@ -382,7 +386,8 @@ async fn without_body(upload: Upload, reply: Reply) -> http::Reply {
 
 /// Converts a reply to an HTTP response. Only small replies and built-in pages have no memory reservation.
 fn sent(reply: Reply, ticket: Option<Ticket>) -> http::Reply {
-    let (status, headers) = (reply.status, reply.headers());
+    let status = reply.status;
+    let headers = reply.headers();
     let body = match ticket {
         Some(ticket) => ticket.send(reply.body),
         None => Some(Body::whole(reply.body)),

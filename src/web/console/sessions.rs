@@ -193,8 +193,8 @@ impl Sessions {
                 open.iter().max_by_key(|(_, one)| order(one)).map(|(cookie, _)| cookie.clone());
             last.and_then(|cookie| open.remove(&cookie));
         }
-        let (cookie, session) =
-            (Uuid::random().to_string(), Rc::new(Session::new(self.node, login, now_ms)));
+        let cookie = Uuid::random().to_string();
+        let session = Rc::new(Session::new(self.node, login, now_ms));
         open.insert(cookie.clone(), session.clone());
         (cookie, session)
     }
@@ -279,7 +279,8 @@ mod tests {
 
     #[tokio::test]
     async fn many_pages_have_the_counters_read_once() {
-        let (session, clock) = (Session::new(1, user("a"), 0), Clock::manual(0));
+        let session = Session::new(1, user("a"), 0);
+        let clock = Clock::manual(0);
         let from = |last: u8| (IpAddr::from([10, 0, 0, last]), AclsImage::default());
         let page = async |read: i64| {
             let counters = session.counters(&clock, from(1), async { Ok(json!({"read": read})) });

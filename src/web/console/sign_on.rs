@@ -86,9 +86,11 @@ pub(super) struct SignOn {
 impl SignOn {
     pub(super) fn new(provider: Arc<Provider>, access: Rc<Access>) -> Rc<Self> {
         let context = access.spec.registry.context();
-        let (node, clock) = (context.node_id, context.clock.clone());
+        let node = context.node_id;
+        let clock = context.clock.clone();
         let interval_ms = context.config.load().console_oidc_refresh_interval_ms().into();
-        let (trades, address_trades) = (Semaphore::new(TRADES_MAX), PerKey::default());
+        let trades = Semaphore::new(TRADES_MAX);
+        let address_trades = PerKey::default();
         Rc::new(Self { provider, access, node, clock, interval_ms, trades, address_trades })
     }
 
@@ -116,8 +118,8 @@ impl SignOn {
         let turns =
             timeout(TRADE_WAIT, async { (own.acquire().await, self.trades.acquire().await) });
         let turns = turns.await.map_err(|_| Fault::busy())?;
-        let (proof, asked_ms) =
-            ((&*returned.code, &*returned.state, secret), self.clock.monotonic());
+        let proof = (&*returned.code, &*returned.state, secret);
+        let asked_ms = self.clock.monotonic();
         let tokens = self.provider.finish_login(proof, asked_ms, self.clock.now()).await;
         drop(turns);
         let tokens = tokens.map_err(fault)?;
@@ -155,7 +157,8 @@ impl SignOn {
         if renewal.ended.get().is_none() && self.clock.monotonic() >= renewal.due_ms.get() {
             if let Ok(mut token) = renewal.token.clone().try_lock_owned() {
                 renewal.wait_until.set(Instant::now() + REFRESH_WAIT);
-                let (sign_on, session) = (self.clone(), session.clone());
+                let sign_on = self.clone();
+                let session = session.clone();
                 // A task of its own, so that the next refresh token is not lost when the browser leaves.
                 task::spawn(async move { sign_on.refresh(&session, &mut token, address).await });
             }
@@ -179,7 +182,8 @@ impl SignOn {
 
     async fn refresh(&self, session: &Session, token: &mut Option<String>, address: IpAddr) {
         let (Some(renewal), Some(old)) = (&session.renewal, token.clone()) else { return };
-        let (user, asked_ms) = (session.login().principal.clone(), self.clock.monotonic());
+        let user = session.login().principal.clone();
+        let asked_ms = self.clock.monotonic();
         let end = |told: &'static str, why: &str| {
             tracing::info!(user = user.as_str(), why, "a session of the console has ended");
             renewal.ended.set(Some(told));
@@ -217,7 +221,8 @@ impl SignOn {
     /// Revokes a session's refresh token in the background. Returns the provider's page for logging out there too.
     pub(super) fn log_out(&self, renewal: &Renewal) -> Option<String> {
         renewal.ended.set(Some("You have logged out."));
-        let (provider, token) = (self.provider.clone(), renewal.token.clone());
+        let provider = self.provider.clone();
+        let token = renewal.token.clone();
         task::spawn(async move {
             let Some(token) = token.lock().await.take() else { return };
             if let Err(NoTokens::Refused(why) | NoTokens::Unavailable(why)) =

@@ -79,8 +79,10 @@ impl Stretch {
         direction: Direction,
         most: usize,
     ) -> Self {
-        let (at, kept) = (range.start, VecDeque::new());
-        let (has_dropped, is_stable) = (false, true);
+        let at = range.start;
+        let kept = VecDeque::new();
+        let has_dropped = false;
+        let is_stable = true;
         Self { partition, range, at, direction, most, kept, has_dropped, is_stable, unyielded: 0 }
     }
 
@@ -128,7 +130,8 @@ impl Stretch {
     async fn take_all(&mut self, response: &PartitionData, show: &Show<'_>) {
         let mut aborted: Vec<_> = response.aborted_transactions.iter().flatten().collect();
         aborted.sort_by_key(|one| one.first_offset);
-        let (mut aborted, mut aborting) = (aborted.into_iter().peekable(), BTreeSet::new());
+        let mut aborted = aborted.into_iter().peekable();
+        let mut aborting = BTreeSet::new();
         for batch in split(response.records.as_deref().unwrap_or_default()).map_while(Result::ok) {
             if self.is_done() {
                 break;
@@ -160,7 +163,8 @@ impl Stretch {
         if !batch.header().is_control()
             && let Err(error) = self.take_records(batch, show).await
         {
-            let (partition, offset) = (self.partition, batch.header().base_offset.max(self.at));
+            let partition = self.partition;
+            let offset = batch.header().base_offset.max(self.at);
             self.keep(offset, json!({"partition": partition, "offset": offset, "error": error}));
             // Continue after the batch: reading within it would only repeat the error.
             self.at = self.at.max(next);
@@ -292,7 +296,8 @@ async fn fetch(
         }
         stretch.take_all(partition, show).await;
         if (end..partition.high_watermark).contains(&stretch.at) {
-            (stretch.is_stable, round.has_advanced) = (false, true);
+            stretch.is_stable = false;
+            round.has_advanced = true;
         }
     }
     Ok(())

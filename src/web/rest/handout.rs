@@ -70,7 +70,8 @@ pub(super) async fn make(
 
 /// The first schema ids that the records name, in order, each with its topic and whether it is for key or value.
 fn ids(chunks: &[Chunk], limits: Limits) -> Vec<(String, Part, SchemaId)> {
-    let (mut ids, mut bytes): (Vec<(&str, Part, SchemaId)>, _) = (Vec::new(), 0);
+    let mut ids: Vec<(&str, Part, SchemaId)> = Vec::new();
+    let mut bytes = 0;
     for chunk in chunks {
         // A damaged chunk is reported later, when the answer is written.
         let _ = chunk.records_within(limits.unpacked, |_, record| {
@@ -105,10 +106,13 @@ fn write(
 ) -> Handout {
     let mut handout = Handout::default();
     for chunk in chunks {
-        let (place, topic) = (&chunk.place, json!(chunk.place.topic));
-        let (mut end, mut is_cut) = (chunk.position, false);
+        let place = &chunk.place;
+        let topic = json!(chunk.place.topic);
+        let mut end = chunk.position;
+        let mut is_cut = false;
         let read = chunk.records_within(limits.unpacked, |_, record| {
-            let (partition, offset) = (place.partition, record.offset);
+            let partition = place.partition;
+let offset = record.offset;
             let part = |part| {
                 let json = content(record, (&place.topic, part), form, readers, limits.record / 2);
                 json.map_err(|why| unreadable(chunk, part, offset, &why))
@@ -133,7 +137,8 @@ fn write(
             Ok(_) => {}
             Err(error) => {
                 let why = format!("The batch at offset {end} of {place} cannot be read: {error}");
-                (handout.stop, is_cut) = (Some(Failure::new(50002, why)), true);
+                handout.stop = Some(Failure::new(50002, why));
+                is_cut = true;
             }
         }
         handout.ends.push(end);

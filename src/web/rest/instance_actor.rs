@@ -335,7 +335,8 @@ async fn deliver(mut records: Vec<u8>, form: Embedded, reply: Reply) -> bool {
     records.insert(0, b'[');
     records.push(b']');
     let mut answer = Answer::new(200, records);
-    (answer.media_type, answer.sent) = (Some(form.names().1), Some(sent));
+    answer.media_type = Some(form.names().1);
+    answer.sent = Some(sent);
     drop(reply.send(Ok(answer)));
     matches!(timeout(2 * BODY_MAX, has_left).await, Ok(Ok(())))
 }

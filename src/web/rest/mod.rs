@@ -118,7 +118,8 @@ impl Rest {
         let Some(ticket) = ticket else {
             return Answer::from(Failure::busy()).into_reply(media_type, None);
         };
-        let (shared, body) = (&self.0, Vec::new());
+        let shared = &self.0;
+        let body = Vec::new();
         let mut call = Call { shared, head, ticket, caller, login, base_url: &base_url, body };
         let outcome = match self.0.config.rest_enable() {
             true => Box::pin(route(&mut call, upload)).await,

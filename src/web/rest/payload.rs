@@ -161,7 +161,8 @@ impl Encoder {
                 text().ok_or_else(|| wrong("is not a string."))?.into_bytes()
             }
             Self::Plain(Embedded::Schema(_)) => {
-                let (code, part) = (if part == Part::Key { 42201 } else { 42202 }, part.name());
+                let code = if part == Part::Key { 42201 } else { 42202 };
+                let part = part.name();
                 return Err(Failure::new(
                     code,
                     format!("A {part} needs {part}_schema or {part}_schema_id."),
@@ -229,7 +230,8 @@ mod tests {
 
     #[test]
     fn time_and_headers_are_counted() {
-        let (mut effort, job) = (effort(), Job::lasting(Duration::from_secs(3_600)));
+        let mut effort = effort();
+        let job = Job::lasting(Duration::from_secs(3_600));
         assert_eq!(effort.check(&job), Ok(()));
         assert_eq!(effort.check(&Job::lasting(Duration::ZERO)).map_err(|it| it.code), Err(413));
         assert_eq!(effort.count_headers(ENCODED_BYTES_MAX / HEADER_BYTES + 1), Ok(()));

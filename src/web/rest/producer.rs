@@ -352,7 +352,8 @@ impl Lane {
             }
             Err(error) => (error, Vec::new()),
         };
-        let (code, may_pass) = (error.code(), is_transient(&error));
+        let code = error.code();
+        let may_pass = is_transient(&error);
         let failure = Failure::from(error);
         // The batch may have been written, so its sequence number must not be reused: the next batch would be
         // acknowledged as a duplicate, and lost.
@@ -438,14 +439,15 @@ mod tests {
             value: None,
             headers: Vec::new(),
         };
-        let (records, mut outcomes): (Vec<_>, Outcomes) =
-            ((0..4).map(record).collect(), vec![None; 4]);
+        let records: Vec<_> = (0..4).map(record).collect();
+        let mut outcomes: Outcomes = vec![None; 4];
         let sequence = Some(Sequence { id: 9, epoch: 0, next: i32::MAX });
         let mut lane = Lane { batches: [vec![0, 1, 2, 3]].into(), sequence, doubt: None };
         for (code, culprit) in responses {
             let culprits = culprit
                 .map(|batch_index| BatchIndexAndErrorMessage { batch_index, ..Default::default() });
-            let (error_code, record_errors) = (code.code(), culprits.into_iter().collect());
+            let error_code = code.code();
+            let record_errors = culprits.into_iter().collect();
             let response = PartitionProduceResponse {
                 error_code,
                 record_errors,

@@ -53,7 +53,8 @@ fn tool(cluster: &Cluster, arguments: &[&str]) -> String {
 /// Writes one batch with one record.
 fn write_record(cluster: &Cluster, key: &str, value: Option<&str>, age_ms: i64) {
     let now = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_millis();
-    let (time, mut batch) = (i64::try_from(now).expect("a time") - age_ms, BatchBuilder::new());
+    let time = i64::try_from(now).expect("a time") - age_ms;
+    let mut batch = BatchBuilder::new();
     batch.append(time, Some(key.as_bytes()), value.map(str::as_bytes));
     let request = requests::produce("t", 0, batch.build());
     until("the record is taken", || {
@@ -138,7 +139,8 @@ fn aside(cluster: &Cluster, value: &str) -> (String, usize) {
 /// Replaces one folder of a node by a copy of another, while the node is down.
 fn copy_folder(cluster: &mut Cluster, from: &str, to: &str) {
     cluster.stop(1);
-    let (from, to) = (cluster.dir(1).join(from), cluster.dir(1).join(to));
+    let from = cluster.dir(1).join(from);
+    let to = cluster.dir(1).join(to);
     let _ = std::fs::remove_dir_all(&to);
     assert!(Command::new("cp").arg("-a").args([from, to]).status().expect("a tool").success());
     cluster.start(1);
@@ -146,7 +148,8 @@ fn copy_folder(cluster: &mut Cluster, from: &str, to: &str) {
 
 #[test]
 fn a_restored_source_takes_no_record_without_permission() {
-    let (mut east, west) = (node(), node());
+    let mut east = node();
+    let west = node();
     create(&east, &[]);
     write(&east, "first", 5);
     copy_folder(&mut east, "data", "copy");
@@ -194,7 +197,8 @@ fn a_restored_source_takes_no_record_without_permission() {
 
 #[test]
 fn the_start_of_the_source_is_followed_only_in_a_deletion() {
-    let (east, west) = (node(), node());
+    let east = node();
+    let west = node();
     create(&east, &[]);
     write(&east, "first", 6);
     connect(&west, &east, &[]);
@@ -230,7 +234,8 @@ fn the_start_of_the_source_is_followed_only_in_a_deletion() {
 
 #[test]
 fn a_stop_and_the_way_back_look_at_the_oldest_records() {
-    let (east, west) = (node(), node());
+    let east = node();
+    let west = node();
     create(&east, &["retention.ms=-1"]);
     (0..4).for_each(|_| write_record(&east, "k", Some("old"), 10 * DAY_MS));
     create(&west, &["retention.ms=604800000"]);
@@ -266,7 +271,8 @@ fn a_stop_and_the_way_back_look_at_the_oldest_records() {
 
 #[test]
 fn a_compacted_partition_that_may_have_missed_a_tombstone_is_copied_again() {
-    let (east, mut west) = (node(), node());
+    let east = node();
+    let mut west = node();
     let eager = ["delete.retention.ms=100", "segment.ms=50", "min.cleanable.dirty.ratio=0.01"];
     create(&east, &[&["cleanup.policy=compact"], &eager[..]].concat());
     write_record(&east, "gone", Some("stale"), 0);

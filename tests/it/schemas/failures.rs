@@ -30,7 +30,8 @@ fn no_accepted_schema_is_lost_and_no_id_is_given_twice_while_leaders_die() {
     let mut cluster = Cluster::combined(3, &[LISTENER, "min.insync.replicas=2"]);
     let clients = Mutex::new([1, 2, 3].map(|id| Client::of(&cluster, id)));
     let client = |at: usize| clients.lock().expect("no panic")[at % 3].clone();
-    let (accepted, is_over) = (Mutex::new(Vec::new()), AtomicBool::new(false));
+    let accepted = Mutex::new(Vec::new());
+    let is_over = AtomicBool::new(false);
     let count = || accepted.lock().expect("no panic").len();
     let write = |writer: usize| {
         for number in (0..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
@@ -49,7 +50,8 @@ fn no_accepted_schema_is_lost_and_no_id_is_given_twice_while_leaders_die() {
         (0..3).for_each(|writer| drop(scope.spawn(move || write(writer))));
         until("schemas are accepted", || count() >= 10);
         for round in 0..setting("SCHEMAS_KILLS", 2) {
-            let (began, leader) = (Instant::now(), cluster.leaders("_schemas")[0]);
+            let began = Instant::now();
+            let leader = cluster.leaders("_schemas")[0];
             // Every second leader is frozen first, and wakes up with pending changes after a successor has taken over.
             if round % 2 == 1 {
                 cluster.pause(leader);

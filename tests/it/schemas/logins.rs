@@ -60,7 +60,8 @@ fn users_log_in_with_passwords_and_tokens_and_keep_their_rights_at_the_leader() 
 
     // One of the two forwards its changes.
     for nobody in [1, 2].map(|id| Client::of(&cluster, id)) {
-        let (alice, bob) = (basic(&nobody, "alice:a"), basic(&nobody, "bob:b:b"));
+        let alice = basic(&nobody, "alice:a");
+        let bob = basic(&nobody, "bob:b:b");
         let carol = bearer(&nobody, "carol", 4_000_000_000);
         until("the ACLs are known", || {
             carol.ask("GET /subjects/shared/versions")["error_code"] != 40301

@@ -40,7 +40,8 @@ impl Client {
 
     /// The answer to a line such as `GET /subjects`; null if there is none.
     fn send(&self, line: &str, body: &Value) -> Value {
-        let (body, headers) = (body.to_string(), &self.headers);
+        let body = body.to_string();
+        let headers = &self.headers;
         let head = format!(
             "Host: localhost\r\nConnection: close\r\nContent-Length: {}\r\n{headers}",
             body.len()

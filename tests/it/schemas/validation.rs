@@ -47,7 +47,8 @@ fn a_broker_without_the_listener_validates_records_and_keeps_their_order() {
     };
     // The first broker must forward to the second, and the second must ask the first.
     for (schemas_on, topics_on) in [("2", 1), ("1", 2)] {
-        let (topic, named) = (format!("t{topics_on}"), format!("named{topics_on}"));
+        let topic = format!("t{topics_on}");
+        let named = format!("named{topics_on}");
         create("_schemas", schemas_on, &["cleanup.policy=compact"]);
         create(&topic, &topics_on.to_string(), &["confluent.value.schema.validation=true"]);
         let strategy = "redpanda.value.subject.name.strategy=TopicRecordNameStrategy";

@@ -128,8 +128,11 @@ fn copy_tree(from: &Path, to: &Path, dir: &Path, files: &mut Files) -> Result<()
 
 fn copy_file(from: &Path, to: &Path, name: &Path) -> io::Result<Digest> {
     // `fs::copy` would keep the permissions, and build tools make the files of tests read-only.
-    let (source, mut target) = (File::open(from.join(name))?, create(&to.join(name))?);
-    let (mut size, mut sum, mut block) = (0, 0_u32, Vec::new());
+    let source = File::open(from.join(name))?;
+    let mut target = create(&to.join(name))?;
+    let mut size = 0;
+    let mut sum = 0_u32;
+    let mut block = Vec::new();
     while (&source).take(BLOCK_BYTES).read_to_end(&mut block)? > 0 {
         target.write_all(&block)?;
         size += block.len() as u64;

@@ -44,8 +44,8 @@ async fn check_reads(client: &mut Cluster) -> Result<(), Error> {
         });
         let Some((key, value)) = found else { continue };
         for partition in &topic.partitions {
-            let (place, began) =
-                (TopicPartition::new(name, partition.partition_index), Instant::now());
+            let place = TopicPartition::new(name, partition.partition_index);
+            let began = Instant::now();
             until(async || match read_first(client, &place).await {
                 Err(error) if began.elapsed() > READ_MAX => refuse(format!(
                     "the saved {place} has {key}={value}, and cannot be read. Give the copy the settings, master keys \
@@ -66,7 +66,8 @@ async fn read_first(client: &mut Cluster, place: &TopicPartition) -> Result<(), 
     let mut request = fetch::request([client.target(place).read_from(start, 1)]);
     if start < offsets::list_offset(client, place, offsets::LATEST, 0).await? {
         // Remote records come only to a fetch that waits.
-        (request.min_bytes, request.max_wait_ms) = (1, 2_000);
+        request.min_bytes = 1;
+        request.max_wait_ms = 2_000;
     }
     for read in fetch::send(&*client.node(leader).await?, &request).await? {
         ClientError::check(read.error_code, None)?;

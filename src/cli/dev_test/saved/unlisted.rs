@@ -54,7 +54,8 @@ pub(super) fn check(root: &Path, dir: &Path, files: &Files) -> Result<(), Error>
 
 /// The offset after a segment; none unless it consists of whole batches.
 fn end_of(segment: &Path, size: u64) -> Option<Offset> {
-    let (file, mut position) = (File::open(segment).ok()?, 0);
+    let file = File::open(segment).ok()?;
+    let mut position = 0;
     let mut end = segment.file_stem()?.to_str()?.parse().ok()?;
     while position < size {
         let mut bytes = [0; BatchHeader::SIZE];

@@ -30,7 +30,8 @@ const TABLES: [&[Key]; 9] =
 pub static BROKER: &[Key] = &merged::<{ count() }>();
 
 const fn count() -> usize {
-    let (mut count, mut table) = (0, 0);
+    let mut count = 0;
+    let mut table = 0;
     while table < TABLES.len() {
         count += TABLES[table].len();
         table += 1;
@@ -45,7 +46,8 @@ const fn merged<const COUNT: usize>() -> [Key; COUNT] {
     let mut taken = [0; TABLES.len()];
     let mut at = 0;
     while at < COUNT {
-        let (mut first, mut table) = (None, 0);
+        let mut first = None;
+        let mut table = 0;
         while table < TABLES.len() {
             if taken[table] < TABLES[table].len() {
                 let key = &TABLES[table][taken[table]];

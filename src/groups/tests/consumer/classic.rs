@@ -82,7 +82,8 @@ impl Classic {
     fn hear(&mut self, code: i16) {
         self.is_joined = false;
         if code != 27 {
-            (self.id, self.generation) = (String::new(), -1);
+            self.id = String::new();
+            self.generation = -1;
             self.owned.clear();
         }
     }

@@ -94,7 +94,8 @@ fn act_classic(dice: &mut Random, shard: &mut Shard, olds: &mut Vec<Classic>) {
 fn run(seed: u64, classic: usize) {
     let mut dice = Random::new(seed);
     let mut shard = Shard::with_topics(&[("a", 3), ("b", 2)]);
-    let (mut clients, mut olds) = (Vec::new(), Vec::new());
+    let mut clients = Vec::new();
+    let mut olds = Vec::new();
     let mut seen = Seen::default();
     for _ in 0..80 + 2 * classic {
         if dice.below(100) < classic {

@@ -91,7 +91,8 @@ fn a_group_is_upgraded_and_downgraded() {
     let mut shard = Shard::with_topics(&[("a", 4)]);
     assert_eq!(join(&mut shard, ""), None, "it waits for others");
     let first = joined(shard.advance(3_000)).unwrap();
-    let (id, generation) = (first.member_id, first.generation_id);
+    let id = first.member_id;
+    let generation = first.generation_id;
     assert_eq!(sync(&mut shard, &id, generation, true).0, 0);
     assert_eq!(kind(&shard), "classic");
 
@@ -152,7 +153,8 @@ fn a_replaced_static_member_is_no_longer_asked_to_rejoin() {
     let mut shard = Shard::with_topics(&[("a", 4)]);
     assert_eq!(join_as(&mut shard, "", Some("i")), None, "it waits for others");
     let first = joined(shard.advance(3_000)).unwrap();
-    let (id, generation) = (first.member_id, first.generation_id);
+    let id = first.member_id;
+    let generation = first.generation_id;
     assert_eq!(sync(&mut shard, &id, generation, true).0, 0);
     assert!(Client::new("new", &["a"]).beat("g", &mut shard));
     assert_eq!(beat(&mut shard, &id, generation), ErrorCode::RebalanceInProgress);
@@ -205,7 +207,8 @@ fn a_classic_member_goes_on_until_there_can_be_a_new_assignment() {
     change(&mut shard, cluster(&[("a", 4)]));
     assert!(Client::new("new", &["a"]).beat("g", &mut shard));
     let first = join(&mut shard, "").unwrap();
-    let (id, generation) = (first.member_id, first.generation_id);
+    let id = first.member_id;
+    let generation = first.generation_id;
     assert_eq!(sync(&mut shard, &id, generation, false).0, 0);
     assert_eq!(beat(&mut shard, &id, generation), ErrorCode::None);
     shard.advance(5_000);

@@ -10,7 +10,8 @@ use crate::settings::GroupSettings;
 
 fn commit(client: &Client, shard: &mut Shard) {
     let mut request = commit_of("a", [0], 5);
-    (request.member_id, request.generation_id_or_member_epoch) = (client.id.clone(), client.epoch);
+    request.member_id = client.id.clone();
+    request.generation_id_or_member_epoch = client.epoch;
     shard.ask(GroupRequest::CommitOffsets { request, version: 9 });
 }
 

@@ -87,7 +87,8 @@ pub(in crate::tests) fn by_topic(text: &str) -> Outcome<Vec<(String, Vec<i32>)>>
 
 /// `beat GROUP MEMBER epoch=2`: missing fields are left out, except for those that a new member must send.
 pub(in crate::tests) fn beat(args: &mut ArgumentConsumer<'_>) -> Outcome<GroupRequest> {
-    let (group_id, member_id) = (word(args)?, full_name(&word(args)?));
+    let group_id = word(args)?;
+    let member_id = full_name(&word(args)?);
     let member_epoch: i32 = number(args, "epoch", 0)?;
     let is_new = member_epoch == 0;
     let mut text = |name: &str| named(args, name);

@@ -83,7 +83,8 @@ fn nothing_moves_without_a_reason() {
 fn each_partition_has_a_member_whatever_happens() {
     let mut dice = Random::new(7);
     for round in 0..300 {
-        let (mut members, mut targets) = (Members::new(), BTreeMap::new());
+        let mut members = Members::new();
+        let mut targets = BTreeMap::new();
         for _ in 0..8 {
             for _ in 0..dice.below(4) {
                 let topics = (0..3).filter(|_| dice.below(3) > 0).collect();

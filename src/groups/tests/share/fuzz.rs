@@ -68,7 +68,8 @@ impl World {
         }
         if response.error_code != 0 {
             // The member is fenced, and joins again.
-            (client.epoch, client.has_told) = (0, false);
+            client.epoch = 0;
+            client.has_told = false;
             client.assigned.clear();
             return;
         }
@@ -109,7 +110,8 @@ impl World {
 
     /// Somebody sets the group's offsets, deletes them, or deletes the group.
     fn administer(&mut self, dice: &mut Random) {
-        let (group_id, now) = ("s".to_owned(), self.shard.now);
+        let group_id = "s".to_owned();
+        let now = self.shard.now;
         let name = ["a", "b", "c"][dice.below(3)].to_owned();
         match dice.below(3) {
             0 => {
@@ -151,7 +153,8 @@ impl World {
             0 | 1 if self.clients.len() < 9 => {
                 let id = format!("m{}", dice.below(14));
                 if !self.clients.iter().any(|client| client.id == id) {
-                    let (topics, assigned) = (TOPICS[dice.below(4)], BTreeSet::new());
+                    let topics = TOPICS[dice.below(4)];
+                    let assigned = BTreeSet::new();
                     self.clients.push(Client { id, epoch: 0, topics, has_told: false, assigned });
                 }
             }

@@ -39,7 +39,8 @@ pub(in crate::tests) fn request(
         "share-begun" | "share-refused" => {
             let epoch = args.lookup_parse("epoch")?.ok_or("the epoch of the request")?;
             let fenced_by = args.lookup_parse("by")?;
-            let (partitions, none) = (partitions(&word(args)?)?, Partitions::new());
+            let partitions = partitions(&word(args)?)?;
+            let none = Partitions::new();
             let is_begun = name == "share-begun";
             let (begun, refused) = if is_begun { (partitions, none) } else { (none, partitions) };
             let outcome = initialize::Outcome { epoch, begun, refused, fenced_by };
@@ -257,7 +258,8 @@ fn show_value(value: Option<&GroupValue>) -> String {
             format!(" {}", list!(value.topic_partitions, by id))
         }
         Some(GroupValue::ShareGroupCurrentMemberAssignment(value)) => {
-            let (epoch, before) = (value.member_epoch, value.previous_member_epoch);
+            let epoch = value.member_epoch;
+            let before = value.previous_member_epoch;
             format!(" {epoch} after {before} has={}", list!(value.assigned_partitions, by id))
         }
         Some(GroupValue::ShareGroupStatePartitionMetadata(value)) => {

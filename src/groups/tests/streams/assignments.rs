@@ -26,7 +26,8 @@ fn run(
     all: &Subtopologies,
     standbys: usize,
 ) -> Vec<Tasks> {
-    let (nothing, nowhere) = (AssignedTasks::default(), BTreeMap::new());
+    let nothing = AssignedTasks::default();
+    let nowhere = BTreeMap::new();
     let members = processes.iter().enumerate().map(|(at, process_id)| SpecMember {
         process_id,
         current: before.get(at).unwrap_or(&nothing),

@@ -22,7 +22,8 @@ fn act(dice: &mut Random, shard: &mut Shard, instances: &mut Vec<Instance>) {
     match dice.below(18) {
         0..=2 if instances.len() < 6 => {
             // A given member id or instance id always comes from the same process.
-            let (number, process) = (dice.below(4), dice.below(3));
+            let number = dice.below(4);
+            let process = dice.below(3);
             let mut instance = Instance {
                 id: format!("m{number}-{process}"),
                 process_id: format!("p{process}"),
@@ -114,7 +115,8 @@ fn run(seed: u64) {
     settings.streams.standby_replicas.value = dice.below(3) as i32;
     let mut shard = Shard::new(settings);
     change(&mut shard, cluster(&READY));
-    let (mut instances, mut seen) = (Vec::new(), (0, 0));
+    let mut instances = Vec::new();
+    let mut seen = (0, 0);
     for _ in 0..90 {
         act(&mut dice, &mut shard, &mut instances);
         check(&shard, &mut seen);

@@ -80,7 +80,8 @@ fn tasks(text: &str) -> Outcome<Vec<TaskIds>> {
 /// `streams GROUP MEMBER epoch=2 has=0_1 standby=0_2`: missing fields are left out, except for those that a new member
 /// must send. `process` is the member's name unless it is given.
 pub(in crate::tests) fn beat(args: &mut ArgumentConsumer<'_>) -> Outcome<GroupRequest> {
-    let (group_id, member_id) = (word(args)?, word(args)?);
+    let group_id = word(args)?;
+    let member_id = word(args)?;
     let member_epoch: i32 = number(args, "epoch", 0)?;
     let is_new = member_epoch == 0;
     let rebalance = args.lookup_parse("rebalance")?;

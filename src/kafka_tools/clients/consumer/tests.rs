@@ -170,12 +170,14 @@ impl State {
         let mut answer = fetched(asked);
         for (asked, data) in partitions.iter().zip(&mut answer.responses[0].partitions) {
             if asked.current_leader_epoch != self.leader_epoch {
-                (data.error_code, data.records) = (ErrorCode::FencedLeaderEpoch.code(), None);
+                data.error_code = ErrorCode::FencedLeaderEpoch.code();
+                data.records = None;
             } else if let Some(end_offset) = self.truncated_to
                 && asked.last_fetched_epoch == 0
                 && asked.fetch_offset > end_offset
             {
-                (data.diverging_epoch.epoch, data.diverging_epoch.end_offset) = (0, end_offset);
+                data.diverging_epoch.epoch = 0;
+                data.diverging_epoch.end_offset = end_offset;
             }
         }
         answer
@@ -185,7 +187,8 @@ impl State {
         let leaders: Vec<_> = self.led.iter().map(|led| if *led { 1 } else { -1 }).collect();
         let mut metadata = testing::metadata(&[(1, port)], "t", &leaders);
         let topic = &mut metadata.topics[0];
-        (topic.topic_id, topic.is_internal) = (self.topic_id, self.is_internal);
+        topic.topic_id = self.topic_id;
+        topic.is_internal = self.is_internal;
         topic.partitions.iter_mut().for_each(|one| one.leader_epoch = self.leader_epoch);
         if self.led.is_empty() {
             topic.error_code = ErrorCode::UnknownTopicOrPartition.code();
@@ -215,7 +218,8 @@ fn fetched(asked: &FetchRequest) -> FetchResponse {
             let partition_index = partition.partition;
             PartitionData { partition_index, records, ..Default::default() }
         });
-        let (topic, partitions) = (topic.topic.clone(), partitions.collect());
+        let topic = topic.topic.clone();
+        let partitions = partitions.collect();
         FetchableTopicResponse { topic, partitions, ..Default::default() }
     });
     FetchResponse { responses: responses.collect(), ..Default::default() }

@@ -320,7 +320,8 @@ impl ShareConsumer {
         let mut sent = self.settle(node, answer.error_code, answer.error_message, sent)?;
         for topic in answer.responses {
             for partition in topic.partitions {
-                let (topic_id, index) = (topic.topic_id, partition.partition_index);
+                let topic_id = topic.topic_id;
+                let index = partition.partition_index;
                 let place = TopicIdPartition { topic_id, partition: index };
                 let message = partition.acknowledge_error_message.clone();
                 self.tell_of(&mut sent, place, partition.acknowledge_error_code, message);
@@ -384,7 +385,8 @@ impl ShareConsumer {
         let mut sent = self.settle(node, answer.error_code, answer.error_message, sent)?;
         for topic in answer.responses {
             for partition in topic.partitions {
-                let (topic_id, index) = (topic.topic_id, partition.partition_index);
+                let topic_id = topic.topic_id;
+                let index = partition.partition_index;
                 let place = TopicIdPartition { topic_id, partition: index };
                 self.tell_of(&mut sent, place, partition.error_code, partition.error_message);
             }

@@ -140,13 +140,15 @@ impl Model {
 /// The stable records that a `read_committed` consumer gets.
 fn consume(log: &Log, what: &str) -> Vec<(Offset, Written)> {
     let view = log.view();
-    let (mut next, end) = (log.log_start_offset(), view.last_stable_offset());
+    let mut next = log.log_start_offset();
+    let end = view.last_stable_offset();
     let mut found = Vec::new();
     while next < end {
         let data = view.read(next, 700, true, end).unwrap_or_else(|e| panic!("{what}: {e}"));
         let mut aborted = view.aborted_transactions(next, data.next_offset).unwrap();
         aborted.sort_by_key(|txn| txn.first_offset);
-        let (mut ahead, mut active) = (aborted.into_iter().peekable(), HashSet::new());
+        let mut ahead = aborted.into_iter().peekable();
+        let mut active = HashSet::new();
         for batch in split(&data.to_vec().unwrap()) {
             let batch = batch.unwrap();
             batch.check_crc().unwrap();
@@ -244,7 +246,9 @@ fn run(seed: u64, steps: usize, fails: bool) -> [usize; 3] {
     let mut random = Random::new(seed);
     let mut model = Model::default();
     let mut log = reopen(&files, 0);
-    let (mut cleaned, mut now, mut counts) = (0, NOW, [0; 3]);
+    let mut cleaned = 0;
+    let mut now = NOW;
+    let mut counts = [0; 3];
     for step in 0..steps {
         let what = format!("seed {seed}, step {step}");
         now += random.below(200) as Millis;

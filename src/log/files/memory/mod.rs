@@ -328,7 +328,8 @@ impl MemoryFiles {
     /// Cancels a planned crash that has not happened yet.
     pub fn forget_crash(&self) {
         let mut state = self.0.lock();
-        (state.trap, state.crash_at) = (None, None);
+        state.trap = None;
+        state.crash_at = None;
     }
 
     /// Lets the next `call` fail with `error`, without effect.
@@ -414,7 +415,8 @@ impl MemoryFiles {
         to: (&Path, u64),
     ) -> io::Result<()> {
         let mut state = self.0.lock();
-        let (source, target) = (state.file(from.0)?, state.file(to.0)?);
+        let source = state.file(from.0)?;
+        let target = state.file(to.0)?;
         let start = usize::try_from(from.1).map_err(|_| io::ErrorKind::InvalidInput)?;
         let data = &state.node(source).data;
         let end = (start + len).min(data.len());

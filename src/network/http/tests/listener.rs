@@ -28,7 +28,8 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 async fn measure(upload: Upload) -> Reply {
     let mut room = Budget::new(0).share("a").bodies();
     let read = upload.read_json(&mut room, BODY_BYTES_MAX, LONG).await.map(|body| body.len());
-    let (body, deadline) = (Body::whole(format!("{read:?}").into_bytes()), Instant::now() + LONG);
+    let body = Body::whole(format!("{read:?}").into_bytes());
+    let deadline = Instant::now() + LONG;
     Reply { status: 200, headers: Vec::new(), body, deadline, time_limit: Duration::ZERO }
 }
 
@@ -56,7 +57,8 @@ async fn connect(from: [u8; 4], to: SocketAddr) -> TcpStream {
 async fn one_address_cannot_take_all_connections() {
     let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     socket.set_nonblocking(true).expect("set");
-    let (address, socket) = (socket.local_addr().expect("it is bound"), Arc::new(socket));
+    let address = socket.local_addr().expect("it is bound");
+    let socket = Arc::new(socket);
     let listener = Listener {
         name: "test",
         socket,

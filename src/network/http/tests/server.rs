@@ -24,7 +24,8 @@ async fn answer(
 ) -> (Result<(), String>, u64) {
     let began = Instant::now();
     let served = serve(Box::new(stream), LIMITS, &|_, _| {
-        let (body, deadline) = (content(), Instant::now() + SEND_MAX);
+        let body = content();
+        let deadline = Instant::now() + SEND_MAX;
         Box::pin(
             async move { Reply { status: 200, headers: Vec::new(), body, deadline, time_limit } },
         )

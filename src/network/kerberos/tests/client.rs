@@ -65,7 +65,8 @@ fn login(folder: &tempfile::TempDir, recording: &Recording, port: u16) -> Arc<Lo
 #[tokio::test]
 async fn a_client_gets_a_ticket_and_logs_in() {
     let recording = recording();
-    let (now_ms, folder) = (recording.now_ms, tempfile::tempdir().expect("there is room"));
+    let now_ms = recording.now_ms;
+    let folder = tempfile::tempdir().expect("there is room");
     let kdc = UdpSocket::bind("127.0.0.1:0").await.expect("there is a free port");
     let login = login(&folder, &recording, kdc.local_addr().expect("it is bound").port());
     random::seed_thread(7);
@@ -141,7 +142,8 @@ async fn a_reply_too_large_for_a_datagram_comes_by_tcp() {
 
 #[tokio::test]
 async fn a_refused_key_is_tried_once() {
-    let (mut recording, folder) = (recording(), tempfile::tempdir().expect("there is room"));
+    let mut recording = recording();
+    let folder = tempfile::tempdir().expect("there is room");
     // Other keys, as the refusal holds for the whole process.
     for entry in keytab::parse(&recording.client_keytab).expect("it is right") {
         let key = entry.key.expect("it is supported");

@@ -123,7 +123,8 @@ impl Assertions {
 impl Signer {
     fn sign(&self, now_ms: Millis) -> Result<String, String> {
         let template = self.template.as_ref().map(Watched::get).transpose()?;
-        let (mut header, mut claims) = (Map::new(), self.claims.clone());
+        let mut header = Map::new();
+        let mut claims = self.claims.clone();
         if let Some(template) = template {
             header.extend(template.header.clone());
             claims.extend(template.claims.clone());
@@ -161,7 +162,8 @@ impl Key {
                 .map(|key| Self::Rsa(Box::new(key)))
                 .map_err(unfit),
             ("ES256", PrivateKeyDer::Pkcs8(key)) => {
-                let (kind, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+                let kind = &ECDSA_P256_SHA256_FIXED_SIGNING;
+                let random = SystemRandom::new();
                 EcdsaKeyPair::from_pkcs8(kind, key.secret_pkcs8_der(), &random)
                     .map(|key| Self::Ecdsa(Box::new(key)))
                     .map_err(unfit)

@@ -218,7 +218,9 @@ impl Form {
         let mut id = required(CLIENT_ID, id)?;
         let mut secret = required(CLIENT_SECRET, value(CLIENT_SECRET, "clientSecret"))?;
         if is_on(settings, "sasl.oauthbearer.header.urlencode") {
-            (id, secret, scope) = (encode(&id), encode(&secret), scope.as_deref().map(encode));
+            id = encode(&id);
+            secret = encode(&secret);
+            scope = scope.as_deref().map(encode);
         }
         let scope = scope.map(|scope| format!("&scope={scope}")).unwrap_or_default();
         Ok(Self {
@@ -335,7 +337,8 @@ impl Credentials {
 
     /// Retries the request until the response is final, or the maximum backoff has passed.
     async fn fetch(&self, now_ms: Millis) -> Result<String, String> {
-        let (mut backoff, end) = (self.backoff, Instant::now() + self.retry_max);
+        let mut backoff = self.backoff;
+        let end = Instant::now() + self.retry_max;
         loop {
             let error = match self.ask(now_ms).await {
                 Ok(token) => return Ok(token),
@@ -369,8 +372,8 @@ impl Credentials {
             let text = |names: [&str; 2]| {
                 names.iter().find_map(|name| answer.get(name)?.as_str()).unwrap_or_default()
             };
-            let (error, detail) =
-                (text(["error", "errorCode"]), text(["error_description", "errorSummary"]));
+            let error = text(["error", "errorCode"]);
+            let detail = text(["error_description", "errorSummary"]);
             let error = format!("status {} {error:?} {detail:?}", response.status);
             let is_refusal = is_refusal(response.status, text(["error", "errorCode"]));
             let is_final = FINAL.contains(&response.status)

@@ -55,7 +55,8 @@ impl KeyWait {
     /// Completes when the issuer has been asked, or after a few seconds. Either way, the exchange then processes the
     /// message.
     pub async fn finish(self) {
-        let (fetched, arrived) = (self.0, Instant::now());
+        let fetched = self.0;
+        let arrived = Instant::now();
         let ask = async {
             let mut asked = fetched.asked.lock().await;
             // One request for the keys serves all logins that arrived before it started.
@@ -148,7 +149,8 @@ impl Fetched {
         let mut known = self.known.lock();
         // A slow response must not overwrite the response to a later request.
         if known.since <= Some(began) {
-            (known.keys, known.since) = (keys, Some(began));
+            known.keys = keys;
+            known.since = Some(began);
             self.is_wanted.store(false, Ordering::Release);
         }
         true

@@ -96,7 +96,8 @@ impl GroupsClaim {
 
 /// The names in a JSON path after its `$`: `.a`, `['a']` or `.['a']`, and perhaps `[*]` at the end.
 fn steps(path: &str) -> Option<Vec<String>> {
-    let (mut rest, mut steps) = (path.strip_suffix("[*]").unwrap_or(path), Vec::new());
+    let mut rest = path.strip_suffix("[*]").unwrap_or(path);
+    let mut steps = Vec::new();
     while !rest.is_empty() {
         let (step, after) = match rest.strip_prefix('.').unwrap_or(rest).strip_prefix("['") {
             Some(quoted) => quoted.split_once("']")?,

@@ -147,7 +147,8 @@ fn path_of(claim: &str) -> Option<Vec<String>> {
     if !claim.starts_with('[') {
         return Some(vec![claim.to_owned()]);
     }
-    let (mut path, mut rest) = (Vec::new(), claim);
+    let mut path = Vec::new();
+    let mut rest = claim;
     while !rest.is_empty() {
         let (name, after) = rest.strip_prefix("['")?.split_once("']")?;
         path.push(Some(name.to_owned()).filter(|name| !name.contains(['\'', '\\']))?);

@@ -98,7 +98,8 @@ impl Issuer {
 
     fn key_set(&self, id: &str) -> String {
         let point = self.key.public_key().as_ref();
-        let (x, y) = (BASE64.encode(&point[1..33]), BASE64.encode(&point[33..]));
+        let x = BASE64.encode(&point[1..33]);
+        let y = BASE64.encode(&point[33..]);
         json!({"keys": [{"kty": "EC", "crv": "P-256", "kid": id, "x": x, "y": y}]}).to_string()
     }
 
@@ -522,13 +523,15 @@ async fn first_step(server: &Server, token: &str) -> Step {
 #[tokio::test]
 async fn a_token_is_invalid_only_by_current_keys() {
     let issuer = Issuer::new();
-    let (old, new) = (issuer.key_set("old"), issuer.key_set("new"));
+    let old = issuer.key_set("old");
+    let new = issuer.key_set("new");
     let (url, mut requests) = endpoint(vec![answer(200, &old), answer(200, &new)]).await;
     let mut settings = issuer.settings();
     settings.extend([("sasl.oauthbearer.jwks.endpoint.url", url.clone()), (ALLOWED_URLS, url)]);
     let server = server(&settings).expect("the settings are right");
     server.refresh().await;
-    let (valid, invented) = (issuer.token("new", &claims()), issuer.token("other", &claims()));
+    let valid = issuer.token("new", &claims());
+    let invented = issuer.token("other", &claims());
     let step = first_step(&server, &valid).await;
     assert!(matches!(step, Step::Done { .. }), "the first token of a new key: {step:?}");
     assert_eq!(name(&server, &invented), Err("{\"status\":\"invalid_token\"}".to_owned()));

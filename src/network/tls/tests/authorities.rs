@@ -81,7 +81,8 @@ fn both_sides_may_have_keys_of_p521() {
             ("ssl.client.auth", "required"),
             ("ssl.enabled.protocols", version),
         ];
-        let (server, client) = (server("p521.txt", &settings), client("p521.txt", &settings));
+        let server = server("p521.txt", &settings);
+        let client = client("p521.txt", &settings);
         assert_eq!(connect(&server, &client, "node.test"), Ok("User:CN=node".to_owned()));
     }
 }
@@ -104,7 +105,8 @@ fn webpki_judges_only_https_with_the_authorities_of_the_system() {
         crate::tls::verifier::of_browsers(&certificates("house.pem")).expect("an authority");
     let now = UnixTime::since_unix_epoch(Duration::from_millis(now().unsigned_abs()));
     let accepts = |host: &str| {
-        let (chain, host) = (certificates("node.pem"), host.try_into().expect("a name"));
+        let chain = certificates("node.pem");
+        let host = host.try_into().expect("a name");
         webpki.verify_server_cert(&chain[0], &chain[1..], &host, &[], now).is_ok()
     };
     assert_eq!(["node.test", "stranger.example"].map(accepts), [true, false]);

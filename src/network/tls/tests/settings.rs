@@ -95,7 +95,8 @@ fn changed_files_of_nodes() {
     };
     put("key", &["node.pem"]);
     put("trust", &["house.pem"]);
-    let (key, trust) = (at("key"), at("trust"));
+    let key = at("key");
+    let trust = at("trust");
     let settings = [
         ("ssl.keystore.location", key.as_str()),
         ("ssl.truststore.location", trust.as_str()),

@@ -119,7 +119,8 @@ impl AsyncWrite for Writer {
         let broken = || Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         let is_up = state.is_up(self.host.ip, self.host.incarnation);
         let Some(pipe) = state.pipes.get(&self.pipe).filter(|_| is_up) else { return broken() };
-        let (from, to) = (pipe.from, pipe.to);
+        let from = pipe.from;
+        let to = pipe.to;
         // A reset or a close is noticed only over links that work.
         let hears = !state.link(from, to).is_cut && !state.link(to, from).is_cut;
         if hears && (pipe.is_reset || !pipe.has_reader) {

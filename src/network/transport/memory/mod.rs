@@ -258,7 +258,8 @@ impl Host {
         if state.listeners.get(&to).is_none_or(|backlog| backlog.waiting.len() >= BACKLOG) {
             return Err(refused());
         }
-        let (request, response) = (state.count(), state.count());
+        let request = state.count();
+        let response = state.count();
         state.pipes.insert(request, Pipe::new(self.ip, to.ip()));
         state.pipes.insert(response, Pipe::new(to.ip(), self.ip));
         let theirs = Self { network: self.network.clone(), ip: to.ip(), incarnation: there };

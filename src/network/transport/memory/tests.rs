@@ -12,7 +12,8 @@ const SOON: Duration = Duration::from_secs(1);
 /// Two hosts with a connection from the first to the second.
 async fn connected() -> (Network, Stream, Stream) {
     let network = Network::new(7);
-    let (one, two) = (network.host(ONE), network.host(TWO));
+    let one = network.host(ONE);
+    let two = network.host(TWO);
     let listener = two.listen(9092).expect("a free port");
     let stream = one.connect("10.0.0.2:9092").await.expect("it is accepted");
     let (accepted, peer) = listener.accept().await;

@@ -98,7 +98,8 @@ impl Leaders {
         sent.retain(|_, one| one.ended.has_changed().is_ok());
         let send = |(leader, question): (NodeId, Question)| {
             let start = || {
-                let ((alive, ended), asker) = (watch::channel(()), self.asker.clone());
+                let (alive, ended) = watch::channel(());
+                let asker = self.asker.clone();
                 task::spawn(async move {
                     let _alive = alive;
                     if let Err(code) = asker.ask(leader, &question).await {
@@ -122,7 +123,8 @@ type ByTopic<'a> = BTreeMap<&'a str, BTreeMap<PartitionId, (TopicIdPartition, &'
 
 impl Asker {
     async fn ask(&self, leader: NodeId, question: &Question) -> Result<(), ErrorCode> {
-        let (mut topics, mut denied) = (ByTopic::new(), ByTopic::new());
+        let mut topics = ByTopic::new();
+        let mut denied = ByTopic::new();
         for (id, wanted) in question {
             topics.entry(&wanted.topic).or_default().insert(id.partition, (*id, wanted));
         }
@@ -176,7 +178,8 @@ impl Asker {
         question: &Question,
         records: impl Iterator<Item = Record>,
     ) -> Result<(), ErrorCode> {
-        let (until, mut bytes) = (Instant::now() + FETCHING_MAX, 0);
+        let until = Instant::now() + FETCHING_MAX;
+        let mut bytes = 0;
         for record in records.take(FETCHES_MAX) {
             // Exactly one batch: the first one is sent whatever its size.
             let wanted = question[&record.0].target(record.0).read_from(record.1, 1);
@@ -184,7 +187,8 @@ impl Asker {
             let response = self.peers.ask(leader, &request).await?;
             let found = response.responses.iter().flat_map(|topic| &topic.partitions).next();
             let batch = found.and_then(|found| found.records.as_deref()).unwrap_or_default();
-            let (timestamp, at) = (timestamp_of(batch), self.clock.monotonic());
+            let timestamp = timestamp_of(batch);
+            let at = self.clock.monotonic();
             self.findings.lock().push(Finding::Written { record, timestamp, at });
             bytes += batch.len();
             // Stops at an authorization error, because each refusal is a line in the leader's log.

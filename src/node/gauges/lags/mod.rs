@@ -114,7 +114,9 @@ impl Lags {
         surveyed: Vec<Surveyed>,
     ) -> Found {
         let groups = Arc::new(self.shares.add_to(&parts.context, surveyed).await);
-        let (lags, node, all) = (self.clone(), parts.clone(), groups.clone());
+        let lags = self.clone();
+        let node = parts.clone();
+        let all = groups.clone();
         // Runs on the blocking pool: a hundred thousand group offsets would stall this async thread.
         let questions =
             vltava_runtime::blocking::spawn_blocking(move || lags.questions(&node, &all));
@@ -130,8 +132,10 @@ impl Lags {
     }
 
     fn questions(&self, parts: &NodeParts, groups: &[Group]) -> BTreeMap<NodeId, Question> {
-        let (image, memory) = (parts.image.load_full(), self.memory());
-        let (node_id, now) = (parts.config.node_id(), parts.clock.monotonic());
+        let image = parts.image.load_full();
+        let memory = self.memory();
+        let node_id = parts.config.node_id();
+        let now = parts.clock.monotonic();
         let mut questions: BTreeMap<NodeId, Question> = BTreeMap::new();
         for position in groups.iter().flat_map(Group::positions) {
             let Ok((id, state)) = locate(&image, &position) else { continue };
@@ -151,7 +155,8 @@ impl Lags {
     }
 
     fn page(&self, parts: &NodeParts, groups: &[Group]) -> Page {
-        let (image, mut memory) = (parts.image.load_full(), self.memory());
+        let image = parts.image.load_full();
+        let mut memory = self.memory();
         let began = parts.clock.monotonic();
         memory.begin_scrape(began);
         let lag_of = |position: &Position| -> Result<Lag, NoLag> {
@@ -206,7 +211,8 @@ fn copy_here(
 fn written_at(view: &PartitionView, offset: Offset) -> Option<Millis> {
     // A follower learns of commits late, so the search is not limited by its high watermark. Only the header is read:
     // damaged records are left to the consumer to notice.
-    let (offset, segments) = (offset.max(view.log_start_offset()), view.segments());
+    let offset = offset.max(view.log_start_offset());
+    let segments = view.segments();
     let first =
         segments.partition_point(|segment| segment.base_offset() <= offset).saturating_sub(1);
     let found =

@@ -55,7 +55,8 @@ impl SharePositions {
     async fn read(&self, context: &Arc<Context>, mut ids: Vec<Arc<str>>) {
         // The timeout may not be enough for all groups, so those with the stalest positions are read first.
         ids.sort_by_cached_key(|id| self.0.lock().get(id).map(|(_, at)| *at));
-        let (mut ids, mut asked) = (ids.into_iter(), JoinSet::new());
+        let mut ids = ids.into_iter();
+        let mut asked = JoinSet::new();
         let until = Instant::now() + WAIT_MAX;
         while Instant::now() < until {
             for id in ids.by_ref().take(ASKED_MAX - asked.len()) {
@@ -76,7 +77,8 @@ async fn positions(context: &Context, group_id: &str) -> Option<Vec<Position>> {
     let reply = context.groups.ask(group_id, GroupRequest::Share(asked)).await.ok()?;
     let GroupReply::Share(reply) = reply else { return None };
     let ShareReply::Partitions(topics) = *reply else { return None };
-    let (image, mut positions) = (context.image.load_full(), Vec::new());
+    let image = context.image.load_full();
+    let mut positions = Vec::new();
     let partition = |partition| PartitionData { partition, leader_epoch: -1, ..Default::default() };
     let topics = topics.into_iter().filter(|(id, _)| image.topics.by_id(*id).is_some());
     let topics = topics.map(|(topic_id, partitions)| ReadStateSummaryData {
@@ -84,7 +86,8 @@ async fn positions(context: &Context, group_id: &str) -> Option<Vec<Position>> {
         partitions: partitions.into_iter().map(partition).collect(),
         ..Default::default()
     });
-    let (group_id, topics): (_, Vec<_>) = (group_id.to_owned(), topics.collect());
+    let group_id = group_id.to_owned();
+    let topics: Vec<_> = topics.collect();
     if topics.is_empty() {
         return Some(positions);
     }

@@ -93,7 +93,8 @@ impl Site {
     async fn new(extra: &[(&str, &str)], topic: &[(&str, &str)]) -> Self {
         let clock = Clock::simulated(1_700_000_000_000, 0);
         let files = formatted(&config(&QUICK));
-        let (network, store) = (Network::new(1), Memory::new(clock.clone()));
+        let network = Network::new(1);
+        let store = Memory::new(clock.clone());
         let mut site = Self { files, network, clock, store, node: None };
         site.start(extra).await;
         let mut settings = std::collections::BTreeMap::from([

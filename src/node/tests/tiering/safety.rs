@@ -82,7 +82,8 @@ fn an_old_copy_without_any_sign_of_its_age_deletes_only_the_objects_that_it_know
     simulate(|| async {
         let mut site = Site::new(&SWEEPING, &DISKLESS).await;
         site.write(1).await;
-        let (old, known) = (site.files.after_kill(), site.shared());
+        let old = site.files.after_kill();
+        let known = site.shared();
         // Writes another object in the same run of the node, and then one in a later run.
         site.write(1).await;
         site.restart_on(site.files.after_kill(), &SWEEPING).await;

@@ -309,7 +309,8 @@ impl Cache {
     ) -> Result<Value, Error> {
         let unavailable = |why: &str| Err(Error::Unavailable(why.to_owned()));
         let whole = loop {
-            let (key, range) = (reading.key, reading.range.clone());
+            let key = reading.key;
+            let range = reading.range.clone();
             match reading.place {
                 Place::Memory(value) => break value,
                 // A file that cannot be read is removed from the LRU cache.
@@ -352,7 +353,8 @@ impl Cache {
         // Caps read-ahead at a third of the cache: more would evict data before its readers reach it.
         let disk =
             if self.disk.is_some() && state.resting_until.is_none() { self.limits.disk } else { 0 };
-        let (room, bytes) = (self.limits.memory.max(disk) / 3, ENTRY_BYTES_MIN.max(end - start));
+        let room = self.limits.memory.max(disk) / 3;
+        let bytes = ENTRY_BYTES_MIN.max(end - start);
         state.ahead.shrink(u64::MAX, now - AHEAD_MS);
         if state.download_count() >= DOWNLOADS_AHEAD_MAX || state.ahead.bytes() + bytes > room {
             return false;
@@ -379,7 +381,8 @@ impl Cache {
     ) {
         let mut running = Running { cache: self.clone(), key, number, has_turn: false };
         self.worker.spawn(async move {
-            let (cache, lane) = (running.cache.clone(), usize::from(!key.is_piece()));
+            let cache = running.cache.clone();
+            let lane = usize::from(!key.is_piece());
             let mebibytes = u32::try_from(download.bytes.div_ceil(1 << 20)).unwrap_or(u32::MAX);
             let turn =
                 cache.lanes[lane].acquire_many(mebibytes.clamp(SHARE_MIB_MIN, LANE_MIB[lane]));

@@ -25,7 +25,8 @@ async fn rig([memory, disk, read_ahead]: [usize; 3]) -> (Rig, Bytes) {
     let limits = &mut settings.cache;
     [limits.memory, limits.disk, limits.read_ahead] =
         [memory, disk, read_ahead].map(|n| (n * PIECE) as u64);
-    let (rig, log) = (Rig::new(&settings), records(PIECES * PIECE));
+    let rig = Rig::new(&settings);
+    let log = records(PIECES * PIECE);
     rig.archive.copy(new_copy(&log)).await.expect("it is copied");
     (rig, log)
 }
@@ -51,7 +52,8 @@ impl Rig {
 async fn one_download_serves_all_readers_and_outlasts_them() {
     let (rig, log) = rig([4, 0, 0]).await;
     rig.memory.set_faults(SLOW);
-    let (before, key) = (rig.memory.requests(), key());
+    let before = rig.memory.requests();
+    let key = key();
     let read = || timeout(Duration::from_millis(5), rig.archive.read(&key, 10, 10));
     let mut rounds = 0;
     while let (Err(_), Err(_)) = tokio::join!(read(), read()) {
@@ -163,12 +165,14 @@ async fn downloads_are_bounded_while_the_store_is_unavailable() {
 
 #[test]
 fn a_start_removes_only_the_caches_own_files() {
-    let (files, dir) = (MemoryFiles::new(), Path::new("/cache"));
+    let files = MemoryFiles::new();
+    let dir = Path::new("/cache");
     files.create_dir(dir).expect("a folder");
     for name in ["chunk-a-1.tmp", "notes.tmp"] {
         files.create(&dir.join(name)).expect("a file");
     }
-    let (clock, store) = (Clock::manual(0), Some(Memory::new(Clock::manual(0)).store()));
+    let clock = Clock::manual(0);
+    let store = Some(Memory::new(Clock::manual(0)).store());
     let dependencies =
         Dependencies { files: Arc::new(files.clone()), cache_dir: Some(dir.into()), clock, store };
     Archive::open(&aiven(""), dependencies).expect("it opens");

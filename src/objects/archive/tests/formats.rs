@@ -16,7 +16,8 @@ fn text(rig: &Rig, ending: &str) -> String {
 
 #[tokio::test]
 async fn a_plain_remote_segment_matches_that_of_aivens_plug_in() {
-    let (rig, log) = (Rig::new(&aiven("")), records(2_500));
+    let rig = Rig::new(&aiven(""));
+    let log = records(2_500);
     let copied = rig.archive.copy(new_copy(&log)).await.expect("it is copied");
     let manifest = concat!(
         r#"{"version":"1","chunkIndex":{"type":"fixed","originalChunkSize":1000,"originalFileSize":2500,"#,
@@ -49,7 +50,8 @@ async fn each_format_gives_back_any_range_through_faults() {
         let lens: &[usize] =
             if settings.key_pairs.is_some() { &[4_001] } else { &[0, 1, 4_000, 7_001] };
         for len in lens.iter().copied() {
-            let (rig, log) = (Rig::new(&settings), records(len));
+            let rig = Rig::new(&settings);
+            let log = records(len);
             rig.memory.set_faults(Faults {
                 busy_percent: 20,
                 lost_percent: 20,
@@ -160,7 +162,8 @@ async fn a_failed_upload_leaves_nothing_and_a_segment_without_a_manifest_is_inco
 #[tokio::test(start_paused = true)]
 async fn uploads_keep_to_their_rate() {
     let mut settings = aiven("upload.rate.limit.bytes.per.second=1048576");
-    (settings.piece_bytes, settings.part_bytes) = (1 << 20, 1 << 20);
+    settings.piece_bytes = 1 << 20;
+    settings.part_bytes = 1 << 20;
     let began = Instant::now();
     Rig::new(&settings).archive.copy(new_copy(&vec![0; 3 << 20])).await.expect("it is copied");
     assert_eq!(began.elapsed().as_secs(), 3);
@@ -168,7 +171,8 @@ async fn uploads_keep_to_their_rate() {
 
 #[tokio::test]
 async fn an_encrypted_remote_segment_needs_its_key_and_detects_tampering() {
-    let (rig, log) = (Rig::new(&aiven(ENCRYPTED)), records(2_500));
+    let rig = Rig::new(&aiven(ENCRYPTED));
+    let log = records(2_500);
     rig.archive.copy(new_copy(&log)).await.expect("it is copied");
     assert!(rig.archive.is_encrypted() && !text(&rig, ".indexes").contains("producers"));
     let mut stored = Vec::from(rig.memory.object(&format!("{STEM}.log")).expect("it is there"));
@@ -208,7 +212,8 @@ async fn a_changed_object_gives_an_error_or_bytes_and_never_a_panic() {
         for _ in 0..400 {
             let name = random.one(&rig.memory.keys()).clone();
             let sound = rig.memory.object(&name).expect("it is there");
-            let (mut bytes, at) = (sound.to_vec(), random.below(sound.len().min(330)));
+            let mut bytes = sound.to_vec();
+            let at = random.below(sound.len().min(330));
             match random.below(4) {
                 0 => bytes.truncate(at),
                 1 => drop(bytes.splice(at..at, *b"999999")),

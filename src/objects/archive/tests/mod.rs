@@ -32,7 +32,8 @@ fn parse(class: &str, text: &str) -> Result<Settings, String> {
 /// Aiven's format with further keys, in pieces of two chunks.
 fn aiven(more: &str) -> Settings {
     let mut settings = parse(AIVEN, &format!("{IN_DIRECTORY} {more}")).expect("they are valid");
-    (settings.piece_bytes, settings.part_bytes) = (2_000, 3_000);
+    settings.piece_bytes = 2_000;
+    settings.part_bytes = 3_000;
     settings
 }
 
@@ -48,7 +49,8 @@ impl Rig {
     }
 
     fn on(memory: &Memory, settings: &Settings) -> Self {
-        let (files, memory) = (MemoryFiles::new(), memory.clone());
+        let files = MemoryFiles::new();
+        let memory = memory.clone();
         let dependencies = Dependencies {
             files: Arc::new(files.clone()),
             cache_dir: Some("/cache".into()),
@@ -60,7 +62,8 @@ impl Rig {
 }
 
 fn key() -> SegmentKey {
-    let (topic, id) = ("my-orders".to_owned(), Uuid::from_bytes([7; 16]));
+    let topic = "my-orders".to_owned();
+    let id = Uuid::from_bytes([7; 16]);
     SegmentKey {
         topic,
         topic_id: Uuid::ONE,

@@ -53,7 +53,8 @@ pub(super) struct Call<'a> {
 
 impl<'a> Call<'a> {
     pub(super) fn new(method: &'static str, key: Option<&'a str>) -> Self {
-        let (query, headers) = (Vec::new(), Vec::new());
+        let query = Vec::new();
+        let headers = Vec::new();
         Self { method, key, query, headers, body: None, answer_max: ANSWER_MAX }
     }
 }
@@ -92,8 +93,10 @@ fn expiry_of(access: &Access) -> Option<Arc<Dependency>> {
 impl Link {
     pub(super) fn new(settings: &Settings, variables: &Variables) -> Result<Self, String> {
         let (container, prefix) = http::split_place(&settings.place);
-        let (url, access) = (&settings.account.url, settings.account.access.clone());
-        let (base, container) = (url.path().trim_end_matches('/'), encoded(container));
+        let url = &settings.account.url;
+        let access = settings.account.access.clone();
+        let base = url.path().trim_end_matches('/');
+        let container = encoded(container);
         // Azure's portal shows an address with the container at its end. An emulator's path is the account.
         let is_azure = url.host().contains(".blob.");
         if is_azure && !base.is_empty() && base != format!("/{container}") {
@@ -140,7 +143,8 @@ impl Link {
             self.server.note_answer();
             let refusal = self.refusal(&response, token.as_deref());
             if answer::is_busy(&response) {
-                let (error, pause) = (Error::Unavailable(refusal), response.retry_after());
+                let error = Error::Unavailable(refusal);
+                let pause = response.retry_after();
                 return Err(Failure { error, pause });
             }
             let is_corrected = std::mem::take(&mut may_repeat)
@@ -194,7 +198,8 @@ impl Link {
         };
         let seconds = (now / 1_000).clamp(0, SECONDS_MAX).unsigned_abs();
         let date = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(seconds));
-        let (mut headers, mut query) = (call.headers.clone(), http::query(&call.query));
+        let mut headers = call.headers.clone();
+        let mut query = http::query(&call.query);
         headers.extend([("x-ms-date", date), ("x-ms-version", VERSION.to_owned())]);
         match &self.access {
             Access::Key { account, key } => {
@@ -210,7 +215,8 @@ impl Link {
             }
         }
         let path = if query.is_empty() { path } else { format!("{path}?{query}") };
-        let (endpoint, body) = (&self.server.endpoint, call.body.clone());
+        let endpoint = &self.server.endpoint;
+        let body = call.body.clone();
         http::send(endpoint, (call.method, &path), &headers, body, call.answer_max).await
     }
 }

@@ -164,7 +164,8 @@ impl Backend for Azure {
 
     fn list<'a>(&'a self, prefix: &'a str, from: Option<&'a str>) -> Attempt<'a, Page> {
         Box::pin(async move {
-            let (mut call, prefix) = (Call::new("GET", None), self.link.prefix.clone() + prefix);
+            let mut call = Call::new("GET", None);
+            let prefix = self.link.prefix.clone() + prefix;
             let parameters = [
                 ("restype", "container"),
                 ("comp", "list"),

@@ -82,7 +82,8 @@ async fn a_write_needs_the_checksum_from_the_store() {
 
 #[tokio::test]
 async fn a_conditional_write_tells_its_own_blob_from_another_and_from_a_lease() {
-    let (put, exists) = ("PUT | If-None-Match: *", &error(409, "BlobAlreadyExists"));
+    let put = "PUT | If-None-Match: *";
+    let exists = &error(409, "BlobAlreadyExists");
     let script = [
         (put, LOST),
         (put, exists),
@@ -101,7 +102,8 @@ async fn a_conditional_write_tells_its_own_blob_from_another_and_from_a_lease() 
 
 #[tokio::test]
 async fn only_the_store_can_say_that_a_blob_is_missing_or_deleted() {
-    let (missing, no_container) = (error(404, "BlobNotFound"), error(404, "ContainerNotFound"));
+    let missing = error(404, "BlobNotFound");
+    let no_container = error(404, "ContainerNotFound");
     let script = [
         ("GET", "404 | Not Found"),
         ("GET", WEB_PAGE),
@@ -135,7 +137,8 @@ async fn a_list_ends_only_with_an_empty_marker() {
     let blob = "<Blob><Name>main/t/a&amp;b</Name><Properties><Content-Length>3</Content-Length>\
                 <Last-Modified>Thu, 01 Jan 1970 00:00:07 GMT</Last-Modified></Properties></Blob>\
                 <BlobPrefix><Name Encoded=\"true\">main%2Ft%2Fc%2F</Name></BlobPrefix>";
-    let (first, second) = ("prefix=main%2Ft%2F", "marker=2%21");
+    let first = "prefix=main%2Ft%2F";
+    let second = "marker=2%21";
     let last = "<NextMarker /></EnumerationResults>";
     let script: [(&str, &str); 6] = [
         (first, &page("", "<NextMarker>2!</NextMarker></EnumerationResults>")),
@@ -156,7 +159,8 @@ async fn a_list_ends_only_with_an_empty_marker() {
 
 #[tokio::test]
 async fn a_block_and_the_block_list_are_sent_again_after_a_lost_answer() {
-    let (block, list) = ("blockid= | comp=block ", "comp=blocklist | </Latest><Latest>");
+    let block = "blockid= | comp=block ";
+    let list = "comp=blocklist | </Latest><Latest>";
     let end = "206 | x-ms-request-id: 1 | Content-Range: bytes 5-5/6 | c";
     let script = [
         (block, LOST),

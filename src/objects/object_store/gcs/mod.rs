@@ -106,9 +106,11 @@ async fn summary(body: &Bytes) -> Result<Summary, Error> {
 
 impl Gcs {
     pub(super) fn new(settings: &Settings, variables: &Variables) -> Result<Self, String> {
-        let (url, (bucket, prefix)) = (&settings.endpoint, http::split_place(&settings.place));
+        let url = &settings.endpoint;
+        let (bucket, prefix) = http::split_place(&settings.place);
         let base = url.path().trim_end_matches('/');
-        let (base, bucket) = (base.trim_end_matches("/storage/v1"), encoded_word(bucket));
+        let base = base.trim_end_matches("/storage/v1");
+        let bucket = encoded_word(bucket);
         let tokens = Tokens::google(&settings.identity, variables)?;
         Ok(Self {
             server: Server::new(url.clone(), "Google Cloud Storage", tokens.is_some())?,
@@ -143,9 +145,11 @@ impl Gcs {
                 Some(tokens) => Some(tokens.get().await?),
                 None => None,
             };
-            let (mut headers, body) = (call.headers.clone(), call.body.clone());
+            let mut headers = call.headers.clone();
+            let body = call.body.clone();
             headers.extend(token.as_ref().map(|one| ("authorization", one.header().to_owned())));
-            let (endpoint, line) = (&self.server.endpoint, (call.method, call.path.as_str()));
+            let endpoint = &self.server.endpoint;
+            let line = (call.method, call.path.as_str());
             let response = http::send(endpoint, line, &headers, body, call.answer_max).await?;
             if !response.body.trim_ascii_start().starts_with(b"<") {
                 self.server.note_answer();
@@ -156,7 +160,8 @@ impl Gcs {
                 _ => http::quoted(&answer::refusal(&response), &secrets),
             };
             if answer::is_busy(&response) {
-                let (error, pause) = (Error::Unavailable(refusal), response.retry_after());
+                let error = Error::Unavailable(refusal);
+                let pause = response.retry_after();
                 return Err(Failure { error, pause });
             }
             let may_be_stale = std::mem::take(&mut may_repeat) && response.status == 401;
@@ -218,8 +223,8 @@ impl Backend for Gcs {
 
     fn put<'a>(&'a self, key: &'a str, body: Bytes, is_new: bool) -> Attempt<'a, Receipt> {
         Box::pin(async move {
-            let (sent, condition) =
-                (summary(&body).await?, if is_new { "&ifGenerationMatch=0" } else { "" });
+            let sent = summary(&body).await?;
+            let condition = if is_new { "&ifGenerationMatch=0" } else { "" };
             let mut call = Call::new("POST", self.upload_path(key, "media") + condition);
             call.headers = vec![sent.header(), ("content-type", "application/octet-stream".into())];
             call.body = Some(body);

@@ -46,8 +46,10 @@ impl Gcs {
     }
 
     pub(super) async fn send_chunk(&self, upload: &Begun, body: Bytes) -> Result<Receipt, Failure> {
-        let (before, chunk) = (uploaded(upload), summary(&body).await?);
-        let (first, second) = (before.crc.into(), chunk.crc.into());
+        let before = uploaded(upload);
+        let chunk = summary(&body).await?;
+        let first = before.crc.into();
+        let second = chunk.crc.into();
         let crc = crc_fast::checksum_combine(CrcAlgorithm::Crc32Iscsi, first, second, chunk.size);
         let after = Summary { size: before.size + chunk.size, crc: crc as u32 };
         let total = if upload.is_ending { after.size.to_string() } else { "*".to_owned() };

@@ -68,7 +68,8 @@ async fn a_conditional_write_tells_its_own_object_from_another() {
 
 #[tokio::test]
 async fn only_the_store_can_say_that_an_object_is_missing_or_deleted() {
-    let (list, empty) = ("prefix=main%2Fa ", r#"200 | {"kind": "storage#objects"}"#);
+    let list = "prefix=main%2Fa ";
+    let empty = r#"200 | {"kind": "storage#objects"}"#;
     let listed = r#"200 | {"kind": "storage#objects",
         "items": [{"name": "main/a", "size": "3", "updated": "1970-01-01T00:00:07Z"}]}"#;
     let script = [
@@ -101,7 +102,8 @@ async fn only_the_store_can_say_that_an_object_is_missing_or_deleted() {
 
 #[tokio::test]
 async fn a_list_must_be_whole_and_from_the_store() {
-    let (first, second) = ("prefix=main%2Ft%2F", "pageToken=a%2B%3D");
+    let first = "prefix=main%2Ft%2F";
+    let second = "pageToken=a%2B%3D";
     let last = r#"200 | {"kind": "storage#objects", "prefixes": ["main/t/c/"],
         "items": [{"name": "main/t/a", "size": "3", "updated": "1970-01-01T00:00:07.123Z"}]}"#;
     let script = [

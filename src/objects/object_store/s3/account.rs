@@ -79,7 +79,8 @@ fn profile(name: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Prof
 
 /// Adds the lines of `[NAME]` or `[profile NAME]`. An indented line below `s3 =` gets the key `s3.KEY`.
 fn add_section(profile: &mut Profile, text: &str, name: &str) {
-    let (mut is_inside, mut group) = (false, None);
+    let mut is_inside = false;
+    let mut group = None;
     for line in text.lines() {
         let bare = line.trim();
         if let Some((section, _)) = bare.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
@@ -89,7 +90,8 @@ fn add_section(profile: &mut Profile, text: &str, name: &str) {
             && !bare.starts_with(['#', ';'])
             && let Some((key, value)) = bare.split_once('=')
         {
-            let (key, value) = (key.trim().to_ascii_lowercase(), value.trim().to_owned());
+            let key = key.trim().to_ascii_lowercase();
+            let value = value.trim().to_owned();
             match &group {
                 Some(group) if line.starts_with([' ', '\t']) => {
                     profile.insert(format!("{group}.{key}"), value);

@@ -158,7 +158,8 @@ pub(super) fn page(text: &str, base: &str) -> Result<Page, Error> {
     let key =
         |entry: &str, name: &str| Some(xml::text(entry, name)?.strip_prefix(base)?.to_owned());
     let object = |entry: &str| {
-        let (size, modified) = (xml::text(entry, "Size")?, xml::time(entry, "LastModified")?);
+        let size = xml::text(entry, "Size")?;
+        let modified = xml::time(entry, "LastModified")?;
         Some(Object { key: key(entry, "Key")?, size: size.parse().ok()?, modified })
     };
     let objects: Option<_> = xml::elements(text, "Contents").map(object).collect();

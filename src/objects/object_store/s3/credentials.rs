@@ -104,8 +104,9 @@ impl Credentials {
         variables: &Variables,
         region: &str,
     ) -> Result<Self, String> {
-        let (mut source, variables, region) =
-            (source.clone(), variables.clone(), region.to_owned());
+        let mut source = source.clone();
+        let variables = variables.clone();
+        let region = region.to_owned();
         let first = match source.read(&variables, &region)? {
             Given::Keys(keys) => Some(keys),
             Given::Role(_) | Given::MachineRole(_) => None,
@@ -151,7 +152,8 @@ impl Source {
             Self::File(path) => return in_file(path).map(Given::Keys),
             Self::First(chain) => chain,
         };
-        let (account, address) = (Account::read(variables, false)?, address.as_ref());
+        let account = Account::read(variables, false)?;
+        let address = address.as_ref();
         // A profile that assumes a role asks for another identity than the machine's.
         let wants_other = origins.len() > 1 && account.setting(&[], "role_arn").is_some();
         let boxed = |role| Given::MachineRole(Box::new(role));

@@ -56,7 +56,8 @@ pub(super) struct Call<'a> {
 
 impl<'a> Call<'a> {
     pub(super) fn new(method: &'static str, key: Option<&'a str>) -> Self {
-        let (query, headers) = (Vec::new(), Vec::new());
+        let query = Vec::new();
+        let headers = Vec::new();
         Self { method, key, query, headers, body: None, answer_max: ANSWER_MAX }
     }
 
@@ -122,7 +123,8 @@ impl Address {
             true => "the store's address must not have a user or a password".to_owned(),
             false => format!("{address} is not a valid address"),
         };
-        let (mut url, bucket) = (Url::parse(&address).ok_or_else(wrong)?, &self.bucket);
+        let mut url = Url::parse(&address).ok_or_else(wrong)?;
+        let bucket = &self.bucket;
         if bucket.ends_with("--x-s3") && url.host().contains(".amazonaws.") {
             return Err(format!(
                 "{bucket} is a directory bucket (S3 Express One Zone), which needs sessions that Vltava does not \
@@ -146,7 +148,8 @@ impl Address {
 /// Whether the bucket's name can go into the host name. A certificate for `*.HOST` does not cover a name with a dot,
 /// and localhost or an IP address has no subdomains.
 fn fits_into_host(bucket: &str, url: &Url) -> bool {
-    let (host, takes_dots) = (url.host(), url.origin().starts_with("http:"));
+    let host = url.host();
+    let takes_dots = url.origin().starts_with("http:");
     let name = host.split(':').next().unwrap_or_default();
     let is_number = name.starts_with('[') || name == "localhost" || name.parse::<IpAddr>().is_ok();
     let fits =
@@ -226,13 +229,15 @@ impl Link {
 
     /// Sends a request, and again with the correction that the store's error suggests. A busy store is a failure.
     pub(super) async fn send(&self, call: Call<'_>) -> Result<Response, Failure> {
-        let (mut adaptations, mut is_old) = (0, self.is_old.load(Ordering::Relaxed));
+        let mut adaptations = 0;
+        let mut is_old = self.is_old.load(Ordering::Relaxed);
         loop {
             let keys = self.credentials.keys().await?;
             let route = self.route.lock().clone();
             let answer = self.send_once(&route, &keys, &call, is_old).await?;
             if self.is_foreign(&call, &answer) {
-                let (origin, status) = (route.endpoint.url.origin(), answer.status);
+                let origin = route.endpoint.url.origin();
+                let status = answer.status;
                 let why = format!(
                     "{origin}: the answer is a {status} that is not from a store that speaks S3"
                 );
@@ -310,7 +315,8 @@ impl Link {
             true => checksums(&content, checksum),
             false => aside(move || Ok(checksums(&content, checksum))).await?,
         };
-        let (url, method) = (&route.endpoint.url, call.method);
+        let url = &route.endpoint.url;
+        let method = call.method;
         let mut headers = call.headers.clone();
         headers.extend(header.into_iter().chain([("host", url.host())]));
         let path = match call.key {

@@ -123,7 +123,8 @@ async fn ask_instance(server: &Server) -> Asked<Vec<u8>> {
         other => other,
     })?;
     let session = word(session, "its answer has no session token")?;
-    let (headers, secrets) = ([("X-aws-ec2-metadata-token", session.as_str())], [session.as_str()]);
+    let headers = [("X-aws-ec2-metadata-token", session.as_str())];
+    let secrets = [session.as_str()];
     let path = format!("{base}/latest/meta-data/iam/security-credentials/");
     let roles = server.ask(("GET", &path), &headers, None, &secrets).await?;
     let path = format!("{path}{}", word(roles, "its answer names no role")?);
@@ -132,7 +133,8 @@ async fn ask_instance(server: &Server) -> Asked<Vec<u8>> {
 
 fn keys_in(answer: &Value) -> Option<Issued<Keys>> {
     let text = |name: &str| answer[name].as_str().filter(|text| !text.is_empty());
-    let (id, secret) = (text("AccessKeyId")?.to_owned(), text("SecretAccessKey")?.to_owned());
+    let id = text("AccessKeyId")?.to_owned();
+    let secret = text("SecretAccessKey")?.to_owned();
     let keys = Keys { id, secret, token: text("Token").map(str::to_owned) };
     Some(keys.until(text("Expiration").and_then(xml::time_in)))
 }

@@ -76,8 +76,8 @@ pub(super) struct S3 {
 
 impl S3 {
     pub(super) fn new(settings: &Settings, variables: Variables) -> Result<Self, String> {
-        let (link, storage_class) =
-            (Link::new(settings, variables)?, settings.storage_class.clone());
+        let link = Link::new(settings, variables)?;
+        let storage_class = settings.storage_class.clone();
         Ok(Self { link, storage_class, deletes_singly: false.into() })
     }
 

@@ -65,7 +65,8 @@ impl Identity {
         Ok(Login::with_tokens(Box::new(move |host| {
             let is_allowed =
                 hosts.as_ref().is_none_or(|all| all.iter().any(|it| covers(it, &host)));
-            let (identity, variables) = (self.clone(), variables.clone());
+            let identity = self.clone();
+            let variables = variables.clone();
             Box::pin(async move {
                 match is_allowed {
                     true => identity.token(origins, &variables, &host).await,

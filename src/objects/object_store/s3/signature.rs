@@ -35,7 +35,8 @@ pub(super) fn signed_for(
     now: Millis,
 ) -> Headers {
     let Unsigned { method, path, query, mut headers, hash } = request;
-    let (time, content) = (stamp(now), hex(hash));
+    let time = stamp(now);
+    let content = hex(hash);
     headers.extend([("x-amz-content-sha256", content.clone()), ("x-amz-date", time.clone())]);
     headers.extend(keys.token.clone().map(|token| ("x-amz-security-token", token)));
     headers.sort();
@@ -46,7 +47,8 @@ pub(super) fn signed_for(
     let names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
     let canonical = format!("{method}\n{path}\n{query}\n{lines}\n{names}\n{content}");
     let scope = format!("{}/{region}/{service}/aws4_request", &time[..8]);
-    let (id, signature) = (&keys.id, signature(&canonical, keys, &time, &scope));
+    let id = &keys.id;
+    let signature = signature(&canonical, keys, &time, &scope);
     let authorization = format!(
         "AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}"
     );
@@ -56,7 +58,8 @@ pub(super) fn signed_for(
 
 /// The signed address that stands for a login at Amazon MSK, for 15 minutes.
 pub(super) fn kafka_address(keys: &Keys, region: &str, now: Millis) -> String {
-    let (time, host) = (stamp(now), format!("kafka.{region}.amazonaws.com"));
+    let time = stamp(now);
+    let host = format!("kafka.{region}.amazonaws.com");
     let scope = format!("{}/{region}/kafka-cluster/aws4_request", &time[..8]);
     let credential = encoded_word(&format!("{}/{scope}", keys.id));
     let token = keys

@@ -37,7 +37,8 @@ async fn with_server(
 ) -> usize {
     let socket = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = format!("http://{}", socket.local_addr().expect("it is bound"));
-    let (files, connections) = (&RefCell::new(BTreeMap::<String, Vec<u8>>::new()), Cell::new(0));
+    let files = &RefCell::new(BTreeMap::<String, Vec<u8>>::new());
+    let connections = Cell::new(0);
     let limits = Limits { head_bytes_max: 8192, idle_max, head_max: LONG, piece_max: LONG };
     let answer = async move |head: Head, upload: http::Upload| {
         let sent = upload.read(1 << 20, LONG).await.expect("a body");
@@ -60,7 +61,8 @@ async fn with_server(
         };
         let headers = lines.lines().filter_map(|line| line.split_once(": "));
         let headers = headers.map(|(name, value)| (&*name.to_owned().leak(), value.to_owned()));
-        let (body, deadline) = (Body::whole(body), Instant::now() + LONG);
+        let body = Body::whole(body);
+        let deadline = Instant::now() + LONG;
         Reply { status, headers: headers.collect(), body, deadline, time_limit: LONG }
     };
     let serving = async {
@@ -391,7 +393,8 @@ async fn a_web_identity_gets_keys_and_renews_them() {
             "<AccessKeyId>two</AccessKeyId><SecretAccessKey>s</SecretAccessKey><SessionToken>t</SessionToken>"
         }
     };
-    let (asked, users) = (Cell::new(0), RefCell::new(Vec::new()));
+    let asked = Cell::new(0);
+    let users = RefCell::new(Vec::new());
     let rule = |head: &Head, body: &str| {
         if head.method != "POST" {
             assert_eq!(head.header("x-amz-security-token"), Some("t"));

@@ -111,7 +111,8 @@ impl AzureIdentity {
             managed: setting("managed.identity.url"),
         };
         at_most_one(&choice.all())?;
-        let (tenant, client) = (setting("tenant.id"), setting("client.id"));
+        let tenant = setting("tenant.id");
+        let client = setting("client.id");
         Ok(Self { tenant, client, authority: setting("authority.host"), choice })
     }
 

@@ -108,7 +108,8 @@ impl<T: PartialEq + Send + Sync + 'static> Cache<T> {
         {
             let mut state = self.state.lock();
             if state.current.as_ref().is_ok_and(|current| **current == *refused) {
-                (state.current, state.renewal) = (Err(not_renewed()), Instant::now());
+                state.current = Err(not_renewed());
+                state.renewal = Instant::now();
             }
         }
         self.get().await
@@ -118,7 +119,8 @@ impl<T: PartialEq + Send + Sync + 'static> Cache<T> {
         if Instant::now() < self.state.lock().renewal {
             return None;
         }
-        let (fetching, state) = ((self.fetch)(), self.state.clone());
+        let fetching = (self.fetch)();
+        let state = self.state.clone();
         Some(tokio::spawn(async move {
             let outcome = fetching.await;
             state.lock().record(outcome, Instant::now());

@@ -66,8 +66,10 @@ impl GoogleIdentity {
             let key = format!("storage.gcs.{name}");
             take(&key).map(|value| Named::new(format!("{prefix}{key}"), &value))
         };
-        let (json, file) = (setting("credentials.json"), setting("credentials.path"));
-        let (metadata, default) = (setting("metadata.url"), setting("credentials.default"));
+        let json = setting("credentials.json");
+        let file = setting("credentials.path");
+        let metadata = setting("metadata.url");
+        let default = setting("credentials.default");
         at_most_one(&[&json, &file, &metadata])?;
         let is_anonymous = match &default {
             Some(flag) if flag.value().eq_ignore_ascii_case("false") => true,
@@ -303,7 +305,8 @@ impl Grant {
     }
 
     async fn send(&self) -> Asked<Issued<Token>> {
-        let (mut fields, mut secrets) = (Vec::new(), Vec::new());
+        let mut fields = Vec::new();
+        let mut secrets = Vec::new();
         for (name, value) in self.fields.iter().chain(&self.secrets) {
             fields.push((*name, value.as_str()));
         }
@@ -346,7 +349,8 @@ impl Impersonation {
             body["delegates"] = self.delegates.clone();
         }
         let headers = [("Authorization", own.header()), ("Content-Type", "application/json")];
-        let (target, body) = (("POST", server.path()), Some(body.to_string()));
+        let target = ("POST", server.path());
+        let body = Some(body.to_string());
         let answer = server.ask(target, &headers, body, &[own.secret()]).await?;
         let token = server.read(&answer, |answer| Token::new(field(answer, "accessToken")?))?;
         Ok(Issued::expiring(token, Some(Duration::from_secs(self.lifetime_s))))

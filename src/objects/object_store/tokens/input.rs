@@ -51,7 +51,9 @@ impl Named {
 
     /// The text of the file that the value names, without white space around it. Blocks.
     pub(crate) fn read(&self) -> Result<String, String> {
-        let (name, path, mut bytes) = (&self.name, self.value(), Vec::new());
+        let name = &self.name;
+        let path = self.value();
+        let mut bytes = Vec::new();
         let wrong = |why: &str| match path.len() > PATH_SHOWN_MAX || path.contains(['{', '\n']) {
             true => format!("{name} must be the path of a file, not its content: the file {why}"),
             false => format!("the file {path} of {name} {why}"),

@@ -119,10 +119,11 @@ impl<'a> Target<'a> {
             )));
         }
         let Survey { keys, mut plan, has_damage, .. } = survey;
-        let (new, now) = (aside.join(names::partition(self.at)), Clock::System.now());
+        let new = aside.join(names::partition(self.at));
+        let now = Clock::System.now();
         let log = self.open(&new, plan.start, now)?;
-        let (mut writer, mut is_whole) =
-            (Writer { log, next: plan.start, batches: 0, now }, !has_damage);
+        let mut writer = Writer { log, next: plan.start, batches: 0, now };
+        let mut is_whole = !has_damage;
         let end = plan.ends.iter().copied().max().unwrap_or(0);
         while let Some(part) = plan.part_at(writer.next) {
             if part.offsets.start > writer.next {
@@ -185,7 +186,9 @@ impl Writer {
         end: Offset,
     ) -> Result<Result<(), Error>, Failure> {
         self.next = part.offsets.start;
-        let (mut position, mut least, mut is_first) = (0, key.start_offset, true);
+        let mut position = 0;
+        let mut least = key.start_offset;
+        let mut is_first = true;
         while self.next < part.offsets.end {
             let bytes = match batches(archive, key, position, least..end).await {
                 Ok(Some(bytes)) => bytes,
@@ -198,9 +201,11 @@ impl Writer {
                 Err(error) => return Err(error.into()),
             };
             position += bytes.len() as u64;
-            let (mut taken, mut is_in_order) = (Vec::new(), true);
+            let mut taken = Vec::new();
+            let mut is_in_order = true;
             for batch in split(&bytes).flatten() {
-                let (first, last) = (batch.header().base_offset, batch.header().last_offset());
+                let first = batch.header().base_offset;
+                let last = batch.header().last_offset();
                 // Stop at a batch that straddles the next offset: a batch cannot be restored in part.
                 is_in_order = !(first..last).contains(&(self.next - 1));
                 if !is_in_order {
@@ -274,7 +279,8 @@ impl Writer {
             ControlFlow::Continue(())
         })?;
         if found != self.batches {
-            let (dir, written) = (dir.display(), self.batches);
+            let dir = dir.display();
+            let written = self.batches;
             return Err(Failure::new(format!(
                 "{dir} has {found} of the {written} batches written"
             )));

@@ -185,7 +185,8 @@ fn choose(topics: Topics, ids: &[String]) -> Result<(Chosen, bool), Failure> {
     if let Some(id) = ids.iter().find(|id| !is_known(id)) {
         return Err(Failure::new(format!("the store has no such topic with the id {id}")));
     }
-    let (mut chosen, mut is_whole) = (Chosen::new(), true);
+    let mut chosen = Chosen::new();
+    let mut is_whole = true;
     for (name, mut candidates) in topics {
         let all = command::list(candidates.keys());
         if candidates.len() > 1 {
@@ -219,8 +220,9 @@ async fn list(
                 let (gaps, Survey { plan, mut notes, modified, .. }) = (survey.gaps(), survey);
                 let parts = plan.parts();
                 if let (Some(first), Some(last)) = (parts.first(), parts.last()) {
-                    let (from, to, bytes) =
-                        (first.offsets.start, last.offsets.end - 1, plan.bytes());
+                    let from = first.offsets.start;
+                    let to = last.offsets.end - 1;
+                    let bytes = plan.bytes();
                     let time = time::iso(modified);
                     tell(format!(
                         "  {at}: offsets {from} to {to}, {bytes} bytes, last written {time}"
@@ -341,7 +343,8 @@ async fn fill_node(
     // The log manager locks the directories, so that no node starts meanwhile.
     let node = LogManager::open(Arc::new(Disk), &dirs, Limits::default());
     let node = node.map_err(|error| Failure::new(format!("{error} The node must be stopped.")))?;
-    let (mut is_whole, mut found) = (true, node.discover().map_err(failed)?);
+    let mut is_whole = true;
+    let mut found = node.discover().map_err(failed)?;
     found.sort_by(|a, b| a.path.cmp(&b.path));
     let mut count = 0;
     for dir in found {

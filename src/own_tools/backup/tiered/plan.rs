@@ -135,7 +135,8 @@ mod tests {
 
     #[test]
     fn each_offset_comes_from_one_remote_segment() {
-        let (old, new) = (&[(0, 0)][..], &[(0, 0), (1, 250)][..]);
+        let old = &[(0, 0)][..];
+        let new = &[(0, 0), (1, 250)][..];
         let copies = [(100..200, old), (150..180, old), (150..300, new), (400..500, new)];
         assert_eq!(parts(&copies, None), [(0, 100..200), (2, 200..300), (3, 400..500)]);
         assert_eq!(parts(&copies, Some(29)), [(2, 200..300), (3, 400..500)]);
@@ -145,7 +146,8 @@ mod tests {
 
     #[test]
     fn records_that_an_unclean_election_truncated_are_left_out() {
-        let (old, new) = (&[(0, 0)][..], &[(0, 0), (2, 150)][..]);
+        let old = &[(0, 0)][..];
+        let new = &[(0, 0), (2, 150)][..];
         let copies = [(0..200, old), (200..900, old), (150..300, new)];
         assert_eq!(parts(&copies, None), [(0, 0..150), (2, 150..300)]);
         // The diverged records are left out even if the segment that replaced them is lost.

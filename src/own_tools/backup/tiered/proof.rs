@@ -50,7 +50,8 @@ pub(super) fn scan(
 /// batch it has all others.
 async fn sample(archive: &Archive, survey: &Survey) -> Result<Option<BatchHeader>, Failure> {
     for part in survey.plan.parts().iter().rev() {
-        let (key, mut position) = (&survey.keys[part.copy], 0);
+        let key = &survey.keys[part.copy];
+        let mut position = 0;
         loop {
             let bytes = match batches(archive, key, position, key.start_offset..Offset::MAX).await {
                 Ok(Some(bytes)) => bytes,
@@ -104,7 +105,8 @@ pub(super) async fn problem_in_cluster(
     let (parts, Some(wanted)) = (survey.plan.parts(), sample(archive, survey).await?) else {
         return Ok(survey.has_damage.then(|| INCOMPLETE.to_owned()));
     };
-    let (start, end) = (offset(cluster, at, EARLIEST).await?, offset(cluster, at, LATEST).await?);
+    let start = offset(cluster, at, EARLIEST).await?;
+    let end = offset(cluster, at, LATEST).await?;
     let first = match Reader::new(at).fetch(cluster, wanted.base_offset, 1).await {
         _ if end == 0 => return Ok(Some("it is empty: fill it on its broker".to_owned())),
         Err(error) if is_out_of_range(&error) => None,

@@ -68,7 +68,9 @@ impl Survey {
             .iter()
             .map(|copy| note(&copy.key, "is left out: it is not complete"))
             .collect();
-        let (mut keys, mut copies, mut has_damage) = (Vec::new(), Vec::new(), false);
+        let mut keys = Vec::new();
+        let mut copies = Vec::new();
+        let mut has_damage = false;
         for some in complete.chunks(AT_A_TIME) {
             let tasks: Vec<_> = some
                 .iter()

@@ -34,7 +34,8 @@ fn batch(offset: Offset, epoch: LeaderEpoch, value: &str) -> Bytes {
 
 impl Rig {
     fn new(settings: &Settings) -> Self {
-        let (memory, folder) = (Memory::new(Clock::System), tempfile::tempdir().expect("a folder"));
+        let memory = Memory::new(Clock::System);
+        let folder = tempfile::tempdir().expect("a folder");
         let store = Some(memory.store());
         let dependencies =
             Dependencies { files: Arc::new(Disk), cache_dir: None, clock: Clock::System, store };
@@ -59,7 +60,9 @@ impl Rig {
         epochs: &[(LeaderEpoch, Offset)],
         value: &str,
     ) -> String {
-        let (topic, start_offset, id) = ("t".to_owned(), offsets.start, Uuid::random());
+        let topic = "t".to_owned();
+        let start_offset = offsets.start;
+        let id = Uuid::random();
         let bytes =
             offsets.clone().map(|offset| batch(offset, 9, value)).collect::<Vec<_>>().concat();
         let log = Disk.create(&self.folder.path().join("segment")).expect("a file");
@@ -94,8 +97,9 @@ impl Rig {
 
     /// Fills the partition. Returns whether it is complete, and the printed lines.
     async fn fill(&self) -> Result<(bool, String), Failure> {
-        let (at, dir, lines) =
-            (TopicPartition::new("t", 0), self.dir(), RefCell::new(String::new()));
+        let at = TopicPartition::new("t", 0);
+        let dir = self.dir();
+        let lines = RefCell::new(String::new());
         let target = Target::check(&dir, &at, SOURCE)?.map_err(Failure::new)?;
         let survey = Survey::read(&self.archive, &at, SOURCE, None).await?;
         let is_whole = target
@@ -189,7 +193,8 @@ async fn a_batch_with_a_raised_offset_is_not_restored_there() {
 async fn an_unavailable_store_leaves_the_partition_empty() {
     let rig = Rig::new(&Settings::for_tests(500, false));
     rig.copy(0..20, &[(0, 0)], "a").await;
-    let (at, dir) = (TopicPartition::new("t", 0), rig.dir());
+    let at = TopicPartition::new("t", 0);
+    let dir = rig.dir();
     let survey = Survey::read(&rig.archive, &at, SOURCE, None).await.expect("it is read");
     rig.memory.set_faults(Faults { is_away: true, ..Faults::default() });
     let target = Target::check(&dir, &at, SOURCE).expect("it is read").expect("it is empty");
@@ -238,7 +243,8 @@ async fn a_partition_with_a_master_key_is_filled_with_encrypted_records() {
     let file = rig.folder.path().join("keys");
     std::fs::write(&file, format!("k = {}=\n", "QUJD".repeat(10) + "QUI")).expect("it is written");
     let settings = BTreeMap::from([(KEYS_LOCATION.to_owned(), file.display().to_string())]);
-    let (at, dir) = (TopicPartition::new("t", 0), rig.dir());
+    let at = TopicPartition::new("t", 0);
+    let dir = rig.dir();
     let mut target = Target::check(&dir, &at, SOURCE).expect("it is read").expect("it is empty");
     target.master = Some((Arc::from("k"), master_keys(&settings).expect("they are valid")));
     let survey = Survey::read(&rig.archive, &at, SOURCE, None).await.expect("it is read");

@@ -229,8 +229,8 @@ async fn judge_clients(
             "add what is missing, or stop the client: vltava clients shows it",
         );
     }
-    let (theirs, ours) =
-        (of_producers(source, Vec::new()).await?, of_producers(cluster, Vec::new()).await?);
+    let theirs = of_producers(source, Vec::new()).await?;
+    let ours = of_producers(cluster, Vec::new()).await?;
     let is_shared = |(id, (_, own)): &(&i64, &(_, TransactionState))| {
         theirs.get(id).is_some_and(|it| it.1.transactional_id != own.transactional_id)
     };
@@ -283,7 +283,8 @@ async fn judge_group_settings(
 
 fn steps([from, to]: [String; 2], order: &Order, is_new: bool) -> String {
     let Order { link, reverse_link, topics, terms, .. } = order;
-    let (count, names) = (counted(topics.len(), "topic"), some(topics));
+    let count = counted(topics.len(), "topic");
+    let names = some(topics);
     let fence = format!("The source lets open transactions end, and fences {count}: {names}.");
     let which = if is_new { "the new" } else { "its" };
     let reverse =

@@ -79,7 +79,8 @@ pub(super) async fn obstacles_of_cluster(
     cluster: &mut Cluster,
     back: bool,
 ) -> Result<Vec<String>, Failure> {
-    let (mut facts, mut findings) = (Facts::default(), Findings::default());
+    let mut facts = Facts::default();
+    let mut findings = Findings::default();
     look::cluster::ask(cluster, &mut facts).await?;
     if back {
         // Ignore offline directories: a failed disk may be the reason to go back to Kafka.
@@ -96,7 +97,8 @@ pub(super) async fn obstacles_of_cluster(
 }
 
 async fn check(parsed: &Parsed) -> Result<i32, Failure> {
-    let (file, way) = (file_of(parsed)?, way_of(parsed)?);
+    let file = file_of(parsed)?;
+    let way = way_of(parsed)?;
     let named = named_cluster(parsed)?;
     let mut findings = Findings::default();
     let written = settings::Written::read(&file, parsed.values("override"))?;
@@ -120,7 +122,8 @@ async fn check(parsed: &Parsed) -> Result<i32, Failure> {
     if parsed.has("offline") {
         findings.unchecked("cluster", "the cluster", "it was not contacted", "leave out --offline");
     } else {
-        let (config, image) = (loaded.config.as_ref(), node.image.as_ref());
+        let config = loaded.config.as_ref();
+        let image = node.image.as_ref();
         has_answered = look::cluster::visit(named, config, image, way, &mut node.facts).await;
         if is_locked && let Some(estimate) = &mut node.estimate {
             estimate.write_rate = look::disks::growth(&node.dirs, GROWTH_TIME).await;

@@ -59,7 +59,9 @@ impl Findings {
         cause: impl Display,
         next: impl Display,
     ) {
-        let (place, cause, next) = (place.to_string(), cause.to_string(), next.to_string());
+        let place = place.to_string();
+        let cause = cause.to_string();
+        let next = next.to_string();
         let finding = Finding { level, kind, place, cause, next };
         if !self.0.contains(&finding) {
             self.0.push(finding);

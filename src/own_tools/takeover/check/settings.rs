@@ -262,7 +262,8 @@ fn unreadable(why: &dyn std::fmt::Display, findings: &mut Findings) -> Option<Se
 fn compare_files(written: &Written, process: &Process, findings: &mut Findings) {
     let Some(path) = process.file().filter(|_| !process.has_file(&written.path)) else { return };
     let Ok(theirs) = Written::read(&path, &[]) else { return };
-    let (mut theirs, mut ours) = (theirs.settings, written.settings.clone());
+    let mut theirs = theirs.settings;
+    let mut ours = written.settings.clone();
     // Leave out the settings that the command line overrides: those are compared separately.
     for settings in [&mut theirs, &mut ours] {
         settings.retain(|name, _| !process.line.overrides.contains_key(name));

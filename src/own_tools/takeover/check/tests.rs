@@ -176,7 +176,8 @@ fn the_way_back_loses_the_registry_and_the_validation() {
 
 #[test]
 fn a_harmless_value_in_the_file_does_not_hide_a_dynamic_master_key() {
-    let (mut facts, mut findings) = (cluster("4.4"), Findings::default());
+    let mut facts = cluster("4.4");
+    let mut findings = Findings::default();
     facts.dynamic.insert(None, settings(&[("log.encryption.key", "k")]));
     let known = settings(&[("log.encryption.key", "none")]);
     judge::cluster::judge(&facts, Way::Back(None), &known, &mut findings);

@@ -253,7 +253,8 @@ async fn holdings(
     brokers: &BTreeSet<NodeId>,
     place: &TopicPartition,
 ) -> BTreeMap<NodeId, Holding> {
-    let (topic, partitions) = (place.topic.clone(), vec![place.partition]);
+    let topic = place.topic.clone();
+    let partitions = vec![place.partition];
     let topics = Some(vec![DescribableLogDirTopic { topic, partitions, ..Default::default() }]);
     let mut request = DescribeLogDirsRequest { topics, ..Default::default() };
     request.unknown_tags.push(tag::LOG_ENDS, &[]);

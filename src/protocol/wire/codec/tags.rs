@@ -46,7 +46,8 @@ impl UnknownTags {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, &[u8])> {
         let mut rest = self.0.as_ref().map_or(&[][..], |raw| &raw.bytes[..]);
         std::iter::from_fn(move || {
-            let (tag, size) = (take_unsigned(&mut rest)?, take_unsigned(&mut rest)?);
+            let tag = take_unsigned(&mut rest)?;
+            let size = take_unsigned(&mut rest)?;
             Some((tag as u32, rest.split_off(..size as usize)?))
         })
     }

@@ -100,7 +100,8 @@ impl<'a> Lz4Reader<'a> {
         }
         self.at = 0;
         if size & PLAIN != 0 {
-            (self.plain, self.length) = (Some(block), length);
+            self.plain = Some(block);
+            self.length = length;
         } else {
             self.plain = None;
             self.unpack(block)?;
@@ -165,7 +166,8 @@ impl Descriptor {
         if checksum(&described[..length])[1] != sum {
             return Err(invalid("an lz4 frame whose header is damaged"));
         }
-        let (block_checksums, content_checksum) = (has(0x10), has(0x04));
+        let block_checksums = has(0x10);
+        let content_checksum = has(0x04);
         Ok(Self { block_bytes_max, block_checksums, content_checksum, content_bytes })
     }
 }
@@ -190,7 +192,8 @@ mod tests {
     use super::*;
 
     fn read(data: &[u8]) -> io::Result<Vec<u8>> {
-        let (mut reader, mut all) = (Lz4Reader::new(data)?, Vec::new());
+        let mut reader = Lz4Reader::new(data)?;
+        let mut all = Vec::new();
         loop {
             let block = reader.fill_buf()?;
             if block.is_empty() {

@@ -98,7 +98,8 @@ impl<'a> SnappyReader<'a> {
         if length > packed.len().saturating_mul(SNAPPY_RATIO_MAX) {
             return Err(invalid("a snappy block that declares an impossible decompressed size"));
         }
-        (self.length, self.at) = (0, 0);
+        self.length = 0;
+        self.at = 0;
         self.length = snap::raw::Decoder::new().decompress(packed, self.window.room(length))?;
         Ok(())
     }

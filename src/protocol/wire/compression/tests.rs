@@ -60,10 +60,11 @@ fn members_of_gzip_follow_each_other() {
 
 #[test]
 fn a_reused_window_never_shows_its_earlier_bytes() {
-    let (long, short) = (vec![b'x'; 60_000], b"short ".repeat(3));
+    let long = vec![b'x'; 60_000];
+    let short = b"short ".repeat(3);
     for codec in [Codec::Lz4, Codec::Snappy] {
-        let (packed_long, packed_short) =
-            (compress(codec.into(), &long).unwrap(), compress(codec.into(), &short).unwrap());
+        let packed_long = compress(codec.into(), &long).unwrap();
+        let packed_short = compress(codec.into(), &short).unwrap();
         // Two readers at a time: the second has its own window.
         let mut first = Decompressor::new(codec, &packed_long, 1 << 20).unwrap();
         assert_eq!(first.fill_buf().unwrap().first(), Some(&b'x'));

@@ -74,7 +74,8 @@ impl<'a> ZstdReader<'a> {
             return Ok(false);
         }
         let Some(context) = &mut self.context else { return Ok(false) };
-        (self.length, self.at) = (0, 0);
+        self.length = 0;
+        self.at = 0;
         let mut unpacked = OutBuffer::around(&mut context.unpacked[..]);
         let hint = context.decoder.decompress_stream(&mut unpacked, &mut self.packed);
         let length = unpacked.pos();
@@ -105,7 +106,8 @@ mod tests {
     use super::*;
 
     fn read(data: &[u8]) -> io::Result<Vec<u8>> {
-        let (mut reader, mut all) = (ZstdReader::new(data)?, Vec::new());
+        let mut reader = ZstdReader::new(data)?;
+        let mut all = Vec::new();
         loop {
             let some = reader.fill_buf()?;
             if some.is_empty() {

@@ -96,7 +96,8 @@ pub trait Request: Message {
 
 /// Whether a message has the versions of its API. The compiler checks this for each request and each response.
 pub(crate) const fn has_versions_of<M: Message>(key: ApiKey) -> bool {
-    let (own, listed) = (M::VERSIONS, key.versions());
+    let own = M::VERSIONS;
+    let listed = key.versions();
     *own.start() == *listed.start() && *own.end() == *listed.end()
 }
 

@@ -150,7 +150,8 @@ impl BatchBuilder {
         [key, value]: [Option<&[u8]>; 2],
         headers: &[RecordHeader<'_>],
     ) {
-        let (delta, headers) = (self.delta_of(record), headers.iter().copied());
+        let delta = self.delta_of(record);
+        let headers = headers.iter().copied();
         self.append_with(delta, record.timestamp, key, value, headers);
     }
 

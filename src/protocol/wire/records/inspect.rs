@@ -79,7 +79,8 @@ impl<'a> Inspector<'a> {
         let PartialRecord { offset, timestamp, key_size: key, value_size: value } = record;
         if keyless {
             self.keyless += 1;
-            let (topic, partition) = (self.options.topic, self.options.partition);
+            let topic = self.options.topic;
+            let partition = self.options.partition;
             let what = "Compacted topic cannot accept message without key in topic partition";
             self.fail(format!("{what} {topic}-{partition}"));
         } else if untimely {

@@ -105,8 +105,9 @@ impl Base {
             TimestampType::CreateTime => None,
             TimestampType::LogAppendTime => Some(header.max_timestamp),
         };
-        let (offset, timestamp, sequence) =
-            (header.base_offset, header.base_timestamp, header.base_sequence);
+        let offset = header.base_offset;
+        let timestamp = header.base_timestamp;
+        let sequence = header.base_sequence;
         Self { offset, timestamp, sequence, append_time }
     }
 
@@ -272,7 +273,8 @@ impl<'a> Record<'a> {
         let size = |field: Option<&[u8]>| {
             field.map_or(-1, |bytes| i32::try_from(bytes.len()).unwrap_or(i32::MAX))
         };
-        let (key_size, value_size) = (size(self.key), size(self.value));
+        let key_size = size(self.key);
+        let value_size = size(self.value);
         PartialRecord { offset: self.offset, timestamp: self.timestamp, key_size, value_size }
     }
 
@@ -368,7 +370,8 @@ impl<'a> Cursor<'a> {
         if size as usize != read {
             return Err(Fault::Size { size, read });
         }
-        let (offset, timestamp) = (base.offset(offset_delta), base.timestamp(timestamp_delta));
+        let offset = base.offset(offset_delta);
+        let timestamp = base.timestamp(timestamp_delta);
         Ok(PartialRecord { offset, timestamp, key_size, value_size })
     }
 

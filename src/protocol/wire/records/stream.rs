@@ -116,8 +116,8 @@ impl<'a> RecordStream<'a> {
                 self.taken
             )));
         }
-        let (offset, timestamp) =
-            (self.base.offset(offset_delta), self.base.timestamp(timestamp_delta));
+        let offset = self.base.offset(offset_delta);
+        let timestamp = self.base.timestamp(timestamp_delta);
         Ok(Some(PartialRecord { offset, timestamp, key_size, value_size }))
     }
 

@@ -67,7 +67,8 @@ fn a_built_batch_can_be_read() {
 fn a_stream_reads_the_same() {
     for codec in Codec::ALL {
         let bytes = sample(codec).build();
-        let (batch, mut count) = (only(&bytes), 0);
+        let batch = only(&bytes);
+        let mut count = 0;
         let payload = batch.payload(1 << 20).unwrap();
         let mut whole = batch.stream(payload.bytes().len()).unwrap();
         let mut partial = batch.stream(payload.bytes().len()).unwrap();
@@ -188,7 +189,8 @@ fn the_topics_settings_override_the_producers() {
             batch.check_crc().unwrap();
             assert_eq!(batch.header().codec(), Ok(to));
             assert_eq!(batch.header().producer_id, 3);
-            let (original, payload) = (sample(from).build(), batch.payload(1 << 20).unwrap());
+            let original = sample(from).build();
+            let payload = batch.payload(1 << 20).unwrap();
             let original = only(&original).payload(1 << 20).unwrap();
             assert_eq!(payload.bytes(), original.bytes());
             let timed = Options { timestamp_type: TimestampType::LogAppendTime, ..wanted };

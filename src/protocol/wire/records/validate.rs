@@ -311,7 +311,9 @@ fn check_header(header: &BatchHeader, options: &Options<'_>) -> Result<(), Rejec
     if options.origin != Origin::Client {
         return Ok(());
     }
-    let (base, last, count) = (header.base_offset, header.last_offset(), header.records_count);
+    let base = header.base_offset;
+    let last = header.last_offset();
+    let count = header.records_count;
     let range = last.wrapping_sub(base).wrapping_add(1);
     let fault = if range <= 0 {
         format!("Batch has an invalid offset range: [{base}, {last}]")
@@ -322,7 +324,8 @@ fn check_header(header: &BatchHeader, options: &Options<'_>) -> Result<(), Rejec
     } else if header.is_control() {
         "Clients are not allowed to write control records".to_owned()
     } else if header.has_producer_id() && header.base_sequence < 0 {
-        let (sequence, id) = (header.base_sequence, header.producer_id);
+        let sequence = header.base_sequence;
+        let id = header.producer_id;
         format!("Invalid sequence number {sequence} in record batch with producerId {id}")
     } else {
         return Ok(());
@@ -386,7 +389,8 @@ fn walk_packed(
     }
     let max_timestamp = inspector.finish()?;
     if !in_order {
-        let (topic, partition) = (options.topic, options.partition);
+        let topic = options.topic;
+        let partition = options.partition;
         let message = format!(
             "The offsets of compressed records are not in sequence in topic partition {topic}-{partition}"
         );
@@ -489,7 +493,8 @@ fn rebuilt(header: &BatchHeader, target: Compression, options: &Options<'_>) -> 
 }
 
 fn check_segment(validated: &Validated, options: &Options<'_>) -> Result<(), Rejected> {
-    let (size, limit) = (validated.bytes.len(), options.segment_bytes);
+    let size = validated.bytes.len();
+    let limit = options.segment_bytes;
     if !is_over(size, limit) {
         return Ok(());
     }

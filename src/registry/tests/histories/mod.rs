@@ -65,7 +65,8 @@ impl History {
     fn release(&mut self, model: &Model, dice: &mut Dice) -> Option<()> {
         let mut references = Vec::new();
         for at in (LOCAL..=LEAF).filter(|_| model.has_references) {
-            let (answer, name) = (self.register(model, at, &[])?, model.reference_name(at));
+            let answer = self.register(model, at, &[])?;
+            let name = model.reference_name(at);
             references.push(
                 json!({"name": name, "subject": format!("s{at}"), "version": answer["version"]}),
             );
@@ -91,7 +92,9 @@ impl History {
             true => &self.versions[dice.below(self.versions.len())].1,
             false => own,
         };
-        let (mut root, mut indexes, mut is_unambiguous) = (0, Vec::new(), named == own);
+        let mut root = 0;
+        let mut indexes = Vec::new();
+        let mut is_unambiguous = named == own;
         if model.format == Format::Protobuf {
             let at = dice.below(model.order.len());
             root = model.order[at];
@@ -141,7 +144,8 @@ impl History {
     }
 
     fn served(&self, header: Option<&[u8]>, data: &[u8]) -> Vec<u8> {
-        let (hidden, mut out) = (&["PII".to_owned()], Vec::new());
+        let hidden = &["PII".to_owned()];
+        let mut out = Vec::new();
         let value_strategy =
             if self.names_records { Strategy::TopicRecord } else { Strategy::Topic };
         let topic = MaskedTopic {

@@ -111,13 +111,15 @@ impl Model {
         let shape = dice.pick(&shapes[if holds.is_some_and(|it| it <= owner) { 2 } else { 0 }..]);
         let this = &mut self.types[owner];
         this.numbers += 1;
-        let (number, names) = (this.numbers, vec![format!("f{}", this.numbers)]);
+        let number = this.numbers;
+        let names = vec![format!("f{}", this.numbers)];
         let field = Field { number, names, holds, shape, tag: None };
         this.fields.insert(dice.below(this.fields.len() + 1), field);
     }
 
     pub(super) fn change(&mut self, dice: &mut Dice) {
-        let (owner, format) = (self.any_type(dice), self.format);
+        let owner = self.any_type(dice);
+        let format = self.format;
         let this = &mut self.types[owner];
         let at = dice.below(this.fields.len().max(1));
         match dice.below(11) {

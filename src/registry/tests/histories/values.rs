@@ -24,7 +24,8 @@ fn delimited(number: usize, bytes: &[u8]) -> Vec<u8> {
 
 impl Writer<'_> {
     pub(super) fn record(&mut self, owner: usize, depth: usize, is_secret: bool) -> Vec<u8> {
-        let (model, mut parts) = (self.model, Vec::new());
+        let model = self.model;
+        let mut parts = Vec::new();
         for field in &model.types[owner].fields {
             let is_secret = is_secret || self.secrets.has(owner, field, depth);
             let count = match field.shape {
@@ -47,7 +48,8 @@ impl Writer<'_> {
     }
 
     fn value(&mut self, field: &Field, depth: usize, is_secret: bool) -> Vec<u8> {
-        let (format, count) = (self.model.format, self.markers.len());
+        let format = self.model.format;
+        let count = self.markers.len();
         let marker = match field.holds {
             Some(held @ ..LEAF) => return self.record(held, depth + 1, is_secret),
             Some(_) if format == Format::Protobuf => varint(0x7e << 21 | count << 7 | 0x7e),

@@ -31,8 +31,8 @@ fn varint(number: u64) -> Vec<u8> {
 
 #[test]
 fn avro_shows_a_type_only_by_its_listed_paths() {
-    let (mut rig, (x, seven)) =
-        (rig(&["id", "all", "small", "both", "home.city", "work.*", "note.a"]), pseudonyms());
+    let mut rig = rig(&["id", "all", "small", "both", "home.city", "work.*", "note.a"]);
+    let (x, seven) = pseudonyms();
     let fields = [
         tagged(field("id", json!(["null", "string"]))),
         tagged(field("all", json!({"type": "array", "items": "long"}))),
@@ -58,7 +58,8 @@ fn avro_shows_a_type_only_by_its_listed_paths() {
 
 #[test]
 fn protobuf_has_the_same_pseudonyms() {
-    let (mut rig, (x, seven)) = (rig(&["id", "all", "home.city", "at", "map"]), pseudonyms());
+    let mut rig = rig(&["id", "all", "home.city", "at", "map"]);
+    let (x, seven) = pseudonyms();
     let schema = r#"syntax = "proto3"; import "confluent/meta.proto"; import "google/protobuf/timestamp.proto";
         message R {
             string id = 1 [(confluent.field_meta).tags = "PII"];
@@ -81,7 +82,8 @@ fn protobuf_has_the_same_pseudonyms() {
 
 #[test]
 fn json_has_the_same_pseudonyms_also_by_paths_and_with_escapes() {
-    let (mut rig, (x, seven)) = (rig(&["id", "n", "both", "home.city", "note.a"]), pseudonyms());
+    let mut rig = rig(&["id", "n", "both", "home.city", "note.a"]);
+    let (x, seven) = pseudonyms();
     let text = json!({"type": "string"});
     let home = json!({"properties": {"city": text, "street": text}, "additionalProperties": text});
     let secret = tagged(text.clone());
@@ -101,7 +103,8 @@ fn json_has_the_same_pseudonyms_also_by_paths_and_with_escapes() {
 #[test]
 fn a_key_gets_pseudonyms_only_if_it_loses_nothing() {
     let key = |kind: &str, payload: &[u8]| {
-        let (mut rig, mut out) = (rig(&["*"]), Vec::new());
+        let mut rig = rig(&["*"]);
+        let mut out = Vec::new();
         let schema =
             json!({"type": "record", "name": "K", "fields": [tagged(field("id", json!(kind)))]});
         let id = rig.add("t-key", &json!({"schema": schema.to_string()}));

@@ -29,7 +29,8 @@ impl Rig {
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut Masker<'_>) -> T) -> T {
-        let (hidden, strategy) = (["PII", "HEALTH"].map(str::to_owned), self.strategy);
+        let hidden = ["PII", "HEALTH"].map(str::to_owned);
+        let strategy = self.strategy;
         let topic = MaskedTopic {
             name: "t",
             hidden: &hidden[..if self.details.is_some() { 2 } else { 1 }],
@@ -42,7 +43,8 @@ impl Rig {
 
     /// The payload as a reader without the right gets it. None if the value is emptied.
     fn mask(&self, id: u8, payload: &[u8]) -> Option<Vec<u8>> {
-        let (data, mut out) = (framed(id, payload), vec![9]);
+        let data = framed(id, payload);
+        let mut out = vec![9];
         match self.with(|masker| masker.value(None, &data, &mut out)) {
             Masked::Changed => Some(out.strip_prefix(&[9, 0, 0, 0, 0, id]).unwrap().to_vec()),
             other => {
@@ -235,7 +237,8 @@ fn a_value_needs_a_schema_of_its_own_subject() {
     let mut out = Vec::new();
     let masked = rig.with(|masker| masker.value(Some(&framed(own, b"")), b"\x02x", &mut out));
     assert_eq!((masked, out), (Masked::Changed, vec![0]));
-    let (header, both) = (framed(own, b""), framed(own, b"\x02x"));
+    let header = framed(own, b"");
+    let both = framed(own, b"\x02x");
     let masked = rig.with(|masker| masker.value(Some(&header), &both, &mut Vec::new()));
     assert_eq!(masked, Masked::Emptied);
     // Neither another strategy nor an alias lifts the tags of the topic's subject.

@@ -69,8 +69,8 @@ fn protobuf_from_an_unregistered_class_may_be_any_message_of_the_file() {
 
 #[test]
 fn json_follows_references_into_parts_of_other_versions() {
-    let (plain, secret) =
-        (json!({"properties": {"s": {}}}), json!({"properties": {"s": tagged(json!({}))}}));
+    let plain = json!({"properties": {"s": {}}});
+    let secret = json!({"properties": {"s": tagged(json!({}))}});
     for later in [
         json_schema(json!({"allOf": [secret]})),
         json_schema(json!({"$ref": "#/$defs/P", "$defs": {"P": secret}})),
@@ -133,7 +133,8 @@ fn a_schema_that_may_still_come_holds_the_reader_back() {
 #[test]
 fn a_mirrored_id_counts_only_if_the_source_means_the_same() {
     use Masked::{Changed, Withheld};
-    let (mut source, mut rig) = (Rig::new(), Rig::new());
+    let mut source = Rig::new();
+    let mut rig = Rig::new();
     let compare = |source: &Rig, rig: &mut Rig| {
         let request = |rig: &Rig| source.registry.state.comparison_for(&rig.registry.state, "east");
         rig.registry.send(&request(rig).unwrap());

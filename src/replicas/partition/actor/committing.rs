@@ -87,7 +87,8 @@ impl PartitionActor {
         ctx: &mut Context<Self>,
     ) -> (bool, LeaderEpoch) {
         let State::Open(log) = &mut self.state else { return (false, NONE) };
-        let ((leads, epoch), uncommitted) = (log.view().leadership(), &mut self.uncommitted);
+        let (leads, epoch) = log.view().leadership();
+        let uncommitted = &mut self.uncommitted;
         if leads && let Err(error) = log.trust() {
             tracing::warn!(partition = %self.spec.replica.name, %error, "the log will be compared once more");
         }
@@ -107,14 +108,16 @@ impl PartitionActor {
             self.check_log(ctx);
             return (false, epoch);
         }
-        let (end, truncations) = (log.log_end_offset(), log.truncations());
+        let end = log.log_end_offset();
+        let truncations = log.truncations();
         if truncations != uncommitted.truncations {
             // A new leader's log lacked the uncommitted records, so they were truncated. Offsets may be reused.
             uncommitted.truncations = truncations;
             uncommitted.refuse_all();
         }
         if leads && epoch != uncommitted.epoch {
-            (uncommitted.epoch, uncommitted.written) = (epoch, end);
+            uncommitted.epoch = epoch;
+            uncommitted.written = end;
             // A sync may have failed on a full disk while this node was a follower, or when it opened the log.
             let is_due = log.is_flush_due(self.spec.clock.now());
             if is_due || self.syncing || !self.unsynced.is_empty() {
@@ -164,7 +167,8 @@ impl PartitionActor {
         let (leads, _) = self.enter_epoch(ctx);
         let State::Open(log) = &self.state else { return };
         if leads && !log.is_failed() && self.spec.replica.settings().is_mirrored {
-            let (end, truncations) = (log.log_end_offset(), log.truncations());
+            let end = log.log_end_offset();
+            let truncations = log.truncations();
             let written = Written { answers: Vec::new(), end, truncations };
             // The fetcher's own sync may have failed on a full disk.
             self.publish_or_sync(written, self.spec.clock.now(), ctx);

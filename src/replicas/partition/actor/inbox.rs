@@ -116,7 +116,8 @@ mod tests {
             let (reply, answer) = oneshot::channel();
             (Append::from_client(Bytes::new(), reply), answer)
         };
-        let ((first, _first_answer), (second, mut answer)) = (append(), append());
+        let (first, _first_answer) = append();
+        let (second, mut answer) = append();
         assert!(inbox.push(first).unwrap() && !inbox.push(second).unwrap());
         Notice::new(replica.clone()).arrived();
         assert_eq!(inbox.take().len(), 2);

@@ -258,7 +258,8 @@ impl PartitionActor {
             }
         }
         let answers = replies.into_iter().zip(group).map(Answer::new).collect();
-        let (end, truncations) = (log.log_end_offset(), log.truncations());
+        let end = log.log_end_offset();
+        let truncations = log.truncations();
         let written = Written { answers, end, truncations };
         self.publish_or_sync(written, now, ctx);
         questions.into_iter().for_each(|question| self.ask(question, ctx));

@@ -78,7 +78,8 @@ impl PartitionActor {
         let Handover { mut log, uncommitted } = *handover;
         // Reapply the settings: an update may have been refused during the handover.
         log.update_config(self.spec.replica.settings().log.clone());
-        (self.state, self.uncommitted) = (State::Open(log), uncommitted);
+        self.state = State::Open(log);
+        self.uncommitted = uncommitted;
         // The end of the hold may come late: it needs the thread of the old disk.
         ctx.notify(Notice::new(self.spec.replica.clone()));
         self.commit(ctx);

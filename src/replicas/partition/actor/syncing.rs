@@ -110,7 +110,8 @@ impl PartitionActor {
             Err(error) => return self.not_synced(&error, ctx),
         };
         self.syncing = true;
-        let (metrics, clock) = (self.spec.metrics.clone(), self.spec.clock.clone());
+        let metrics = self.spec.metrics.clone();
+        let clock = self.spec.clock.clone();
         let syncing = vltava_runtime::blocking::spawn_blocking(move || {
             let begun = clock.now();
             let synced = task.run();
@@ -141,7 +142,8 @@ impl PartitionActor {
 
     /// Publishes the append groups that a sync covered. Later ones are synced next, or published if no sync is due.
     fn synced(&mut self, task: Option<&FlushTask>, groups: Vec<Written>, ctx: &mut Context<Self>) {
-        (self.syncing, self.is_short) = (false, false);
+        self.syncing = false;
+        self.is_short = false;
         let State::Open(log) = &mut self.state else { return };
         if let Some(task) = task {
             log.flushed(task, self.spec.clock.now());
@@ -259,7 +261,8 @@ mod tests {
             let answers = vec![Answer { reply, result, acks: Acks::All }];
             (Written { answers, end: 1, truncations }, answer)
         };
-        let ((cut, mut refused), (later, _waiting)) = (group(0), group(1));
+        let (cut, mut refused) = group(0);
+        let (later, _waiting) = group(1);
         let merged = merge(vec![cut, later]).unwrap();
         assert_eq!((merged.answers.len(), merged.truncations), (1, 1));
         assert!(refused.try_recv().unwrap().is_err());

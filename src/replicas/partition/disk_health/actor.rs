@@ -53,12 +53,14 @@ impl DiskWatch {
     }
 
     fn look(&mut self, ctx: &mut Context<Self>) {
-        let (config, logs) = (self.spec.config.load_full(), self.spec.logs.clone());
+        let config = self.spec.config.load_full();
+        let logs = self.spec.logs.clone();
         let timeout =
             u64::try_from(config.log_dir_response_timeout_ms()).ok().map(Duration::from_millis);
         let mut blocked = Vec::with_capacity(self.disks.len());
         for (at, dir) in logs.dirs().iter().enumerate() {
-            let (waits, before) = (dir.device().waits(), self.disks[at].health());
+            let waits = dir.device().waits();
+            let before = self.disks[at].health();
             if self.disks[at].look(waits, timeout.filter(|_| !dir.is_offline())) {
                 let probing = wrap_future::<_, Self>(probe(logs.clone(), at));
                 ctx.spawn(probing.map(move |(), watch, _| watch.disks[at].probed()));
@@ -78,7 +80,8 @@ impl DiskWatch {
         for ((disk, device), is_blocked) in
             self.disks.iter().zip(logs.devices().iter()).zip(blocked)
         {
-            let (health, was) = (disk.health(), device.health());
+            let health = disk.health();
+            let was = device.health();
             device.set_health(health, is_blocked && (has_working || health == Health::Hung));
             if health == Health::Hung && was != Health::Hung {
                 // Makes the fetchers check their logs again, and leave out those on this disk.

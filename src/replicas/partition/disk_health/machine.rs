@@ -85,7 +85,8 @@ impl Machine {
     }
 
     const fn enter(&mut self, health: Health) {
-        (self.health, self.age) = (health, Duration::ZERO);
+        self.health = health;
+        self.age = Duration::ZERO;
     }
 }
 
@@ -145,7 +146,8 @@ mod tests {
 
     #[test]
     fn a_pause_of_the_process_is_not_held_against_the_disk() {
-        let (mut machine, after_pause) = (Machine::default(), write(Duration::from_secs(600)));
+        let mut machine = Machine::default();
+        let after_pause = write(Duration::from_secs(600));
         assert!(machine.look(after_pause, TIMEOUT));
         assert!(machine.health() == Health::Healthy && !machine.is_blocked(after_pause));
     }

@@ -97,7 +97,8 @@ impl Replica {
 
     /// Records that the disk or the store has refused a write, or that the log does not open.
     pub(crate) fn note_failed_write(&self) {
-        let (end, now) = (self.shared_view().log_end_offset(), Instant::now());
+        let end = self.shared_view().log_end_offset();
+        let now = Instant::now();
         let mut failing = self.fitness.failing.lock();
         let going_on = failing.as_deref().filter(|it| it.0 == end && now - it.2 < FAILING_MAX);
         *failing = Some(Box::new((end, going_on.map_or(now, |it| it.1), now)));

@@ -36,7 +36,8 @@ struct Trouble {
 impl Watch {
     /// Checks the replicas once. The next check follows after `interval`.
     pub(in crate::partition) fn look(&mut self, spec: &DiskWatchSpec, interval: Duration) {
-        let (image, keys) = (spec.image.load_full(), spec.logs.master_keys().changes());
+        let image = spec.image.load_full();
+        let keys = spec.logs.master_keys().changes();
         let (before, keys_before) = std::mem::replace(&mut self.searched, (image.clone(), keys));
         let devices = spec.logs.devices().iter();
         let suspect = devices.filter(|one| one.take_flag() || one.health() != Health::Healthy);

@@ -56,7 +56,8 @@ pub struct LeadershipCheck {
 impl Machine {
     /// Begins to check whether this node still leads; none if it does not by its own metadata.
     pub fn check_leadership(&mut self) -> Option<LeadershipCheck> {
-        let (leader_epoch, wanted) = (self.leader_epoch, self.await_fetches());
+        let leader_epoch = self.leader_epoch;
+        let wanted = self.await_fetches();
         self.leads().then_some(LeadershipCheck { leader_epoch, wanted })
     }
 

@@ -27,7 +27,8 @@ async fn start_with(kept: [usize; 2], case: Case) -> (Offset, bool) {
     let (Fixture { replica, .. }, mut log) = Fixture::with_records(files.clone(), 4);
     log.roll(None, NOW).unwrap();
     write(&mut log, 2, 4);
-    let (files, path) = (files.after_kill(), Path::new("/one/t-0/00000000000000000000.log"));
+    let files = files.after_kill();
+    let path = Path::new("/one/t-0/00000000000000000000.log");
     let whole = files.read(path).unwrap();
     let batches: Vec<_> = whole.chunks(whole.len() / 4).collect();
     let file = files.open(path).unwrap();
@@ -35,7 +36,9 @@ async fn start_with(kept: [usize; 2], case: Case) -> (Offset, bool) {
     file.write_at(&kept.map(|at| batches[at]).concat(), 0).unwrap();
     let replicas: &[i32] = if case == Case::Alone { &[1] } else { &[1, 2] };
     let mut image = changed(&replica, |partition| {
-        (partition.replicas, partition.isr, partition.leader) = (replicas.to_vec(), vec![], -1);
+        partition.replicas = replicas.to_vec();
+        partition.isr = vec![];
+        partition.leader = -1;
         partition.directories = vec![DIRECTORY_UNASSIGNED; replicas.len()];
         partition.leader_epoch = 3;
     });
@@ -44,7 +47,8 @@ async fn start_with(kept: [usize; 2], case: Case) -> (Offset, bool) {
             image.configs.set(ResourceType::TOPIC, "t", "cleanup.policy", Some("compact"))
         }
         Case::Mirrored => {
-            let (key, mirror) = (topic_key(replica.id.topic_id), Mirror::default().encode());
+            let key = topic_key(replica.id.topic_id);
+            let mirror = Mirror::default().encode();
             let mut delta = Delta::new(&image);
             delta.replay(&MetadataRecord::Config(own_settings::record(key, Some(mirror)))).unwrap();
             image = delta.apply(image.provenance).0;

@@ -70,7 +70,8 @@ pub(super) async fn started_by(
     image: Image,
     replica: &Replica,
 ) -> (Arc<Replica>, actix::Addr<Supervisor>) {
-    let (table, handle) = (spec.table.clone(), Handle::default());
+    let table = spec.table.clone();
+    let handle = Handle::default();
     let make = move |watch| PartitionManager::new(spec.clone(), watch);
     let top = supervisor().child(Child::new("manager", 16, &handle, make)).start();
     until(|| handle.is_up()).await;
@@ -105,7 +106,8 @@ fn the_directory_of_a_deleted_topic_is_not_taken_for_that_of_the_next_one() {
 fn a_lost_log_restarts_empty_only_if_another_replica_has_all_records() {
     System::new().block_on(async {
         for in_sync in [1, 2] {
-            let (logs, replica) = (Arc::new(log_manager(MemoryFiles::new())), replica());
+            let logs = Arc::new(log_manager(MemoryFiles::new()));
+            let replica = replica();
             let image = changed(&replica, |one| one.isr = vec![in_sync]);
             let (found, _top) = started(logs, image, &replica).await;
             assert_eq!(found.is_offline(), in_sync == 1, "{in_sync} has all records");
@@ -137,7 +139,8 @@ fn a_new_minimum_of_replicas_in_sync_counts_for_a_damaged_one() {
         let table = table_with(&replica);
         let mut manager = manager(&table);
         let mut image = changed(&replica, |partition| {
-            (partition.replicas, partition.isr) = (vec![1, 2, 3], vec![2, 3]);
+            partition.replicas = vec![1, 2, 3];
+            partition.isr = vec![2, 3];
         });
         for (minimum, may_recopy) in [("3", false), ("2", true), ("3", false)] {
             let key = "min.insync.replicas";
@@ -169,7 +172,8 @@ fn a_log_that_has_failed_is_kept_until_somebody_leads_and_the_controller_knows_o
 #[test]
 fn a_log_that_fails_when_the_metadata_has_it_as_lost_already_is_copied_too() {
     System::new().block_on(async {
-        let (replica, table) = (replica(), Arc::new(PartitionTable::default()));
+        let replica = replica();
+        let table = Arc::new(PartitionTable::default());
         let mut manager = manager(&table);
         manager.apply_image(Arc::new(image(&replica)));
         table.change(|table| table.insert(replica.clone()));
@@ -188,7 +192,8 @@ fn a_log_that_fails_when_the_metadata_has_it_as_lost_already_is_copied_too() {
 fn a_log_whose_creation_fails_once_is_created_later() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
-        let (logs, replica) = (Arc::new(log_manager(files.clone())), replica_of(0));
+        let logs = Arc::new(log_manager(files.clone()));
+        let replica = replica_of(0);
         replica.set_leadership(1, true, 0);
         let spec = spec(&logs, &replica, &Opening::new(2, 2));
         let top = start(spec).await;

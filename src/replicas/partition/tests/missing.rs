@@ -14,7 +14,8 @@ use vltava_metadata::topics::{DIRECTORY_LOST, DIRECTORY_UNASSIGNED};
 /// Metadata in which node 1 has all records, in a directory that does not count as failed.
 fn complete(replica: &Replica) -> Image {
     changed(replica, |partition| {
-        (partition.isr, partition.leader) = (vec![1], 1);
+        partition.isr = vec![1];
+        partition.leader = 1;
         partition.directories[0] = DIRECTORY_UNASSIGNED;
     })
 }
@@ -56,8 +57,10 @@ fn the_last_leader_does_not_restart_empty_while_nobody_leads() {
     System::new().block_on(async {
         let Fixture { logs, replica } = Fixture::new(MemoryFiles::new());
         let image = changed(&replica, |partition| {
-            (partition.leader, partition.isr) = (-1, vec![]);
-            (partition.elr, partition.last_known_elr) = (vec![2], vec![1]);
+            partition.leader = -1;
+            partition.isr = vec![];
+            partition.elr = vec![2];
+            partition.last_known_elr = vec![1];
         });
         assert!(started(Arc::new(logs), image, &replica).await.0.is_offline());
     });
@@ -127,7 +130,8 @@ fn a_replica_that_agreed_with_the_metadata_is_reported_when_either_changes() {
             replica.update(1, 0, partition);
         })
     };
-    let (right, wrong) = (naming(own), naming(DIRECTORY_UNASSIGNED));
+    let right = naming(own);
+    let wrong = naming(DIRECTORY_UNASSIGNED);
     System::new().block_on(async {
         let spec = ManagerSpec { placed, ..manager_spec(&table, Arc::new(logs)) };
         let mut manager = PartitionManager::new(spec, DeathWatch::nobody());
@@ -159,7 +163,8 @@ async fn start_with(files: &MemoryFiles, has_failed: bool, named: Uuid) -> (bool
 
 /// Gives the log directory `path` an id that consists of `byte`.
 fn format(files: &MemoryFiles, path: &str, byte: u8) -> Uuid {
-    let (path, id) = (Path::new(path), Uuid::from_bytes([byte; 16]));
+    let path = Path::new(path);
+    let id = Uuid::from_bytes([byte; 16]);
     files.create_dir(path).unwrap();
     let properties = format!("version=1\nnode.id=1\ncluster.id={id}\ndirectory.id={id}\n");
     replace(files, &path.join("meta.properties"), properties.as_bytes(), Durability::All).unwrap();

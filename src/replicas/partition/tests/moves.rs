@@ -56,14 +56,16 @@ fn an_append_that_arrives_during_the_swap_is_written_by_the_next_actor() {
             batch.append(NOW, None, Some(b"value"));
             replica.append(Append::from_client(batch.build(), reply)).map(|()| answer)
         };
-        let (moved, (finish, finished)) = (replica.clone(), std::sync::mpsc::channel());
+        let moved = replica.clone();
+        let (finish, finished) = std::sync::mpsc::channel();
         let swap = move |log| {
             moved.set_log_dir(1);
             finished.recv().map(|()| log).map_err(|_| ErrorCode::KafkaStorageError.into())
         };
         replica.exchange_log(Box::new(swap)).await.unwrap();
         until(|| replica.log_dir() == 1).await;
-        let (first, mut answers) = (replica.actor().get(), vec![append().unwrap()]);
+        let first = replica.actor().get();
+        let mut answers = vec![append().unwrap()];
         finish.send(()).unwrap();
         // More arrive while no actor is up.
         while replica.actor().get() == first {
@@ -112,7 +114,8 @@ fn damage_that_a_move_meets_is_repaired() {
         let segment = files.open(Path::new("/one/t-0/00000000000000000000.log")).unwrap();
         segment.write_at(&[1], 300).unwrap();
         let mover = mover(&logs, &table);
-        let (name, path) = (replica.name.clone(), PathBuf::from("/two"));
+        let name = replica.name.clone();
+        let path = PathBuf::from("/two");
         assert_eq!(mover.send(AlterLogDir { name, path }).await, Ok(Ok(())));
         until(|| replica.damage.lock().is_some()).await;
     });

@@ -30,7 +30,8 @@ fn truncated_records_outlast_a_reassignment_but_not_their_topic() {
     System::new().block_on(async {
         for (fate, wanted) in [(Fate::Moved, 1), (Fate::Deleted, 0)] {
             let files = MemoryFiles::new();
-            let (logs, replica) = (Arc::new(log_manager(files.clone())), replica_with_id(7, 0));
+            let logs = Arc::new(log_manager(files.clone()));
+            let replica = replica_with_id(7, 0);
             drop(open_moved(&logs, &replica, NOW).unwrap());
             files.create_dir(Path::new("/one/t-0/cut.5")).unwrap();
             let top = supervisor().start();

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use super::*;
 
 fn replica_that_syncs() -> Arc<Replica> {
-    let (replica, config) = (replica(), config());
+    let replica = replica();
+    let config = config();
     let own = BTreeMap::from([("flush.messages".to_owned(), "1".to_owned())]);
     replica
         .set_settings(ReplicaSettings::new(Arc::new(LogConfig::lenient(&config, &own)), &config));

@@ -51,7 +51,9 @@ pub async fn holdings(
             // The offsets of a log are known only while it is open.
             drop(device.unless_stuck(replica.view()).await);
         }
-        let (own, image, topic) = (logs.clone(), image.clone(), traced.map(str::to_owned));
+        let own = logs.clone();
+        let image = image.clone();
+        let topic = traced.map(str::to_owned);
         let here = table.filtered(|replica| replica.log_dir() == log_dir);
         let read = device.run(move || {
             let traces = topic.map(|topic| purge::traces(&own, log_dir, &topic, &named));
@@ -169,9 +171,11 @@ fn of_replicas(
     replicas: &[Arc<Replica>],
     image: &Image,
 ) -> io::Result<Vec<Held>> {
-    let (disk, mut all) = (&**logs.files(), Vec::new());
+    let disk = &**logs.files();
+    let mut all = Vec::new();
     for replica in replicas {
-        let (dir, id) = (logs.path_of(log_dir, &replica.name)?, replica.id);
+        let dir = logs.path_of(log_dir, &replica.name)?;
+        let id = replica.id;
         let Some((view, partition)) =
             replica.open_view().zip(image.topics.partition_by_id(id.topic_id, id.partition))
         else {
@@ -186,12 +190,13 @@ fn of_replicas(
             let mut taken_to = None;
             if !is_internal_topic(&note.topic) {
                 let front = Front::of(disk, &dir, &folders[at..], view.log_start_offset())?;
-                (note.start, note.end) = (front.offsets.start, front.offsets.end);
+                note.start = front.offsets.start;
+                note.end = front.offsets.end;
                 taken_to = Some(front.taken_to).filter(|end| *end > note.end);
             }
             let given_up = (note.start - written.start).max(0);
-            let (epoch, is_complete) =
-                (Some(partition.leader_epoch), replica.history().is_complete);
+            let epoch = Some(partition.leader_epoch);
+            let is_complete = replica.history().is_complete;
             if note.start < note.end || given_up > 0 || is_internal_topic(&note.topic) {
                 let replicas = partition.replicas.clone();
                 all.push(Held { note, epoch, is_complete, replicas, given_up, taken_to });
@@ -217,8 +222,10 @@ pub(in crate::partition) fn note_loss(
     dir: &Path,
     now: Millis,
 ) {
-    let (topic, partition) = (replica.name.topic.clone(), replica.name.partition);
-    let (cause, kept_from) = (Cause::Offsets(Vec::new()), Some(now + 1));
+    let topic = replica.name.topic.clone();
+    let partition = replica.name.partition;
+    let cause = Cause::Offsets(Vec::new());
+    let kept_from = Some(now + 1);
     let note = Note { topic, partition, since: now, start: 0, end: 0, cause, kept_from };
     if let Err(error) = files::add_folder(&**logs.files(), dir, &mut Vec::new(), note) {
         tracing::warn!(partition = %replica.name, %error, "a note for undo cannot be kept");
@@ -234,7 +241,8 @@ pub fn keep_note(
     now: Millis,
     mut kept_from: Option<Millis>,
 ) -> io::Result<()> {
-    let (disk, dir) = (&**logs.files(), logs.path_of(replica.log_dir(), &replica.name)?);
+    let disk = &**logs.files();
+    let dir = logs.path_of(replica.log_dir(), &replica.name)?;
     let paths = files::folder_paths(disk, &dir)?;
     let read = |path: &PathBuf| Folder::read(disk, path).ok()?;
     let mut recent =
@@ -249,7 +257,8 @@ pub fn keep_note(
         kept_from = kept_from.max(paths.first().and_then(read).map(|it| it.since + 1));
     }
     kept_from = kept_from.max(recent.iter().filter_map(Folder::kept_from).max());
-    let (topic, partition) = (replica.name.topic.clone(), replica.name.partition);
+    let topic = replica.name.topic.clone();
+    let partition = replica.name.partition;
     let note = Note { topic, partition, since: now, start: 0, end: 0, cause, kept_from };
     files::add_folder(disk, &dir, &mut recent, note)?;
     gone.map_or(Ok(()), |folder| files::remove(disk, &folder))

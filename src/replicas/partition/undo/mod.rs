@@ -48,8 +48,9 @@ pub(super) type Limit = (String, Millis, Limits);
 
 impl PartitionManager {
     pub(super) fn undo(&self) -> Undo {
-        let (logs, table, config) =
-            (self.spec.logs.clone(), self.spec.table.clone(), self.spec.config.clone());
+        let logs = self.spec.logs.clone();
+        let table = self.spec.table.clone();
+        let config = self.spec.config.clone();
         Undo { logs, table, config, clock: self.spec.clock.clone() }
     }
 
@@ -98,7 +99,8 @@ impl PartitionManager {
         if is_off || undo::obstacle(image, topic).is_some() {
             return None;
         }
-        let (node, mut settings) = (self.spec.node_id.to_string(), Settings::default());
+        let node = self.spec.node_id.to_string();
+        let mut settings = Settings::default();
         let source = image.topics.id(topic).and_then(|id| undo::source(image, id));
         settings.restored_in = source.map(|source| source.epoch);
         settings.gaps_until = self.reused_names.gaps_until(topic);
@@ -129,7 +131,8 @@ pub(super) struct Undo {
 impl Undo {
     /// Logs the end of a deleted topic's replica, and writes a note into its directory if that must stay.
     pub(super) async fn note_deletion(&self, replica: &Arc<Replica>) {
-        let (image, topic_id) = (self.table.image.load(), replica.id.topic_id);
+        let image = self.table.image.load();
+        let topic_id = replica.id.topic_id;
         if image.topics.by_id(topic_id).is_some() {
             return;
         }
@@ -137,14 +140,15 @@ impl Undo {
         let delay_ms = replica.settings().config.file_delete_delay_ms;
         let stays = returns
             || delay_ms > SHORT_DELAY_MS.min(self.config.load().log_segment_delete_delay_ms());
-        let (is_complete, epoch) = (replica.history().is_complete, (!returns).then_some(NONE));
+        let is_complete = replica.history().is_complete;
+        let epoch = (!returns).then_some(NONE);
         let whole = Whole { topic_id, epoch, is_complete, delay_ms, ..Whole::default() };
         let now = self.table.deletions().stamp(&self.clock);
         let note = move |log: &mut Log| {
             #[cfg(debug_assertions)]
             vltava_runtime::faults::pass("keep", &log.topic_partition().topic);
-            let (partition, records) =
-                (log.topic_partition(), log.log_end_offset() - log.log_start_offset());
+            let partition = log.topic_partition();
+            let records = log.log_end_offset() - log.log_start_offset();
             if records > 0 {
                 tracing::info!(%partition, records, can_be_undone = returns, "deleting the records of a deleted topic");
             }
@@ -164,15 +168,17 @@ impl Undo {
 
     /// Lists the renamed directory of a deleted replica, and has it synced. False if it is not kept.
     pub(super) async fn list(&self, replica: &Replica, path: PathBuf) -> bool {
-        let (logs, log_dir, device) =
-            (self.logs.clone(), replica.log_dir(), replica.device().clone());
+        let logs = self.logs.clone();
+        let log_dir = replica.log_dir();
+        let device = replica.device().clone();
         let kept = match device.run_to_end(move || logs.note_deleted(log_dir, path)).await {
             Ok(Some(kept)) => kept,
             Ok(None) => return false,
             // It may have a note, so it stays, and the next start lists it.
             Err(_) => return true,
         };
-        let (logs, now) = (self.logs.clone(), self.clock.now());
+        let logs = self.logs.clone();
+        let now = self.clock.now();
         task::spawn(async move { device.run(move || settle(&logs, &kept, now)).await });
         true
     }
@@ -186,8 +192,8 @@ impl Undo {
             )
             .ok()??;
             undo::deleted(&self.table.image.load(), topic_id)?;
-            let (whole, now) =
-                (Whole { topic_id, ..Whole::default() }, self.table.deletions().stamp(&self.clock));
+            let whole = Whole { topic_id, ..Whole::default() };
+            let now = self.table.deletions().stamp(&self.clock);
             self.logs.keep_deleted(log_dir, name, whole, now).ok()
         };
         match keep() {
@@ -236,8 +242,10 @@ impl Undo {
     /// Gives a replica of a restored topic its kept records before its log is opened. Returns their note until the
     /// log has been made ready. Waits for the disk.
     pub(super) fn restore(&self, replica: &Replica) -> Result<Option<(Note, Whole)>, Error> {
-        let (logs, log_dir, name, id) =
-            (&self.logs, replica.log_dir(), &replica.name, replica.id.topic_id);
+        let logs = &self.logs;
+        let log_dir = replica.log_dir();
+        let name = &replica.name;
+        let id = replica.id.topic_id;
         let Some(source) = undo::source(&self.table.image.load(), id) else {
             return self.check_without_source(replica).map(|()| None);
         };
@@ -245,7 +253,8 @@ impl Undo {
             self.make_way(replica)?;
         }
         // Only the first replica is in sync before its log exists. After a crash it is not, but nobody else has led.
-        let (history, is_new) = (replica.history(), replica.leader_epoch() - 1 <= source.epoch);
+        let history = replica.history();
+        let is_new = replica.leader_epoch() - 1 <= source.epoch;
         let leads = history.is_complete || history.is_first_of_leaderless && is_new;
         replica.history.lock().restored_in = Some(source.epoch);
         let dir = logs.path_of(log_dir, name)?;

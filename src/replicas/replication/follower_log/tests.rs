@@ -24,7 +24,8 @@ fn carry_out(
 
 fn open(files: &MemoryFiles) -> Log {
     let settings = LogSettings { segment_bytes: 100, ..LogSettings::default() };
-    let (files, name) = (Arc::new(files.clone()), TopicPartition::new("t", 0));
+    let files = Arc::new(files.clone());
+    let name = TopicPartition::new("t", 0);
     let options = OpenOptions::default();
     Log::open(files, Path::new("/t-0"), name, Arc::new(settings), &options).unwrap()
 }
@@ -89,7 +90,8 @@ fn a_segment_whose_first_header_is_damaged_is_fetched_again() {
 fn a_damaged_batch_does_not_prevent_a_truncation() {
     let files = MemoryFiles::new();
     let settings = LogSettings { segment_bytes: 400, ..LogSettings::default() };
-    let (shared, name) = (Arc::new(files.clone()), TopicPartition::new("t", 0));
+    let shared = Arc::new(files.clone());
+    let name = TopicPartition::new("t", 0);
     let options = OpenOptions::default();
     let mut log = Log::open(shared, Path::new("/t-0"), name, Arc::new(settings), &options).unwrap();
     for offset in (0..12).step_by(2) {
@@ -184,8 +186,8 @@ fn a_compacted_log_keeps_its_end_if_it_may_be_elected_or_its_epoch_goes_on() {
         log.append_as_follower(&pair(0), 4, 0).unwrap();
         let mut batch = BatchBuilder::new().base_offset(2).partition_leader_epoch(epoch);
         (0..2).for_each(|_| batch.append(0, None, None));
-        let (after, leader) =
-            (position(&log), LeaderOffsets { start: 0, high_watermark, ..Default::default() });
+        let after = position(&log);
+        let leader = LeaderOffsets { start: 0, high_watermark, ..Default::default() };
         let answer = Task::Append { after, records: batch.build(), leader };
         assert_eq!(carry_out(&mut log, answer, 5, 0).unwrap().end, end, "epoch {epoch}");
     }
@@ -201,10 +203,8 @@ fn a_compacted_log_drops_its_tail_once_though_the_leader_has_an_old_high_waterma
         history.update(1, &PartitionRegistration { isr, ..Default::default() });
         let mut later = BatchBuilder::new().base_offset(2).partition_leader_epoch(5);
         (0..2).for_each(|_| later.append(0, None, None));
-        let (batches, leader) = (
-            [pair(0), later.build()],
-            LeaderOffsets { start: 0, high_watermark: 0, ..Default::default() },
-        );
+        let batches = [pair(0), later.build()];
+        let leader = LeaderOffsets { start: 0, high_watermark: 0, ..Default::default() };
         let found = ends.map(|_| {
             let after = position(&log);
             let records = batches.get(after.end as usize / 2).cloned().unwrap_or_default();
@@ -222,8 +222,8 @@ fn a_log_with_compaction_switched_off_drops_its_tail_before_a_gap() {
         log.append_as_follower(&pair(0), 4, 0).unwrap();
         let mut batch = BatchBuilder::new().base_offset(next).partition_leader_epoch(5);
         (0..2).for_each(|_| batch.append(0, None, None));
-        let (after, leader) =
-            (position(&log), LeaderOffsets { start: 0, high_watermark: 5, ..Default::default() });
+        let after = position(&log);
+        let leader = LeaderOffsets { start: 0, high_watermark: 5, ..Default::default() };
         let answer = Task::Append { after, records: batch.build(), leader };
         assert_eq!(carry_out(&mut log, answer, 5, 0).unwrap().end, end, "next {next}");
     }
@@ -231,7 +231,8 @@ fn a_log_with_compaction_switched_off_drops_its_tail_before_a_gap() {
 
 #[test]
 fn a_follower_that_is_in_sync_before_a_final_gap_keeps_its_records() {
-    let (mut leading, mut log) = (open(&MemoryFiles::new()), open(&MemoryFiles::new()));
+    let mut leading = open(&MemoryFiles::new());
+    let mut log = open(&MemoryFiles::new());
     leading.append_as_follower(&pair(0), 4, 0).unwrap();
     leading.skip_to(50, 0).unwrap();
     leading.set_high_watermark(50);
@@ -240,8 +241,8 @@ fn a_follower_that_is_in_sync_before_a_final_gap_keeps_its_records() {
     assert_eq!(told, [50, 2, 30, 50]);
     log.update_config(Arc::new(LogSettings { compact: true, ..LogSettings::default() }));
     log.append_as_follower(&pair(0), 4, 0).unwrap();
-    let (after, leader) =
-        (position(&log), LeaderOffsets { start: 0, high_watermark: told[1], ..Default::default() });
+    let after = position(&log);
+    let leader = LeaderOffsets { start: 0, high_watermark: told[1], ..Default::default() };
     let answer = Task::Append { after, records: Bytes::new(), leader };
     let done = carry_out(&mut log, answer, 5, 0).unwrap();
     assert_eq!((done.end, done.high_watermark), (2, 2));
@@ -308,8 +309,8 @@ fn a_cut_keeps_its_records_and_raises_an_alarm_if_they_may_be_committed() {
             log.append_as_follower(&pair(offset), 4, 0).unwrap();
         }
         log.set_high_watermark(high_watermark);
-        let (task, history) =
-            (Task::Truncate(EpochEnd { epoch: 4, end }), after_unclean_election(unclean_epoch));
+        let task = Task::Truncate(EpochEnd { epoch: 4, end });
+        let history = after_unclean_election(unclean_epoch);
         assert_eq!(super::carry_out(&mut log, task, 6, history, 0).unwrap().end, end);
         let records = (end..6).step_by(2).flat_map(pair).collect();
         assert_eq!(kept(&files), (vec![folder.to_owned()], records));
@@ -319,7 +320,8 @@ fn a_cut_keeps_its_records_and_raises_an_alarm_if_they_may_be_committed() {
 #[test]
 fn an_eligible_replica_raises_no_alarm_for_elections_that_a_snapshot_hides() {
     for (high_watermark, folder) in [(2, "tail.0"), (4, "aside.0")] {
-        let (files, mut history) = (MemoryFiles::new(), History::default());
+        let files = MemoryFiles::new();
+        let mut history = History::default();
         let mut log = open(&files);
         for offset in [0, 2] {
             log.append_as_follower(&pair(offset), 4, 0).unwrap();
@@ -357,10 +359,8 @@ fn records_before_the_leaders_start_are_kept_if_it_may_never_have_had_them() {
         let files = MemoryFiles::new();
         let mut log = open(&files);
         log.append_as_follower(&pair(0), 4, 0).unwrap();
-        let (task, history) = (
-            Task::Realign(LeaderRange { start: 8, end: 9, removals: None }),
-            after_unclean_election(unclean_epoch),
-        );
+        let task = Task::Realign(LeaderRange { start: 8, end: 9, removals: None });
+        let history = after_unclean_election(unclean_epoch);
         assert_eq!(super::carry_out(&mut log, task, 6, history, 0).unwrap().start, 8);
         assert_eq!(kept(&files), expected);
     }

@@ -297,7 +297,8 @@ impl Authentication {
         users: &UsersOf,
     ) -> Result<(Mechanism, Progress), ErrorCode> {
         let login = self.login.as_ref().ok_or(ErrorCode::IllegalSaslState)?;
-        let (security, now) = (login.security.load_full(), Instant::now());
+        let security = login.security.load_full();
+        let now = Instant::now();
         let (mechanism, again_at, next) = {
             let mut stage = login.stage.lock();
             let Stage::Running { mechanism, exchange, again_at, .. } = &mut *stage else {

@@ -23,8 +23,8 @@ impl Attempt<'_> {
         let Self { listener, peer, host, mechanism } = *self;
         match outcome {
             Ok(principal) => {
-                let (groups, principal) =
-                    (principal.groups().principals(), OnOneLine(principal.as_str()));
+                let groups = principal.groups().principals();
+                let principal = OnOneLine(principal.as_str());
                 tracing::debug!(%listener, %peer, mechanism, %principal, ?groups, "logged in");
                 context.metrics.authentication.succeeded(listener);
             }

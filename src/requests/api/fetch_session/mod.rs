@@ -171,7 +171,8 @@ pub(crate) struct Plan {
 
 impl Plan {
     fn full(named: Vec<Wanted>, connection: &Arc<()>, kind: Kind) -> Self {
-        let (wanted, connection) = (distinct(named), Arc::downgrade(connection));
+        let wanted = distinct(named);
+        let connection = Arc::downgrade(connection);
         let interests = (0..).zip(&wanted).map(|(slot, _)| (slot, Interest::default())).collect();
         Self {
             is_empty: wanted.is_empty(),

@@ -173,9 +173,11 @@ impl Session {
         self.partitions.retain(Option::is_some);
         self.partitions.shrink_to_fit();
         (self.slots, self.free, self.due) = Default::default();
-        (self.news, self.is_outdated) = (Arc::default(), true);
+        self.news = Arc::default();
+        self.is_outdated = true;
         for (slot, known) in (0..).zip(self.partitions.iter_mut().flatten()) {
-            (known.is_due, known.interest) = (false, Interest::default());
+            known.is_due = false;
+            known.interest = Interest::default();
             self.slots.insert((known.wanted.topic.clone(), known.wanted.partition), slot);
         }
     }
@@ -186,20 +188,23 @@ impl Session {
         // A large session re-checks its idle partitions at up to twice the interval, so that they cost less.
         let review_ms = (len as Millis).clamp(request.review_ms, 2 * request.review_ms);
         let share = (now - self.last_used).max(0) as f64 / review_ms.max(1) as f64;
-        let (next, owed) = (self.review.0, self.review.1 + share * len as f64);
+        let next = self.review.0;
+        let owed = self.review.1 + share * len as f64;
         let is_outdated =
             std::mem::take(&mut self.is_outdated) || !request.reads_like(&self.request);
         let count = if is_outdated { len } else { len.min(owed as usize) };
         (next..next + count).for_each(|at| self.mark((at % len) as Slot));
         self.review = ((next + count) % len.max(1), owed.fract());
-        (self.request, self.last_used) = (request, now);
+        self.request = request;
+        self.last_used = now;
         self.extend(plan, now);
     }
 
     /// Adds the partitions with a change notification to a plan, unless they are in it already.
     pub(super) fn extend(&mut self, plan: &mut Plan, now: Millis) {
         if now - self.took_routine >= self.request.routine_ms {
-            (plan.level, self.took_routine) = (Level::Routine, now);
+            plan.level = Level::Routine;
+            self.took_routine = now;
         }
         plan.news.take(plan.level, |slot| self.mark(slot));
         let Some(more) = self.due.get_mut(plan.wanted.len()..) else { return };
@@ -232,8 +237,8 @@ impl Session {
             self.due.extend(known.is_due.then_some(slot));
             known.interest = interest;
             if let Some(sent) = outcome.sent {
-                (known.wanted.fetch_offset, known.wanted.last_fetched_epoch) =
-                    (sent.end, sent.epoch);
+                known.wanted.fetch_offset = sent.end;
+                known.wanted.last_fetched_epoch = sent.epoch;
                 self.is_ahead = true;
             }
             if outcome.records_bytes > 0 {

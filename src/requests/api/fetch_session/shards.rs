@@ -31,7 +31,8 @@ impl FetchSessions {
     /// `slots` is `max.incremental.fetch.session.cache.slots`. A session that was not used for `eviction_ms` can be
     /// replaced.
     pub fn new(slots: usize, eviction_ms: Millis, random: fn() -> i32) -> Self {
-        let (count, weight) = ((slots / SLOTS_MIN).clamp(1, SHARDS_MAX), Arc::default());
+        let count = (slots / SLOTS_MIN).clamp(1, SHARDS_MAX);
+        let weight = Arc::default();
         let shard = |index: usize| {
             Mutex::new(Shard {
                 place: (index as i32, count as i32),

@@ -32,7 +32,8 @@ fn sessions_take_no_more_memory_than_is_set_aside_for_them() {
         topic: TopicRef::Name(format!("{n:01000}").into()),
         ..wanted(n as PartitionId, 0)
     };
-    let (mut made, open) = (Vec::new(), any());
+    let mut made = Vec::new();
+    let open = any();
     for round in 0..4 {
         let partitions: Vec<_> = (0..10).map(|n| long(round * 10 + n)).collect();
         let mut plan = sessions.begin(request(0, 0), partitions, &[], &open, 0).unwrap();
@@ -153,7 +154,8 @@ fn partitions_changed_by_a_concurrent_request_are_included_again() {
 #[test]
 fn a_session_is_used_by_one_connection_at_a_time() {
     let mut sessions = Shard::new(10, 1_000, next_id);
-    let (first, second) = (any(), any());
+    let first = any();
+    let second = any();
     let mut plan = sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], &first, 0).expect("new");
     let (id, _) = sessions.finish(&mut plan, request(0, 0), &[outcome(0, 5)], 0);
     let mut next = |epoch, connection: &Arc<()>| {
@@ -264,7 +266,8 @@ fn notifications_reach_a_session_that_has_forgotten_most_of_its_partitions() {
 
 #[test]
 fn the_shards_have_all_slots_together_and_find_their_sessions() {
-    let (sessions, connection) = (FetchSessions::new(1_000, 120_000, next_id), any());
+    let sessions = FetchSessions::new(1_000, 120_000, next_id);
+    let connection = any();
     let open = |_| {
         let begun = sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], &connection, 0);
         sessions.finish(&mut begun.unwrap(), request(0, 0), &[outcome(0, 0)], 0).0

@@ -155,7 +155,8 @@ fn is_software_name(name: &str) -> bool {
 
 fn api_version(key: ApiKey) -> ApiVersion {
     let offered = key.offered_versions();
-    let (min_version, max_version) = (*offered.start(), *offered.end());
+    let min_version = *offered.start();
+    let max_version = *offered.end();
     ApiVersion { api_key: key.code(), min_version, max_version, ..Default::default() }
 }
 

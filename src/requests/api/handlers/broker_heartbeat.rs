@@ -21,7 +21,8 @@ pub(crate) async fn handle(
 ) -> Result<BrokerHeartbeatResponse, ErrorCode> {
     call.check_cluster(&permissions::BROKER_HEARTBEAT).await?;
     call.context.quorum.presence().heard(request.broker_id, &call.session.alive);
-    let (id, epoch) = (request.broker_id, request.broker_epoch);
+    let id = request.broker_id;
+    let epoch = request.broker_epoch;
     if call.context.image().cluster.broker(id).is_some_and(|known| known.epoch == epoch) {
         let now = call.context.clock.monotonic();
         call.context.healer.keep_report(id, epoch, &request.unknown_tags, now);

@@ -73,7 +73,8 @@ impl<'a> Clearance<'a> {
         permission: &Permission,
         topics: impl Iterator<Item = TopicId>,
     ) -> Self {
-        let (mut known, mut last) = (BTreeMap::new(), None);
+        let mut known = BTreeMap::new();
+        let mut last = None;
         for id in topics.filter(|id| last.replace(*id) != Some(*id)) {
             let is_needed =
                 !known.contains_key(&id) && !masks::is_open(&call.context.image.load(), id);
@@ -92,7 +93,8 @@ impl<'a> Clearance<'a> {
         read: &'r mut Read,
         (bytes_max, offsets_max): (usize, usize),
     ) -> Result<Cleared<&'r Read>, ErrorCode> {
-        let (context, meter) = (&self.call.context, self.call.meter.as_deref());
+        let context = &self.call.context;
+        let meter = self.call.meter.as_deref();
         let mask = match self.masks.get(&id.topic_id) {
             _ if read.bytes() == 0 => None,
             Some(mask) => mask.clone().transpose(),
@@ -101,7 +103,8 @@ impl<'a> Clearance<'a> {
                 .then_some(Err(masks::WITHHELD)),
         };
         let Some(mask) = mask else { return Ok(Cleared(&*read)) };
-        let (slices, mask) = (std::mem::take(&mut read.slices), mask?);
+        let slices = std::mem::take(&mut read.slices);
+        let mask = mask?;
         if self.unpacked_max == 0 {
             return Err(masks::WITHHELD);
         }
@@ -135,10 +138,8 @@ pub(super) async fn clear_all(
     }
     let mut spare = limits.max_bytes.saturating_sub(reads.iter().map(Read::bytes).sum());
     for (read, wanted) in reads.iter_mut().zip(wanted) {
-        let (id, room) = (
-            TopicIdPartition { topic_id: read.topic, partition: wanted.partition },
-            spare + read.bytes(),
-        );
+        let id = TopicIdPartition { topic_id: read.topic, partition: wanted.partition };
+        let room = spare + read.bytes();
         let bytes_max = room.min(usize::try_from(wanted.max_bytes).unwrap_or(0));
         match clearance.clear(id, read, (bytes_max, usize::MAX)).await {
             Ok(read) => spare = room.saturating_sub(read.bytes()),

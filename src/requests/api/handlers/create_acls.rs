@@ -71,7 +71,8 @@ fn check_group_denials(call: &Call, request: &CreateAclsRequest) -> Option<ApiEr
 
 /// Whether the entry uses a wildcard value that is only valid in filters.
 fn has_filter_only_value(one: &AclCreation) -> bool {
-    let (any, all) = (PatternType::Any.code(), PatternType::Match.code());
+    let any = PatternType::Any.code();
+    let all = PatternType::Match.code();
     one.resource_type == ResourceType::Any.code()
         || [any, all].contains(&one.resource_pattern_type)
         || one.operation == Operation::Any.code()

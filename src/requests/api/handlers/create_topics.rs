@@ -85,8 +85,8 @@ async fn granted(
 fn hide_configs(topic: &mut CreatableTopicResult) {
     let untold = CreatableTopicResult::default();
     topic.topic_config_error_code = permissions::CREATE_TOPICS_CONFIGS.error.code();
-    (topic.num_partitions, topic.replication_factor) =
-        (untold.num_partitions, untold.replication_factor);
+    topic.num_partitions = untold.num_partitions;
+    topic.replication_factor = untold.replication_factor;
     topic.configs = untold.configs;
 }
 

@@ -110,7 +110,8 @@ async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Del
         return Err(ErrorCode::OffsetOutOfRange);
     }
     let logs = call.context.logs.clone().ok_or(ErrorCode::NotLeaderOrFollower)?;
-    let (who, own) = (call.session.principal().to_string(), replica.clone());
+    let who = call.session.principal().to_string();
+    let own = replica.clone();
     let now = call.context.partitions.deletions().stamp(&call.context.clock);
     let delete = move |log: &mut Log| {
         let deleted = log.delete_records_for(&who, offset, now);

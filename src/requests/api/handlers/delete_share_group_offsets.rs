@@ -107,7 +107,8 @@ pub(in crate::api) async fn tell(
     let (deleted, kept): (Vec<_>, Vec<_>) = results.iter().partition(|(_, code)| is_gone(*code));
     let topics = |results: Vec<(TopicId, ErrorCode)>| results.iter().map(|(id, _)| *id).collect();
     let group_id = group_id.to_owned();
-    let (deleted, kept) = (topics(deleted), topics(kept));
+    let deleted = topics(deleted);
+    let kept = topics(kept);
     let told = ShareRequest::OffsetsDeleted { group_id: group_id.clone(), deleted, kept };
     ask(context, &group_id, told).await.map(drop)
 }

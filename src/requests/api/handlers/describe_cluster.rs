@@ -109,7 +109,8 @@ fn membership(call: &Call) -> Report {
     // Clients of a broker's listener need no permission here, and learn nothing about the controllers.
     let voters = voters.iter().filter(|_| call.session.kind == ListenerKind::Controller);
     let voters = voters.filter_map(|voter| {
-        let (key, at) = (voter.key, voter.at(quorum.listener())?);
+        let key = voter.key;
+        let at = voter.at(quorum.listener())?;
         Some(format!("{}@{}:{}", key.id, host_port(&at.host, at.port), key.directory_id))
     });
     Report {

@@ -79,7 +79,8 @@ async fn take_denied(
     ];
     let mut denied = Vec::new();
     for resource in std::mem::take(&mut request.resources) {
-        let (resource_type, name) = (resource.resource_type, resource.resource_name.as_str());
+        let resource_type = resource.resource_type;
+        let name = resource.resource_name.as_str();
         match check_granted(call, ROWS, (resource_type, name)).await {
             Ok(()) => request.resources.push(resource),
             Err(error) => denied.push(DescribeConfigsResult {
@@ -110,7 +111,8 @@ fn answer(view: &View<'_>, request: &DescribeConfigsRequest) -> DescribeConfigsR
     let usual = LazyCell::new(|| describe::describe_topic(view.config, &Settings::new()));
     let mut unset = 0;
     let describe = |resource: &DescribeConfigsResource| {
-        let (kind, name) = (ResourceType(resource.resource_type), resource.resource_name.as_str());
+        let kind = ResourceType(resource.resource_type);
+        let name = resource.resource_name.as_str();
         let is_unset = view.is_unset(kind, name);
         unset += usize::from(is_unset);
         let entries = match sane {

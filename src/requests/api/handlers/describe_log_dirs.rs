@@ -88,7 +88,8 @@ async fn of_directories(
     let wanted = request.topics.as_deref().map(by_name);
     let is_wanted = |replica: &Replica| is_wanted(replica, wanted.as_ref());
     let replicas = call.context.partitions.all();
-    let (config, image) = (call.context.config.load_full(), call.context.image());
+    let config = call.context.config.load_full();
+    let image = call.context.image();
     let can_cordon = image.features.metadata_version().is_cordoned_log_dirs_supported();
     let own = config.log_dirs();
     for (index, dir) in logs.dirs().iter().enumerate() {
@@ -203,7 +204,8 @@ async fn sizes(
     dir: &LogDir,
     replicas: Vec<Arc<Replica>>,
 ) -> Vec<(Arc<Replica>, u64)> {
-    let (mut sized, mut resting) = (Vec::new(), Vec::new());
+    let mut sized = Vec::new();
+    let mut resting = Vec::new();
     for replica in replicas {
         match replica.open_view() {
             Some(view) => sized.push((replica, view.size())),

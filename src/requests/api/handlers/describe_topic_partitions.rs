@@ -38,7 +38,8 @@ pub(crate) async fn handle(
         let topics = request.topics.into_iter().map(refuse).collect();
         return DescribeTopicPartitionsResponse { topics, ..Default::default() };
     }
-    let (mut names, mut hidden) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut hidden = Vec::new();
     for name in listed(&image, request.topics, &first_topic) {
         // Yields to other tasks, because there may be a million topics.
         pause_if_due().await;

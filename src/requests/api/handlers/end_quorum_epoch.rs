@@ -39,6 +39,7 @@ async fn asked(call: &Call, request: &EndQuorumEpochRequest) -> Result<ElectionR
         let ids = partition.preferred_successors.iter();
         successors = ids.map(|id| ReplicaKey::new(*id, Uuid::ZERO)).collect();
     }
-    let (leader_id, epoch) = (partition.leader_id, partition.leader_epoch);
+    let leader_id = partition.leader_id;
+    let epoch = partition.leader_epoch;
     Ok(ElectionRequest::EndEpoch { leader_id, epoch, successors })
 }

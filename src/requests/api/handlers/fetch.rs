@@ -86,7 +86,8 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         pause_among(wanted.len() + forgotten.len()).await;
         let now = call.context.clock.monotonic();
         // The session's epoch changes before anything is read, so that a repeated request is detected.
-        let (sessions, connection) = (&call.context.fetch_sessions, &call.session.alive);
+        let sessions = &call.context.fetch_sessions;
+        let connection = &call.session.alive;
         let begun = sessions.begin(session, wanted, &forgotten, connection, now);
         drop(forgotten);
         match begun {
@@ -162,7 +163,8 @@ pub(in crate::api) fn owed(call: &Call) -> Option<Millis> {
     if !has_quotas(call) {
         return None;
     }
-    let (quotas, now) = (&call.context.quotas, call.context.clock.monotonic());
+    let quotas = &call.context.quotas;
+    let now = call.context.clock.monotonic();
     let kinds = [Kind::Fetch, Kind::Request];
     let owed = kinds.map(|kind| (kind, quotas.owed(kind, call.quota_client(), now)));
     let (kind, throttle_ms) = owed.into_iter().max_by_key(|(_, throttle_ms)| *throttle_ms)?;
@@ -175,7 +177,8 @@ pub(in crate::api) fn charge(call: &Call, bytes: usize) {
     if !has_quotas(call) {
         return;
     }
-    let (quotas, now) = (&call.context.quotas, call.context.clock.monotonic());
+    let quotas = &call.context.quotas;
+    let now = call.context.clock.monotonic();
     if quotas.enabled(Kind::Fetch) {
         quotas.record(Kind::Fetch, call.quota_client(), bytes as f64, now);
     }

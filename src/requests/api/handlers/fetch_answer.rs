@@ -68,7 +68,8 @@ fn tell_leaders(call: &Call, shown: &mut [(&Wanted, &mut Read)]) -> Vec<NodeEndp
             && let TopicRef::Id(topic_id) = wanted.topic
             && let Some(partition) = image.topics.partition_by_id(topic_id, wanted.partition)
         {
-            (leader.leader_id, leader.leader_epoch) = (partition.leader, partition.leader_epoch);
+            leader.leader_id = partition.leader;
+            leader.leader_epoch = partition.leader_epoch;
         }
         if leader.leader_id >= 0 && !leaders.contains(&leader.leader_id) {
             leaders.push(leader.leader_id);
@@ -278,9 +279,12 @@ mod tests {
         for version in FetchResponse::VERSIONS {
             for shape in [&[][..], &[1], &[5], &[3, 1, 130], &[1; 130]] {
                 let head = Head { version, correlation_id: i32::from(version) << 20 };
-                let (mut wanted, mut reads, mut responses) = (Vec::new(), Vec::new(), Vec::new());
+                let mut wanted = Vec::new();
+                let mut reads = Vec::new();
+                let mut responses = Vec::new();
                 for (place, count) in shape.iter().enumerate() {
-                    let (name, id) = (format!("topic-{place}"), Uuid::random());
+                    let name = format!("topic-{place}");
+                    let id = Uuid::random();
                     let mut topic = FetchableTopicResponse::default();
                     match version {
                         13.. => topic.topic_id = id,

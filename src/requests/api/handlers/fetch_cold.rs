@@ -48,7 +48,9 @@ impl Loader<'_> {
 
     /// Starts loading records from disk. Load errors are ignored: the read that follows reports them.
     fn start(&mut self, from: Offset, work: impl Future<Output = bool> + 'static) {
-        let (ended, news, slot) = (Arc::new(OnceLock::new()), self.news.clone(), self.slot);
+        let ended = Arc::new(OnceLock::new());
+        let news = self.news.clone();
+        let slot = self.slot;
         let end = ended.clone();
         let task = task::spawn(async move {
             let is_old = work.await;

@@ -37,7 +37,8 @@ pub(super) fn resolve(
     mut read: Read,
     download: &mut Option<watch::Receiver<()>>,
 ) -> Read {
-    let (slices, mut stored) = (std::mem::take(&mut read.slices), Vec::new());
+    let slices = std::mem::take(&mut read.slices);
+    let mut stored = Vec::new();
     let is_read = slices.iter().all(|slice| slice.read_into(&mut stored).is_ok());
     let Some(diskless) = call.context.partitions.diskless().filter(|_| is_read) else {
         return failed(read, ErrorCode::KafkaStorageError);
@@ -47,10 +48,12 @@ pub(super) fn resolve(
     match diskless.resolve_cached(&stored, (limit.min(left), min_one)) {
         Ok(Resolved { batches, is_loading, .. }) if batches.is_empty() => {
             // New records in this partition must not wake the waiting fetch.
-            (read.end, read.is_behind) = (None, false);
+            read.end = None;
+            read.is_behind = false;
             read.counted = if is_loading { 0 } else { limit };
             if is_loading {
-                (read.source, read.withheld) = (Source::Remote, Some(Instant::now() + PAUSE));
+                read.source = Source::Remote;
+                read.withheld = Some(Instant::now() + PAUSE);
                 *download = Some(downloads);
             }
             read
@@ -64,7 +67,9 @@ pub(super) fn resolve(
         // Read the same records from the remote segment. After a crash, a log may again have a local segment whose
         // shared objects are deleted.
         Err(_) if is_copied(replica, wanted) => {
-            (read.source, read.counted, read.is_behind) = (Source::Remote, 0, false);
+            read.source = Source::Remote;
+            read.counted = 0;
+            read.is_behind = false;
             read
         }
         Err(StoreError::Damaged(_)) => failed(read, ErrorCode::CorruptMessage),

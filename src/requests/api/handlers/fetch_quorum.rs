@@ -33,7 +33,8 @@ pub(crate) async fn handle(call: Call, request: FetchRequest) -> FetchResponse {
         let responses = if call.version < 13 { denied(&request, code) } else { Vec::new() };
         return FetchResponse { responses, ..whole(code) };
     }
-    let (quorum, tags) = (&call.context.quorum, &request.unknown_tags);
+    let quorum = &call.context.quorum;
+    let tags = &request.unknown_tags;
     let fetcher = request.replica_state.replica_id.max(request.replica_id);
     if let Err(code) = check_cluster(&call.context, request.cluster_id.as_deref()) {
         quorum.note_other_cluster(tags, fetcher);

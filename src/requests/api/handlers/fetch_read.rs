@@ -196,7 +196,8 @@ impl Read {
             read.traffic = Some(replica.traffic().clone());
         }
         if matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch) {
-            let (leader_id, leader_epoch) = (replica.leader(), replica.leader_epoch());
+            let leader_id = replica.leader();
+            let leader_epoch = replica.leader_epoch();
             read.data.current_leader =
                 LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() };
         }
@@ -312,7 +313,8 @@ pub(in crate::api) async fn decrypted(mut reads: Vec<Read>) -> Vec<Read> {
         if !read.slices.iter().any(RecordsSlice::is_encrypted) {
             continue;
         }
-        let (bytes, slices) = (read.bytes(), std::mem::take(&mut read.slices));
+        let bytes = read.bytes();
+        let slices = std::mem::take(&mut read.slices);
         if room == 0 {
             continue;
         }
@@ -403,10 +405,13 @@ async fn try_read(
     }
     let up_to = view.offset(limits.watch());
     read.data.aborted_transactions = limits.read_committed.then(Vec::new);
-    (read.leader_epoch, read.end) = (leader_epoch, Some(up_to));
+    read.leader_epoch = leader_epoch;
+    read.end = Some(up_to);
     // Each response with records is followed by a request that finds none.
     if from == up_to && from == view.log_end_offset() && !limits.streams() {
-        (read.rest, read.next_offset, read.gap_end) = (Rest::Nothing, from, from);
+        read.rest = Rest::Nothing;
+        read.next_offset = from;
+        read.gap_end = from;
         return Ok(());
     }
     let max_bytes = max_bytes(replica, &view, wanted, limits, room);
@@ -483,7 +488,8 @@ fn unread(
         code @ ErrorCode::OffsetMovedToTieredStorage if limits.follower.is_some() => {
             read.data.error_code = code.code();
             read.data.aborted_transactions = PartitionData::default().aborted_transactions;
-            (read.end, read.traffic) = (None, None);
+            read.end = None;
+            read.traffic = None;
             Source::Local
         }
         ErrorCode::OffsetMovedToTieredStorage => Source::Remote,

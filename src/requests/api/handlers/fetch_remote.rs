@@ -133,7 +133,8 @@ impl RemoteReads {
         }
         // New local records in this partition must not wake the waiting fetch.
         let Some((view, up_to)) = replica.open_view().zip(read.end.take()) else { return read };
-        let (context, from) = (&call.context, wanted.fetch_offset);
+        let context = &call.context;
+        let from = wanted.fetch_offset;
         let remote = Remote::new(&context.partitions, replica, &view);
         let waiting = self.0.get_or_insert_with(|| Box::new(Waiting::new(call)));
         if let Source::Damaged(error) = &read.source {
@@ -146,7 +147,8 @@ impl RemoteReads {
             };
         }
         let max_bytes = usize::try_from(wanted.max_bytes).unwrap_or(0).min(limits.max_bytes);
-        let (max_bytes, read_committed) = (max_bytes.min(BYTES_MAX / 2), limits.read_committed);
+        let max_bytes = max_bytes.min(BYTES_MAX / 2);
+        let read_committed = limits.read_committed;
         let order = Order { from, up_to, max_bytes, read_committed };
         match remote {
             _ if from >= up_to => read,
@@ -163,7 +165,8 @@ impl RemoteReads {
         limits: &Limits,
         deadline: Instant,
     ) -> Option<Instant> {
-        let (waiting, now) = (self.0.as_mut()?, Instant::now());
+        let waiting = self.0.as_mut()?;
+        let now = Instant::now();
         let (local, remote): (Vec<_>, Vec<_>) =
             reads.iter().partition(|read| matches!(read.source, Source::Local));
         let counted: usize = local.iter().map(|read| read.counted()).sum();
@@ -233,7 +236,8 @@ impl Waiting {
         (left, min_one): (usize, bool),
         mut read: Read,
     ) -> Read {
-        let (readers, key) = (&call.context.readers, (id, order.from));
+        let readers = &call.context.readers;
+        let key = (id, order.from);
         let left = left.min(BYTES_MAX.saturating_sub(self.bytes));
         let known = self.reads.remove(&key).map(|kept| kept.read);
         let started = match known.or_else(|| readers.started(&remote, &order)) {

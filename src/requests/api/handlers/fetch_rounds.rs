@@ -92,7 +92,8 @@ pub(in crate::api) async fn gather(call: &Call, plan: &mut Plan, limits: &Limits
 impl Rounds<'_> {
     /// When the fetch reads its partitions again if nothing wakes it earlier; none if the response is due now.
     fn wait_end(&mut self, plan: &Plan, begun: Instant) -> Option<Instant> {
-        let (reads, limits) = (&self.reads, self.limits);
+        let reads = &self.reads;
+        let limits = self.limits;
         let is_loading =
             reads.iter().any(|read| matches!(read.rest, Rest::Opening | Rest::Loading));
         let awaits_disk = is_loading && reads.iter().all(|read| read.slices.is_empty());
@@ -163,12 +164,14 @@ impl Rounds<'_> {
         room: Room,
     ) {
         let read = &mut self.reads[at];
-        let (call, limits) = (self.call, self.limits);
+        let call = self.call;
+        let limits = self.limits;
         if limits.follower.is_some_and(|follower| follower.would_store_in_clear(call, replica)) {
             *read = Read::failed(wanted.partition, ErrorCode::PolicyViolation);
             return;
         }
-        let (waiters, watch) = (replica.waiters(), limits.watch());
+        let waiters = replica.waiters();
+        let watch = limits.watch();
         interest.subscription.take_if(|known| !known.is_for(waiters, watch));
         let room = Room { from_memory: interest.subscription.is_some(), ..room };
         let subscribe = || Subscription::new(waiters, watch, &self.news, slot);

@@ -36,8 +36,10 @@ pub(crate) async fn handle(call: Call, request: FetchSnapshotRequest) -> FetchSn
     let part = match u64::try_from(partition.position) {
         Err(_) => Err(ErrorCode::PositionOutOfRange),
         Ok(position) => {
-            let (offset, epoch) = (partition.snapshot_id.end_offset, partition.snapshot_id.epoch);
-            let (id, directory_id) = (request.replica_id, partition.replica_directory_id);
+            let offset = partition.snapshot_id.end_offset;
+            let epoch = partition.snapshot_id.epoch;
+            let id = request.replica_id;
+            let directory_id = partition.replica_directory_id;
             let query = SnapshotQuery {
                 replica: (id >= 0).then_some(ReplicaKey::new(id, directory_id)),
                 epoch: partition.current_leader_epoch,

@@ -145,7 +145,8 @@ pub(crate) async fn update_features(
 /// Gives a new leader of fixed voters time to learn their directories. Kafka's voters report theirs only after a fetch
 /// timeout.
 async fn until_voters_are_known(call: &Call, timeout_ms: i32) {
-    let (context, quorum) = (&call.context, &call.context.quorum);
+    let context = &call.context;
+    let quorum = &call.context.quorum;
     let lacks_one = || {
         let leads = quorum.leader_and_epoch().leader_id == Some(context.node_id);
         leads && quorum.kraft_version() == 0 && quorum.check_upgrade(1).is_err()

@@ -25,7 +25,8 @@ pub(crate) async fn handle(
         id => id,
     };
     let telemetry = call.context.telemetry.as_ref().ok_or(ErrorCode::UnsupportedVersion)?;
-    let (image, now) = (call.context.image(), call.context.clock.monotonic());
+    let image = call.context.image();
+    let now = call.context.clock.monotonic();
     let subscription = telemetry.subscribe(&image.configs, &client(&call, instance), now)?;
     Ok(GetTelemetrySubscriptionsResponse {
         client_instance_id: instance,

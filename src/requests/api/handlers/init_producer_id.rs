@@ -66,7 +66,8 @@ async fn initialise(call: &Call, request: &InitProducerIdRequest) -> Result<Prod
 
 /// The id and epoch that the producer already has.
 fn expected(request: &InitProducerIdRequest) -> Result<Option<Producer>, ErrorCode> {
-    let (id, epoch) = (request.producer_id, request.producer_epoch);
+    let id = request.producer_id;
+    let epoch = request.producer_epoch;
     match (id == NO_PRODUCER_ID, epoch == NO_PRODUCER_EPOCH) {
         (true, true) => Ok(None),
         (false, false) => Ok(Some((id, epoch))),

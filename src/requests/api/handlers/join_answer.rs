@@ -20,7 +20,8 @@ const PIECE_BYTES_MIN: usize = 16 << 10;
 /// Decodes the request, runs its handler, and encodes the response.
 pub(crate) fn serve(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let request = table::decode::<JoinGroupRequest>(&call, reader)?;
-    let (head, charge) = (call.head(), TimeCharge::of::<JoinGroupRequest>(&call));
+    let head = call.head();
+    let charge = TimeCharge::of::<JoinGroupRequest>(&call);
     Ok(Box::pin(async move {
         let mut response = join_group::handle(call, request).await;
         if let Some(charge) = charge {

@@ -19,7 +19,8 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 
 pub(crate) async fn handle(call: Call, request: JoinGroupRequest) -> JoinGroupResponse {
-    let (version, group_id) = (call.version, request.group_id.clone());
+    let version = call.version;
+    let group_id = request.group_id.clone();
     if let Err(code) = call.check(&permissions::JOIN_GROUP, &group_id).await {
         return refused(version, code);
     }

@@ -74,7 +74,8 @@ pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffse
     let mut response = ListOffsetsResponse::default();
     let isolation = isolation::is_read_committed(request.isolation_level);
     let replica_id = request.replica_id;
-    let (repeated, mut remote) = (repeated(&request), Vec::new());
+    let repeated = repeated(&request);
+    let mut remote = Vec::new();
     for topic in &request.topics {
         let repeated = repeated.get(&*topic.name);
         let granted = match call.is_table_writer() {

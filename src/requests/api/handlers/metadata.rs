@@ -151,7 +151,9 @@ async fn some_topics(
     let names = names.filter_map(|topic| Some((topic.name.as_deref()?, 1)));
     call.look_ahead(&permissions::METADATA, names).await;
     let mut image = call.context.image();
-    let (mut seen, mut visible, mut hidden) = (HashSet::new(), Vec::new(), Vec::new());
+    let mut seen = HashSet::new();
+    let mut visible = Vec::new();
+    let mut hidden = Vec::new();
     for topic in topics {
         // Yields to other tasks, because there may be a million topics.
         pause_if_due().await;
@@ -344,7 +346,8 @@ mod tests {
         let mut cluster = ClusterImage::default();
         for id in 1..=3 {
             let listeners = vec![Endpoint { name: "HERE".to_owned(), ..Default::default() }];
-            let (log_dirs, fenced) = (vec![Uuid::from_bytes([1; 16])], id == 3);
+            let log_dirs = vec![Uuid::from_bytes([1; 16])];
+            let fenced = id == 3;
             let broker =
                 BrokerRegistration { id, listeners, log_dirs, fenced, ..Default::default() };
             cluster.brokers.insert(id, broker.into());

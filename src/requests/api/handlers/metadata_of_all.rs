@@ -73,7 +73,8 @@ pub(crate) fn serve(call: Call, reader: Reader) -> Result<Pending, Refusal> {
 }
 
 async fn respond(call: &Call) -> Result<Outgoing, EncodeError> {
-    let (image, permission) = (call.context.image(), &permissions::METADATA_OF_ALL);
+    let image = call.context.image();
+    let permission = &permissions::METADATA_OF_ALL;
     let mut visible = Vec::new();
     if call.is_guarded() {
         call.look_ahead(permission, image.topics.iter().map(|topic| (&*topic.name, 1))).await;

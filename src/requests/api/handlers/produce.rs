@@ -138,7 +138,8 @@ async fn reply(
         {
             return answered.unwrap_or(Err(ErrorCode::NotLeaderOrFollower.into()));
         }
-        let (device, is_hung) = (replica.device(), replica.device().health() == Health::Hung);
+        let device = replica.device();
+        let is_hung = replica.device().health() == Health::Hung;
         if is_hung && !replica.leads() {
             return Err(ErrorCode::NotLeaderOrFollower.into());
         }
@@ -205,7 +206,8 @@ fn start(
     let terms = Terms { acks, transactional_id: id.as_ref(), granted, has_latest_schemas: false };
     // All partitions get their batch before any reply is awaited. So they write at the same time, and the batches of
     // the next request come behind these in every inbox.
-    let (mut topics, mut slice) = (SmallVec::<[StartedTopic; 1]>::new(), TimeSlice::default());
+    let mut topics = SmallVec::<[StartedTopic; 1]>::new();
+    let mut slice = TimeSlice::default();
     let mut late = Vec::new();
     for (at, topic) in request.topic_data.iter_mut().enumerate() {
         let granted = grants.map(|grants| grants.topics[at]);
@@ -256,7 +258,8 @@ async fn wait_for_all(
     deadline: Instant,
     is_long: bool,
 ) -> bool {
-    let (mut all_appended, mut is_sure) = (true, true);
+    let mut all_appended = true;
+    let mut is_sure = true;
     for StartedTopic { name, topic_id, partitions } in topics {
         for started in partitions.iter_mut() {
             if is_long {
@@ -355,8 +358,8 @@ async fn start_late(
                         (supplier.supply(&call.context, Some(lack)).await, None)
                     }
                     Some(Check::Heavy(replica)) => {
-                        let (records, is_latest) =
-                            (data.records.clone().unwrap_or_default(), supplier.has_caught_up());
+                        let records = data.records.clone().unwrap_or_default();
+                        let is_latest = supplier.has_caught_up();
                         (
                             Ok(()),
                             Some(produce_check::aside(call, replica, records, is_latest).await),
@@ -383,7 +386,8 @@ fn start_partition(
     check: Option<Check>,
 ) -> Started {
     let started = admit(call, name, topic_id, terms, data).and_then(|replica| {
-        let (context, records) = (&call.context, data.records.clone().unwrap_or_default());
+        let context = &call.context;
+        let records = data.records.clone().unwrap_or_default();
         let bytes = records.len();
         match check.unwrap_or_else(|| {
             produce_check::here(context, &replica, records, terms.has_latest_schemas)
@@ -468,7 +472,8 @@ fn send(
     terms: Terms<'_>,
     checked: Validated,
 ) -> Result<Started, Refused> {
-    let (bytes, count) = (checked.bytes.len(), checked.header.records_count);
+    let bytes = checked.bytes.len();
+    let count = checked.header.records_count;
     if checked.is_converted {
         replica.traffic().converted(count);
     }
@@ -477,7 +482,8 @@ fn send(
     if terms.acks != -1 {
         append.acks = Acks::Leader;
     }
-    let (index, sequence) = (replica.id.partition, Sequence::of(&checked.header));
+    let index = replica.id.partition;
+    let sequence = Sequence::of(&checked.header);
     let place = (replica.name.topic.as_str(), replica.id.topic_id, index);
     // Without a response there is no retry.
     append.may_overtake = terms.acks != 0
@@ -523,7 +529,8 @@ fn verify(
         base_sequence: header.base_sequence,
         supports_epoch_bump: supports.add_partition(),
     };
-    let (context, id) = (call.context.clone(), id.clone());
+    let context = call.context.clone();
+    let id = id.clone();
     let name = (replica.name.clone(), replica.id.topic_id);
     let verify = Box::new(move |ended_by| -> Verified {
         Box::pin(async move {
@@ -590,7 +597,8 @@ mod tests {
     async fn a_request_waits_for_unresponsive_followers_only_once() {
         let replica = replica();
         lead_with_follower(&replica, 3);
-        let (begun, mut is_sure) = (Instant::now(), true);
+        let begun = Instant::now();
+        let mut is_sure = true;
         for index in 0..5 {
             let (reply, answer) = oneshot::channel();
             reply.send(Err(ErrorCode::OutOfOrderSequenceNumber.into())).unwrap();

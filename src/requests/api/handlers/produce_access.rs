@@ -96,7 +96,8 @@ pub(super) fn check_transaction(
     request: &ProduceRequest,
     grants: Option<&Grants>,
 ) -> Result<(), ErrorCode> {
-    let (mut any, mut producer) = (false, None);
+    let mut any = false;
+    let mut producer = None;
     for header in transactional(request) {
         if !any {
             let ask = &PRODUCE_TRANSACTION;

@@ -23,7 +23,8 @@ pub(in crate::api) struct ProduceAnswer {
 impl ProduceAnswer {
     /// Begins the frame of a response with `topics` topics.
     pub(in crate::api) fn begin(head: Head, topics: usize) -> Result<Self, EncodeError> {
-        let (writer, version) = (begin_frame::<ProduceRequest>(head)?, head.version);
+        let writer = begin_frame::<ProduceRequest>(head)?;
+        let version = head.version;
         let mut answer = Self { writer, version, flexible: ProduceResponse::is_flexible(version) };
         answer.writer.set_flexible(answer.flexible);
         answer.count(topics);
@@ -156,10 +157,8 @@ mod tests {
                 };
                 let topics: Vec<_> = shape.iter().map(|count| named(topic(*count))).collect();
                 for throttle_time_ms in [0, 12_345] {
-                    let (hand, schema) = (
-                        by_hand(head, &topics, throttle_time_ms),
-                        by_schema(head, &topics, throttle_time_ms),
-                    );
+                    let hand = by_hand(head, &topics, throttle_time_ms);
+                    let schema = by_schema(head, &topics, throttle_time_ms);
                     assert_eq!(hand, schema, "version {version}, {shape:?}");
                 }
             }

@@ -66,9 +66,11 @@ pub(super) async fn aside(
     records: Bytes,
     has_latest_schemas: bool,
 ) -> Check {
-    let (context, _permit) = (call.context.clone(), ASIDE.acquire().await);
+    let context = call.context.clone();
+    let _permit = ASIDE.acquire().await;
     let checking = vltava_runtime::blocking::spawn_blocking(move || {
-        let (begun, options) = (Instant::now(), options(&context, &replica));
+        let begun = Instant::now();
+        let options = options(&context, &replica);
         (check(&context, &replica, records, &options, has_latest_schemas), begun.elapsed())
     });
     let Ok((checked, took)) = checking.await else {

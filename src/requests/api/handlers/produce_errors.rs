@@ -107,7 +107,8 @@ fn add_registered_leaders(image: &Image, response: &mut ProduceResponse) {
                 && leader.leader_epoch == NONE
                 && let Some(known) = image.topics.partition_by_id(topic.topic_id, partition.index)
             {
-                (leader.leader_id, leader.leader_epoch) = (known.leader, known.leader_epoch);
+                leader.leader_id = known.leader;
+                leader.leader_epoch = known.leader_epoch;
             }
         }
     }

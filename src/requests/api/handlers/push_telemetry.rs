@@ -29,7 +29,8 @@ pub(crate) async fn handle(
         compression: request.compression_type,
         metrics: request.metrics,
     };
-    let (image, now) = (call.context.image(), call.context.clock.monotonic());
+    let image = call.context.image();
+    let now = call.context.clock.monotonic();
     telemetry.push(&image.configs, &client(&call, instance), &push, now)?;
     Ok(PushTelemetryResponse::default())
 }

@@ -94,7 +94,9 @@ pub(in crate::api) fn bare(
     message: Bytes,
     began: Instant,
 ) -> Result<Measured, Refusal> {
-    let (context, peer, delay) = (context.clone(), session.clone(), failure_delay(session));
+    let context = context.clone();
+    let peer = session.clone();
+    let delay = failure_delay(session);
     let answer: Pending = Box::pin(async move {
         match step(&context, &peer, &message).await {
             Ok(Progress::Continue(message) | Progress::Done { message, .. }) => {
@@ -109,7 +111,8 @@ pub(in crate::api) fn bare(
             }
         }
     });
-    let (key, is_controllers) = (ApiKey::SaslAuthenticate, session.is_controllers());
+    let key = ApiKey::SaslAuthenticate;
+    let is_controllers = session.is_controllers();
     let slot = ApiSlot::new(key.code(), key.name(), is_controllers);
     Ok(Measured::new(answer, slot, began, None))
 }

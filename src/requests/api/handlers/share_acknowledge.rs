@@ -62,7 +62,8 @@ pub(in crate::api) async fn handle(
     call: Call,
     request: ShareAcknowledgeRequest,
 ) -> Result<ShareAcknowledgeResponse, ErrorCode> {
-    let (group, id) = (request.group_id, request.member_id);
+    let group = request.group_id;
+    let id = request.member_id;
     let member = share_access::member(&call, &permissions::SHARE_ACKNOWLEDGE, group, id).await?;
     let epoch = request.share_session_epoch;
     call.context.share_sessions.of(&member).acknowledge(&member, epoch)?;
@@ -115,7 +116,8 @@ fn respond(call: &Call, member: &Member, applied: &[Applied]) -> ShareAcknowledg
 }
 
 fn leader(leader: share_fetch::LeaderIdAndEpoch) -> LeaderIdAndEpoch {
-    let (leader_id, leader_epoch) = (leader.leader_id, leader.leader_epoch);
+    let leader_id = leader.leader_id;
+    let leader_epoch = leader.leader_epoch;
     LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() }
 }
 

@@ -47,7 +47,8 @@ impl Leaders {
         let Some(partition) = image.topics.partition_by_id(id.topic_id, id.partition) else {
             return LeaderIdAndEpoch { leader_id: NONE, leader_epoch: NONE, ..Default::default() };
         };
-        let (leader_id, leader_epoch) = (partition.leader, partition.leader_epoch);
+        let leader_id = partition.leader;
+        let leader_epoch = partition.leader_epoch;
         if leader_id >= 0 && !self.0.contains(&leader_id) {
             self.0.push(leader_id);
         }

@@ -55,7 +55,8 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
 }
 
 async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, ErrorCode> {
-    let (group, id) = (request.group_id.take(), request.member_id.take());
+    let group = request.group_id.take();
+    let id = request.member_id.take();
     let member = share_access::member(call, &permissions::SHARE_FETCH, group, id).await?;
     check_renewal(&request)?;
     let limits = limits(call, &request);
@@ -104,7 +105,8 @@ async fn acquire(
     mut topics: Topics,
     order: &Order,
 ) -> Vec<Taken> {
-    let (sessions, deadline) = (&call.context.share_sessions, Instant::now() + order.max_wait);
+    let sessions = &call.context.share_sessions;
+    let deadline = Instant::now() + order.max_wait;
     loop {
         let known = plan.partitions.len();
         let news = sessions.of(member).extend(member, plan);
@@ -150,7 +152,8 @@ fn check_renewal(request: &ShareFetchRequest) -> Result<(), ErrorCode> {
 
 /// Splits a request into its session fields and its acknowledgements. Nothing else is kept while it waits.
 fn split(request: ShareFetchRequest) -> (Request, Vec<Named>) {
-    let (mut named, mut acknowledged) = (Vec::new(), Vec::new());
+    let mut named = Vec::new();
+    let mut acknowledged = Vec::new();
     for topic in request.topics {
         for partition in topic.partitions {
             let id =

@@ -37,15 +37,19 @@ pub(in crate::api) fn pick(
     let mut withheld = Withheld::new(read.aborted_transactions());
     let mut walk = BatchWalk::new(read.slices());
     let (mut all, mut acquired): (Vec<PlacedBatch>, Vec<AcquiredRecords>) = Default::default();
-    let (enough, untouched) = (order.records_max.min(share.in_flight_max()), share.untouched());
+    let enough = order.records_max.min(share.in_flight_max());
+    let untouched = share.untouched();
     while acquired.is_empty() && all.len() < BATCHES_MAX {
-        let (mut fetched, mut offered, mut barren) = (Vec::new(), 0, 0);
+        let mut fetched = Vec::new();
+        let mut offered = 0;
+        let mut barren = 0;
         while offered < enough
             && (offered == 0 || barren < UNAVAILABLE_BATCHES_MAX)
             && all.len() < BATCHES_MAX
             && let Some(batch) = walk.next_batch()?
         {
-            let (base, last) = (batch.header.base_offset, batch.header.last_offset());
+            let base = batch.header.base_offset;
+            let last = batch.header.last_offset();
             let is_aborted = withheld.has(&batch.header);
             let found = match is_aborted {
                 true => 0,
@@ -94,12 +98,15 @@ pub(in crate::api) async fn select(
 ) -> Result<Picked, Error> {
     let mut withheld = Withheld::new(read.aborted_transactions());
     let mut walk = BatchWalk::new(read.slices());
-    let (mut all, mut fetched, mut offered) = (Vec::new(), Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut fetched = Vec::new();
+    let mut offered = 0;
     let offered_max = share.in_flight_max();
     while offered < offered_max
         && let Some(batch) = walk.next_batch()?
     {
-        let (base, last) = (batch.header.base_offset, batch.header.last_offset());
+        let base = batch.header.base_offset;
+        let last = batch.header.last_offset();
         offered += usize::try_from(batch.header.last_offset_delta).unwrap_or(0) + 1;
         fetched.push(FetchedBatch { base, last, is_aborted: withheld.has(&batch.header) });
         all.push(batch);
@@ -107,7 +114,8 @@ pub(in crate::api) async fn select(
     let unknown = all.iter().zip(share.unknown(&fetched)).filter(|(_, is_unknown)| *is_unknown);
     let unknown: Vec<PlacedBatch> = unknown.map(|(batch, _)| *batch).collect();
     let bytes: usize = unknown.iter().map(|batch| batch.header.size_in_bytes()).sum();
-    let (slices, clock) = (read.slices().to_vec(), share.clock().clone());
+    let slices = read.slices().to_vec();
+    let clock = share.clock().clone();
     let look = move || look_at(&slices, &unknown, &selection, &clock);
     let facts = if bytes > UNPACKED_HERE_MAX {
         let looking = vltava_runtime::blocking::spawn_blocking(look).await;

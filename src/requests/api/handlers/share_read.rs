@@ -233,9 +233,8 @@ pub(in crate::api) async fn take(
         let withheld = places.iter().filter_map(|place| place.read.as_ref()?.withheld);
         let pause_end = withheld.fold(deadline, Instant::min);
         let mut has_news = false;
-        let (mut changed, listen) = (pin!(changes.next()), |cx: &Context<'_>| {
-            news.is_some_and(|it| it.poll_urgent(cx).is_ready())
-        });
+        let mut changed = pin!(changes.next());
+        let listen = |cx: &Context<'_>| news.is_some_and(|it| it.poll_urgent(cx).is_ready());
         let next = poll_fn(|cx| {
             let polled = changed.as_mut().poll(cx);
             has_news = listen(cx);
@@ -269,7 +268,8 @@ async fn open(
     partitions: &[TopicIdPartition],
     deadline: Instant,
 ) -> Vec<Place> {
-    let (shares, member) = (&call.context.share_partitions, asker.member);
+    let shares = &call.context.share_partitions;
+    let member = asker.member;
     let place = |id: &TopicIdPartition| {
         let share = match asker.topics.check(call, *id) {
             Ok(()) => shares.opened(&member.group, *id).map(Ok),
@@ -329,7 +329,8 @@ async fn read_all(
     // As in Kafka, each partition gets an equal share of the response's bytes.
     let bytes_each = (order.max_bytes / open.max(1)).max(1);
     let limits = order.limits();
-    let (mut found, mut is_urgent) = (0, false);
+    let mut found = 0;
+    let mut is_urgent = false;
     for place in places {
         let Some(fetch_offset) = place.from else { continue };
         pause_if_due().await;
@@ -480,7 +481,8 @@ struct Changes<'a> {
 impl<'a> Changes<'a> {
     /// Subscribes to the events of `shares`.
     async fn of(shares: &'a [Arc<SharePartition>], order: &Order) -> Self {
-        let (watch, is_eager) = (order.watch(), order.is_eager());
+        let watch = order.watch();
+        let is_eager = order.is_eager();
         let awaited = shares.iter().map(|share| Box::pin(share.wait(watch, is_eager)) as _);
         let mut changes = Self { awaited: awaited.collect(), has_come: false };
         // The first poll registers the waiters.

@@ -34,7 +34,8 @@ pub(crate) async fn handle(
     if let Err(code) = granted {
         return request.refused(code);
     }
-    let (permission, has_ids) = (&permissions::COMMIT_IN_TRANSACTION_TOPIC, call.version >= 6);
+    let permission = &permissions::COMMIT_IN_TRANSACTION_TOPIC;
+    let has_ids = call.version >= 6;
     let mut response = remove_refused(&call, &mut request, permission, has_ids).await;
     if !request.topics.is_empty() {
         response.merge(commit(&call, request).await);

@@ -49,7 +49,8 @@ async fn asked(call: &Call, request: &UpdateRaftVoterRequest) -> Result<VoterCha
     let mut endpoints: Vec<_> = endpoints.collect();
     let default = endpoints.iter().position(|at| at.name.eq_ignore_ascii_case(&listener));
     let versions = &request.kraft_version_feature;
-    let (min, max) = (versions.min_supported_version, versions.max_supported_version);
+    let min = versions.min_supported_version;
+    let max = versions.max_supported_version;
     let is_named = request.voter_id >= 0 && !request.voter_directory_id.is_zero();
     let Some(default) = default.filter(|_| is_named && 0 <= min && min <= max) else {
         return Err(ErrorCode::InvalidRequest);

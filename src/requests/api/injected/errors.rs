@@ -127,7 +127,8 @@ pub(in crate::api) fn refuse_whole(
 }
 
 fn whole<R: Refusable>(call: &Call, reader: &Reader, code: ErrorCode) -> Result<Answer, Refusal> {
-    let (request, mut response) = (decode::<R>(call, reader.clone())?, R::Response::default());
+    let request = decode::<R>(call, reader.clone())?;
+    let mut response = R::Response::default();
     request.note(call, code);
     request.refuse(code.code(), call.version, &mut response);
     Ok(frame::<R>(call.head(), &response))
@@ -172,9 +173,13 @@ fn names<R: Refusable>(subject: &Subject, rule: &Rule) -> bool {
 }
 
 fn fail<R: Refusable>(subject: Subject, rule: &Rule, code: ErrorCode) -> Result<Pending, Refusal> {
-    let (call, is_answered) = (&subject.call, is_answered(&subject));
-    let (mut failed, head) = (decode::<R>(call, subject.reader.clone())?, call.head());
-    let (is_target, mut rest, mut others) = (is_target(call, rule), failed.clone(), None);
+    let call = &subject.call;
+    let is_answered = is_answered(&subject);
+    let mut failed = decode::<R>(call, subject.reader.clone())?;
+    let head = call.head();
+    let is_target = is_target(call, rule);
+    let mut rest = failed.clone();
+    let mut others = None;
     failed.retain(&is_target);
     failed.note(call, code);
     if R::HAS_TOPICS && rest.retain(&|name, id, index| !is_target(name, id, index)) {
@@ -354,7 +359,8 @@ impl Refusable for fetch::FetchRequest {
 
     /// An error does not wait for the records of other partitions, and no session may lack the failed ones.
     fn prepare_rest(&mut self) {
-        (self.max_wait_ms, self.session_epoch) = (0, -1);
+        self.max_wait_ms = 0;
+        self.session_epoch = -1;
     }
 }
 
@@ -454,10 +460,14 @@ impl Refusable for offset_fetch::OffsetFetchRequest {
 impl Refusable for find_coordinator::FindCoordinatorRequest {
     fn refuse(&self, error_code: i16, version: i16, response: &mut Self::Response) {
         if version < 4 {
-            (response.error_code, response.node_id, response.port) = (error_code, -1, -1);
+            response.error_code = error_code;
+            response.node_id = -1;
+            response.port = -1;
         }
         response.coordinators.extend(self.coordinator_keys.iter().map(|key| {
-            let (key, node_id, port) = (key.clone(), -1, -1);
+            let key = key.clone();
+            let node_id = -1;
+            let port = -1;
             find_coordinator::Coordinator { key, node_id, port, error_code, ..Default::default() }
         }));
     }

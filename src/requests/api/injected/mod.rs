@@ -118,7 +118,8 @@ impl Subject {
 
     /// Finds the first rule that applies, and counts the hit.
     fn judge(&self, has_begun: bool) -> Option<Verdict> {
-        let (key, client) = (self.row.key, self.call.client_id.as_deref().unwrap_or_default());
+        let key = self.row.key;
+        let client = self.call.client_id.as_deref().unwrap_or_default();
         // A write that has begun has its effect. The rules that promise none are left for the next request.
         let can_fail = !has_begun || super::LONG_POLLS.contains(&key);
         for hit in self.rules.candidates(key) {
@@ -154,7 +155,8 @@ impl Subject {
         };
         let api = self.row.key.name();
         tracing::info!(rule = hit.id, api, "a rule of the test applies to a request");
-        let (session, is_new) = (self.call.session.clone(), working.is_none());
+        let session = self.call.session.clone();
+        let is_new = working.is_none();
         let answer: Pending = match hit.rule.action {
             Action::Error(code) => return errors::refuse(self, &hit.rule, code),
             Action::Lose => {

@@ -41,7 +41,10 @@ impl Rule {
     pub fn parse(words: &[String]) -> Result<Self, String> {
         let (api, rest) = words.split_first().ok_or(USAGE)?;
         let api = api_of(api)?;
-        let (mut action, mut topic, mut client, mut times) = (None, None, None, None);
+        let mut action = None;
+        let mut topic = None;
+        let mut client = None;
+        let mut times = None;
         let mut partition = None;
         for word in rest {
             let is_repeated = match word.split_once('=') {

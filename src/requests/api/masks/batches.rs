@@ -176,7 +176,9 @@ impl Work<'_, '_> {
             let why = format!("a masked batch would have more than {BATCH_BYTES_MAX} bytes");
             return Err(ApiError::new(ErrorCode::MessageTooLarge, why));
         }
-        let (mut key_id, mut value_id, mut has_earlier_ids) = (None, None, false);
+        let mut key_id = None;
+        let mut value_id = None;
+        let mut has_earlier_ids = false;
         for header in record.headers {
             if header.key == KEY_HEADER.as_bytes() {
                 has_earlier_ids |= std::mem::replace(&mut key_id, header.value).is_some();

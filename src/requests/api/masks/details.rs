@@ -43,7 +43,8 @@ impl Parts {
             items if items.is_empty() => Approval::All,
             items => Approval::Paths(items.into_iter().map(str::to_owned).collect()),
         };
-        let (key_tag, keys) = (listed(settings, KEY_TAG).pop(), approval.of("key"));
+        let key_tag = listed(settings, KEY_TAG).pop();
+        let keys = approval.of("key");
         let keys = if keys.is_listed() || key_tag.is_some() { Approval::All } else { keys };
         let pseudonyms =
             if tags.is_empty() { Vec::new() } else { keys_of(context, settings, &tags).await? };
@@ -101,7 +102,9 @@ async fn keys_of(
         ))
     };
     // The file may change at any moment.
-    let (before, keys, after) = (fingerprint()?, tags.iter().map(key).collect(), fingerprint()?);
+    let before = fingerprint()?;
+    let keys = tags.iter().map(key).collect();
+    let after = fingerprint()?;
     match before == after && known() == Some(after) {
         true => keys,
         false => Err(format!(

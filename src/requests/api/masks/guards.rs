@@ -29,7 +29,8 @@ pub(in crate::api) struct Change<'a> {
 /// The tags that the changes might lift, and that the caller may see, as names of resources.
 /// And the topics that might get a table, and that the caller may read.
 pub(in crate::api) async fn visible_tags(call: &Call, changes: &[Change<'_>]) -> Vec<String> {
-    let (image, mut visible) = (call.context.image(), Vec::new());
+    let image = call.context.image();
+    let mut visible = Vec::new();
     for change in changes.iter().filter(|change| change.kind == ResourceType::TOPIC) {
         if change.keys.contains(&tables::MODE)
             && call.may(&permissions::BEGIN_TABLE, change.name).await
@@ -59,7 +60,8 @@ pub(in crate::api) async fn visible_tags(call: &Call, changes: &[Change<'_>]) ->
 /// Refuses a change that could lift a mask, unless the active controller checks that. One of Kafka can be a voter
 /// although its registration is refused.
 pub(in crate::api) fn check_controller(call: &Call, change: &Change<'_>) -> Result<(), ApiError> {
-    let (context, image) = (&call.context, call.context.image());
+    let context = &call.context;
+    let image = call.context.image();
     let Some(leader) = context.quorum.leader_and_epoch().leader_id else { return Ok(()) };
     let names = |is_meant: fn(&str) -> bool| change.keys.iter().any(|key| is_meant(key));
     let can_lift = || match change.kind {

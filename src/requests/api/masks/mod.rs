@@ -162,7 +162,8 @@ impl Mask {
         (topic, settings): (&str, &ConfigMap),
         hidden: Vec<String>,
     ) -> Self {
-        let (strategies, source) = (strategies(settings), Source::of(image, id));
+        let strategies = strategies(settings);
+        let source = Source::of(image, id);
         let details = masks::has_details(settings).then(|| settings.clone());
         Self { topic: topic.to_owned(), details, hidden, strategies, source, is_for_table: false }
     }
@@ -178,7 +179,8 @@ impl Mask {
         (id, slices): (TopicIdPartition, Vec<RecordsSlice>),
         bounds: Bounds,
     ) -> Result<Served, ErrorCode> {
-        let (store, slices) = (&context.schemas, Arc::new(slices));
+        let store = &context.schemas;
+        let slices = Arc::new(slices);
         let parts = match &self.details {
             Some(settings) => match Box::pin(Parts::of(context, settings, &self.hidden)).await {
                 Ok(parts) => parts,
@@ -200,10 +202,13 @@ impl Mask {
         let ends = self.source.as_ref().map(|source| source.ends(context, id)).unwrap_or_default();
         let attempt = async |loaded: Arc<Loaded>| {
             let slot = store.mask_slots.clone().acquire_owned().await;
-            let (mask, plans, slices) = (self.clone(), store.masks.clone(), slices.clone());
+            let mask = self.clone();
+            let plans = store.masks.clone();
+            let slices = slices.clone();
             let parts = parts.clone();
             let working = spawn_blocking(move || {
-                let (_slot, began) = (slot, Instant::now());
+                let _slot = slot;
+                let began = Instant::now();
                 (mask.rewrite((&plans, &parts), &loaded, &slices, bounds, ends), began.elapsed())
             });
             let (done, spent): (_, Duration) =
@@ -275,7 +280,9 @@ impl Mask {
         // The next read begins with the batch that has stopped this one, and gets the error.
         match done.stop.filter(|_| done.bytes.is_empty()) {
             Some(error) => {
-                let (partition, offset, why) = (id.partition, done.stop_offset, error.text());
+                let partition = id.partition;
+                let offset = done.stop_offset;
+                let why = error.text();
                 if REFUSED.passes() {
                     tracing::warn!(topic, partition, offset, why, "records cannot be masked");
                 }
@@ -312,8 +319,10 @@ fn keep_freed_buffers() {
 fn load(slices: &[RecordsSlice], bounds: Bounds) -> Result<Bytes, Error> {
     let mut slices = slices.to_vec();
     if slices.iter().map(|slice| slice.len).sum::<usize>() > LOADED_WHOLE_MAX {
-        let (mut walk, mut wanted) = (BatchWalk::new(&slices), Vec::new());
-        let (mut bytes, mut offsets) = (0, 0);
+        let mut walk = BatchWalk::new(&slices);
+        let mut wanted = Vec::new();
+        let mut bytes = 0;
+        let mut offsets = 0;
         while (wanted.is_empty() || bytes < bounds.unpacked_max && offsets < bounds.offsets_max)
             && let Some(batch) = walk.next_batch()?
         {

@@ -29,7 +29,8 @@ impl Doubts {
 
     /// Takes the open doubts about the topics of `link`.
     pub fn take(&self, context: &Context, link: &str) -> Vec<Doubt> {
-        let (image, mut taken) = (context.image(), Vec::new());
+        let image = context.image();
+        let mut taken = Vec::new();
         self.asked.lock().retain(|id| {
             let mirror = mirrors::mirror_of(&image, id.topic_id);
             let Some((mirror, replica)) = mirror.zip(context.partitions.get(id)) else {

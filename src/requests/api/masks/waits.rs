@@ -63,7 +63,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_wait_shows_while_a_reader_keeps_asking_for_the_same_batch() {
-        let (waits, mut shown) = (Waits::default(), Vec::new());
+        let waits = Waits::default();
+        let mut shown = Vec::new();
         for (offset, seconds) in [(1, 6), (2, 6), (2, 6), (2, 16), (2, 0)] {
             waits.note(TopicPartition::new("t", 0), offset, "why");
             tokio::time::advance(Duration::from_secs(seconds)).await;

@@ -67,7 +67,8 @@ impl Call {
     }
 
     fn policy_input(&self, question: &Question<'_>, is_forwarded: bool) -> String {
-        let (session, config) = (&self.session, self.context.config.load());
+        let session = &self.session;
+        let config = self.context.config.load();
         let controllers = is_forwarded.then(|| config.controller_listener_name());
         let listener = self.shown_listener(controllers.as_deref());
         let protocol = config.security_protocol(listener).filter(|_| !session.is_on_behalf);
@@ -119,7 +120,8 @@ impl Call {
         if !self.is_asked_twice(question) {
             return ask_as(self.is_forwarded());
         }
-        let (first, second) = (ask_as(false), ask_as(true));
+        let first = ask_as(false);
+        let second = ask_as(true);
         Decision::Asked(Box::pin(async move {
             match first.await {
                 Some(rule) if rule.is_allowed() => second.await,
@@ -154,8 +156,10 @@ impl Call {
             policy.count(Some(rule));
             return Decision::Known(self.audited(permission, name, references, &rule));
         }
-        let (call, policy, permission, name) =
-            (self.copy(), policy.clone(), *permission, name.to_owned());
+        let call = self.copy();
+        let policy = policy.clone();
+        let permission = *permission;
+        let name = name.to_owned();
         Decision::Asked(Box::pin(async move {
             let rule = call.decided(&policy, verdict).await;
             policy.count(Some(rule));
@@ -167,8 +171,8 @@ impl Call {
     pub(in crate::api) fn may_now(&self, permission: &Permission, name: &str) -> Option<bool> {
         let Some(policy) = &self.context.policy else { return self.may(permission, name).known() };
         let question = question(permission, Some(name), 1);
-        let (key, now) =
-            (self.policy_key(policy, &question, self.is_forwarded()), policy.clock.monotonic());
+        let key = self.policy_key(policy, &question, self.is_forwarded());
+        let now = policy.clock.monotonic();
         let recent = policy.state.lock().cache.recent(key, now).map(Rule::Policy);
         let rule = self.ask(policy, &question).known().flatten().or(recent)?;
         policy.count(Some(rule));
@@ -208,7 +212,9 @@ impl Call {
         name: &str,
     ) -> Decision<i32> {
         let ask = |&operation: &_| {
-            let (name, log_if_allowed, log_if_denied) = (Some(name), false, false);
+            let name = Some(name);
+            let log_if_allowed = false;
+            let log_if_denied = false;
             let question = Question {
                 operation,
                 resource_type,
@@ -220,7 +226,8 @@ impl Call {
             (operation, self.ask(policy, &question))
         };
         let verdicts: Vec<_> = resource_type.operations().iter().map(ask).collect();
-        let (call, policy) = (self.copy(), policy.clone());
+        let call = self.copy();
+        let policy = policy.clone();
         Decision::Asked(Box::pin(async move {
             let mut allowed = Vec::new();
             for (operation, verdict) in verdicts {

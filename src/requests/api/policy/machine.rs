@@ -64,7 +64,8 @@ impl Cache {
 
     pub(super) fn find(&self, key: Key, now: Millis) -> Found {
         let Some(entry) = self.entries.get(&key) else { return Found::Missing };
-        let (age, is_allowed) = (now - entry.answered_at, entry.is_allowed);
+        let age = now - entry.answered_at;
+        let is_allowed = entry.is_allowed;
         match entry.retry_at {
             _ if age >= self.lifetime_ms => Found::Missing,
             Some(at) if now < at => Found::Fresh(is_allowed),

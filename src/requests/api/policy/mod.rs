@@ -98,7 +98,8 @@ struct Open {
 
 impl Drop for Open {
     fn drop(&mut self) {
-        let (now, mut state) = (self.policy.clock.monotonic(), self.policy.state.lock());
+        let now = self.policy.clock.monotonic();
+        let mut state = self.policy.state.lock();
         state.open.remove(&self.key);
         match self.outcome {
             Ok(is_allowed) => state.cache.store(self.key, is_allowed, now),
@@ -179,7 +180,8 @@ impl Policy {
         let is_about_tag = question.masked_tag().is_some();
         let on_error = self.allows_on_error && !is_about_tag;
         let on_error = on_error.then_some(Rule::AllowOnError);
-        let (now, mut state) = (self.clock.monotonic(), self.state.lock());
+        let now = self.clock.monotonic();
+        let mut state = self.state.lock();
         let is_down = state.health.is_down();
         let usable = match state.cache.find(key, now) {
             Found::Fresh(is_allowed) => return Decision::Known(Some(Rule::Policy(is_allowed))),
@@ -299,7 +301,8 @@ impl Policy {
     }
 
     fn warn(&self, why: &str) {
-        let (now, mut state) = (self.clock.monotonic(), self.state.lock());
+        let now = self.clock.monotonic();
+        let mut state = self.state.lock();
         if now >= state.warn_at {
             state.warn_at = now + WARN_EVERY_MS;
             drop(state);
@@ -326,7 +329,8 @@ impl Policy {
 
     /// The metrics.
     pub fn families(&self) -> Vec<Family> {
-        let (counts, state) = (&self.counts, self.state.lock());
+        let counts = &self.counts;
+        let state = self.state.lock();
         let sample = |(result, count): (&str, &AtomicU64)| {
             Sample::of("result", result, count.load(Ordering::Relaxed) as f64)
         };

@@ -53,8 +53,8 @@ impl Server {
             "opa.authorizer.url must be an http or https URL without a user, such as \
              http://localhost:8181/v1/data/kafka/authz/allow",
         )?;
-        let (path, kind) =
-            (config.opa_authorizer_truststore_path(), config.opa_authorizer_truststore_type());
+        let path = config.opa_authorizer_truststore_path();
+        let kind = config.opa_authorizer_truststore_type();
         let mut options = BTreeMap::new();
         if !path.is_empty() {
             let mut set = |key: &str, value: &str| {

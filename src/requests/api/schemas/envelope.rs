@@ -71,7 +71,8 @@ pub fn written(response: Result<EnvelopeResponse, ApiError>) -> Written {
     let code = ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
     match (code, response.response_data) {
         (ErrorCode::None, Some(mut data)) if data.len() >= 10 => {
-            let (end, status) = (data.get_i64(), data.get_u16());
+            let end = data.get_i64();
+            let status = data.get_u16();
             Ok((Answer { status, body: data.to_vec() }, end))
         }
         (ErrorCode::None | ErrorCode::RequestTimedOut, _) => {

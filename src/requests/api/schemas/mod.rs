@@ -175,8 +175,8 @@ impl Store {
     pub async fn latest(&self) -> Option<Arc<Loaded>> {
         let waiting = async {
             loop {
-                let (request_catch_up, mut fulfilled) =
-                    (self.request_catch_up(), self.fulfilled.subscribe());
+                let request_catch_up = self.request_catch_up();
+                let mut fulfilled = self.fulfilled.subscribe();
                 // Cannot fail: this store owns the channel's sender.
                 let _ = fulfilled.wait_for(|last| *last >= request_catch_up).await;
                 // Check again that the registry is fully loaded: it may have been reset during the wait.

@@ -50,7 +50,8 @@ pub(in crate::api) fn check(
         };
         Some(Validator::new(&loaded.state, options.topic, is_key, strategy))
     };
-    let (mut keys, mut values) = (validator(true, wanted[0]), validator(false, wanted[1]));
+    let mut keys = validator(true, wanted[0]);
+    let mut values = validator(false, wanted[1]);
     let mut has_refused = false;
     let mut judge = |record: &Record<'_>| {
         let judged = check_side(&mut keys, record, record.key);

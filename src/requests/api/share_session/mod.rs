@@ -201,7 +201,8 @@ impl Shard {
             return Err(ErrorCode::ShareSessionLimitReached);
         }
         let known = partitions.iter().map(|id| Known::new(*id, false)).collect();
-        let (epoch, connection) = (next_epoch(INITIAL_EPOCH), address(connection));
+        let epoch = next_epoch(INITIAL_EPOCH);
+        let connection = address(connection);
         self.totals.partitions.fetch_add(partitions.len(), Relaxed);
         self.connections.entry(connection).or_default().push(member.clone());
         self.sessions.insert(
@@ -409,7 +410,8 @@ impl Session {
             order.iter().enumerate().map(|(place, id)| (*id, place)).collect();
         let mut included = vec![false; order.len()];
         let partitions = std::mem::take(&mut self.partitions);
-        let (mut empty, mut full) = (Vec::with_capacity(partitions.len()), Vec::new());
+        let mut empty = Vec::with_capacity(partitions.len());
+        let mut full = Vec::new();
         for mut known in partitions {
             let place = places.get(&known.id).copied();
             let outcome = place.and_then(|place| outcomes.get(place)).copied();

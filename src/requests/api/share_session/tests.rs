@@ -19,7 +19,8 @@ fn member(id: &str) -> Member {
 }
 
 fn request(epoch: i32, named: &[i32], forgotten: &[i32]) -> Request {
-    let (named, forgotten) = (partitions(named), partitions(forgotten));
+    let named = partitions(named);
+    let forgotten = partitions(forgotten);
     Request { epoch, named, forgotten, has_acknowledgements: false }
 }
 
@@ -29,7 +30,9 @@ fn numbers(plan: &Plan) -> Vec<i32> {
 
 #[test]
 fn a_session_accepts_only_the_next_epoch() {
-    let (mut sessions, connection, m) = (Shard::default(), Arc::default(), member("m"));
+    let mut sessions = Shard::default();
+    let connection = Arc::default();
+    let m = member("m");
     let not_found = sessions.fetch(&m, request(1, &[0], &[]), &connection, MANY);
     assert_eq!(not_found, Err(ErrorCode::ShareSessionNotFound));
     let plan = sessions.fetch(&m, request(0, &[0, 1, 0], &[]), &connection, MANY).unwrap();
@@ -49,7 +52,9 @@ fn a_session_accepts_only_the_next_epoch() {
 
 #[test]
 fn the_last_request_does_not_end_the_session_by_itself() {
-    let (mut sessions, connection, m) = (Shard::default(), Arc::default(), member("m"));
+    let mut sessions = Shard::default();
+    let connection = Arc::default();
+    let m = member("m");
     let last =
         |sessions: &mut Shard| sessions.fetch(&m, request(-1, &[], &[]), &Arc::default(), MANY);
     assert_eq!(last(&mut sessions), Err(ErrorCode::ShareSessionNotFound));
@@ -73,7 +78,8 @@ fn a_first_request_acknowledges_nothing() {
 
 #[test]
 fn there_are_no_more_sessions_than_the_limit() {
-    let (mut sessions, connection) = (Shard::default(), Arc::default());
+    let mut sessions = Shard::default();
+    let connection = Arc::default();
     let mut start = |id: &str| {
         sessions
             .fetch(&member(id), request(0, &[0], &[]), &connection, 2)
@@ -88,7 +94,8 @@ fn there_are_no_more_sessions_than_the_limit() {
 #[test]
 fn sessions_end_with_the_connection_that_has_started_them() {
     let mut sessions = Shard::default();
-    let (one, other) = (Arc::new(()), Arc::new(()));
+    let one = Arc::new(());
+    let other = Arc::new(());
     for (id, connection) in [("a", &one), ("b", &other), ("c", &one)] {
         sessions.fetch(&member(id), request(0, &[0], &[]), connection, MANY).unwrap();
     }
@@ -105,7 +112,9 @@ fn sessions_end_with_the_connection_that_has_started_them() {
 #[test]
 fn later_responses_include_only_changed_partitions() {
     use Outcome::{Error, Nothing, Records};
-    let (mut sessions, connection, m) = (Shard::default(), Arc::default(), member("m"));
+    let mut sessions = Shard::default();
+    let connection = Arc::default();
+    let m = member("m");
     let plan = sessions.fetch(&m, request(0, &[0, 1], &[]), &connection, MANY).unwrap();
     assert_eq!(sessions.finish(&m, &plan, &[Nothing, Nothing]), Ok(vec![true, true]));
     let mut next = |epoch, named: &[i32], outcomes: &[Outcome]| {
@@ -124,8 +133,10 @@ fn later_responses_include_only_changed_partitions() {
 
 #[test]
 fn a_request_of_an_earlier_session_or_epoch_is_not_awaited() {
-    let (mut sessions, m) = (Shard::default(), member("m"));
-    let (one, other) = (Arc::new(()), Arc::new(()));
+    let mut sessions = Shard::default();
+    let m = member("m");
+    let one = Arc::new(());
+    let other = Arc::new(());
     let first = sessions.fetch(&m, request(0, &[0], &[]), &one, MANY).unwrap();
     assert!(sessions.is_awaited(&m, &first, &one));
     let second = sessions.fetch(&m, request(1, &[], &[]), &one, MANY).unwrap();
@@ -140,7 +151,9 @@ fn a_request_of_an_earlier_session_or_epoch_is_not_awaited() {
 
 #[test]
 fn a_response_that_was_overtaken_is_refused() {
-    let (mut sessions, connection, m) = (Shard::default(), Arc::default(), member("m"));
+    let mut sessions = Shard::default();
+    let connection = Arc::default();
+    let m = member("m");
     sessions.fetch(&m, request(0, &[0], &[]), &connection, MANY).unwrap();
     let plan = sessions.fetch(&m, request(1, &[], &[]), &connection, MANY).unwrap();
     sessions.acknowledge(&m, 2).unwrap();
@@ -150,7 +163,9 @@ fn a_response_that_was_overtaken_is_refused() {
 
 #[test]
 fn idle_partitions_of_a_large_session_sleep_until_they_change() {
-    let (mut sessions, connection, m) = (Shard::default(), Arc::default(), member("m"));
+    let mut sessions = Shard::default();
+    let connection = Arc::default();
+    let m = member("m");
     let (all, logs): (Vec<i32>, Vec<Arc<Waiters>>) =
         (0..100).map(|at| (at, Arc::default())).unzip();
     let subscribe = |id: TopicIdPartition, news: &Arc<News>, slot| {

@@ -76,7 +76,8 @@ fn a_descriptor_names_only_the_imports_that_exist_and_may_be_a_reference() {
 fn a_descriptor_with_an_edition_is_read_as_proto2_with_its_features() {
     let schema = parse(WITH_EDITION);
     assert!(schema.canonical().contains("message_encoding: DELIMITED"), "{}", schema.canonical());
-    let (value, mut payload) = (json!({"next": {"n": 0}}), Vec::new());
+    let value = json!({"next": {"n": 0}});
+    let mut payload = Vec::new();
     schema.encode(&[], &value, &mut payload).unwrap();
     assert_eq!(payload, [11, 16, 0, 12]);
     assert_eq!(schema.decode(&[], &payload).unwrap(), value);

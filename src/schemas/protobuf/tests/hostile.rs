@@ -156,7 +156,8 @@ impl Damage {
     fn apply(&mut self, original: &[u8]) -> Vec<u8> {
         let mut bytes = original.to_vec();
         for _ in 0..=self.below(2) {
-            let (at, from) = (self.below(bytes.len()), self.below(original.len()));
+            let at = self.below(bytes.len());
+            let from = self.below(original.len());
             let end = bytes.len().min(at + self.below(12));
             let piece = &original[from..original.len().min(from + self.below(12))];
             match self.below(4) {
@@ -177,7 +178,8 @@ fn a_damaged_schema_is_refused_or_reads_back() {
     let proto2 = r#"message M { optional bytes b = 1 [default = "\1x", (o).p.(q) = { a: [1, 2] [b.c]: <d: "e"> }];
         oneof o { group G = 2 { repeated M m = 1; } } extensions 5 to 9 [a = 1]; extend M { optional int32 o = 5; } }"#;
     let descriptor = STANDARD.decode(parse(ORDERS).formatted("serialized")).unwrap();
-    let (mut damage, mut accepted) = (Damage(1), 0);
+    let mut damage = Damage(1);
+    let mut accepted = 0;
     for round in 0..ROUNDS {
         let text = match round % 3 {
             0 => STANDARD.encode(damage.apply(&descriptor)),
@@ -202,7 +204,8 @@ fn a_damaged_payload_is_refused_or_can_be_written_again() {
         "any": {"@type": "/google.protobuf.M", "b": "AAEC"}, "s": {"a": [null, "x", 2]}});
     let mut original = Vec::new();
     schema.encode(&[], &value, &mut original).unwrap();
-    let (mut damage, mut accepted) = (Damage(2), 0);
+    let mut damage = Damage(2);
+    let mut accepted = 0;
     for _ in 0..4 * ROUNDS {
         let Ok(value) = schema.decode(&[], &damage.apply(&original)) else { continue };
         let mut payload = Vec::new();

@@ -49,7 +49,8 @@ fn each_type_has_its_bytes_and_its_json() {
         ("$Any", json!({"@type": "x/N", "value": "AQ=="}), b"\x0a\x08\x0a\x03x/N\x12\x01\x01"),
     ];
     for (kind, value, payload) in rows {
-        let (schema, value) = (with_field(kind), json!({"a": value}));
+        let schema = with_field(kind);
+        let value = json!({"a": value});
         assert_eq!(encode(&schema, &value).unwrap(), payload, "{kind}");
         assert_eq!(schema.decode(&[], payload).unwrap(), value, "{kind}");
     }

@@ -31,7 +31,8 @@ fn escapes_large_numbers_and_weak_imports_keep_their_meaning() {
         r#"import weak "google/protobuf/any.proto"; message M { optional string s = 1 [default = "\303\251"];
         optional bytes b = 2 [default = "é", (x) = "\377"]; optional double d = 3 [default = 1e20]; }"#,
     );
-    let (normal, former) = (schema.normalized(), schema.former_text(true).unwrap());
+    let normal = schema.normalized();
+    let former = schema.former_text(true).unwrap();
     for (now, before) in [
         ("import \"google/protobuf/any.proto\";\n\nmessage", "\nmessage"),
         (r#"s = 1 [default = "é"]"#, r#"s = 1 [default = "Ã©"]"#),
@@ -112,7 +113,8 @@ fn with_group(more: &[u8]) -> String {
 
 #[test]
 fn the_group_of_a_descriptor_stays_a_group_and_keeps_the_indexes() {
-    let (alone, followed) = (with_group(&[]), with_group(&part(3, &[&part(1, &[b"Next"])])));
+    let alone = with_group(&[]);
+    let followed = with_group(&part(3, &[&part(1, &[b"Next"])]));
     for descriptor in [&alone, &followed] {
         let sent = parse(descriptor);
         assert!(sent.former_text(false).unwrap().contains("  optional .M.Item item = 2;\n"));

@@ -60,7 +60,8 @@ impl History {
         }
         answer.expect("a new state");
         let model = self.models.entry(of).or_default();
-        (model.state_epoch, model.start) = (state_epoch, start_offset);
+        model.state_epoch = state_epoch;
+        model.start = start_offset;
         model.records.clear();
     }
 
@@ -92,7 +93,8 @@ impl History {
             .get(&of)
             .map_or((0, 0, 0), |model| (model.state_epoch, model.leader_epoch, model.start));
         let mut near = |epoch: i32| (epoch - i32::from(dice.below(8) == 0)).max(0);
-        let (state_epoch, leader_epoch) = (near(state_epoch), near(leader_epoch));
+        let state_epoch = near(state_epoch);
+        let leader_epoch = near(leader_epoch);
         let start_offset = start + dice.below(4) as Offset - 1;
         let mut batch = || {
             let first_offset = start + dice.below(20) as Offset;

@@ -41,7 +41,8 @@ fn topic_name(id: TopicId) -> char {
 
 /// Parses a share partition from script arguments such as `group a-0`.
 fn partition(args: &mut ArgumentConsumer<'_>) -> Outcome<SharePartition> {
-    let (group, name) = (word(args)?, word(args)?);
+    let group = word(args)?;
+    let name = word(args)?;
     let (name, partition) = name.split_once('-').ok_or("a partition is topic-number")?;
     Ok(SharePartition {
         topic_id: topic(name),
@@ -55,7 +56,8 @@ fn batch(text: &str) -> Outcome<Batch> {
     let (range, state) = text.split_once('@').ok_or("a range is first-last@state/count")?;
     let (first, last) = range.split_once('-').ok_or("a range is first-last")?;
     let (state, count) = state.split_once('/').ok_or("a state is state/count")?;
-    let (first, last) = (first.parse()?, last.parse()?);
+    let first = first.parse()?;
+    let last = last.parse()?;
     Ok(Batch { first, last, state: state.parse()?, count: count.parse()? })
 }
 
@@ -154,8 +156,8 @@ impl Script {
                 ..Default::default()
             }),
             "write" => {
-                let (leader_epoch, state_epoch) =
-                    (number(args, "leader", 0)?, number(args, "state", 0)?);
+                let leader_epoch = number(args, "leader", 0)?;
+                let state_epoch = number(args, "state", 0)?;
                 let start_offset: Offset = number(args, "start", -1)?;
                 let delivery_complete_count = number(args, "done", -1)?;
                 let stored = |one: Batch| write::StateBatch {

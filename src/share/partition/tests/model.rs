@@ -119,7 +119,8 @@ impl World {
             has_dead_letters: dice.below(2) == 0,
             ..DeliverySettings::default()
         };
-        let (mut log, mut next) = (Vec::new(), dice.below(5) as i64);
+        let mut log = Vec::new();
+        let mut next = dice.below(5) as i64;
         while log.len() < 40 {
             next += if dice.below(5) == 0 { dice.below(4) as i64 } else { 0 };
             let last = next + dice.below(12) as i64;
@@ -155,7 +156,8 @@ impl World {
             batch_size: 1 + self.dice.below(20),
             is_strict: self.dice.below(2) == 0,
         };
-        let (now, settings) = (self.now, &self.settings);
+        let now = self.now;
+        let settings = &self.settings;
         let until = (self.dice.below(4) == 0).then_some(now + 100);
         let rule = Delays { rule: Committed(&fetched), until };
         let acquired = self.machine.acquire(member, &fetched, &order, &rule, now, settings);
@@ -250,7 +252,8 @@ impl World {
         self.held.clear();
         let loaded = Machine::load(self.stored.start, &self.stored.batches(), &self.settings);
         let (machine, letters) = loaded.expect("the state is sound");
-        (self.machine, self.letters) = (machine, letters);
+        self.machine = machine;
+        self.letters = letters;
         self.machine.forget_before(self.log_start);
     }
 

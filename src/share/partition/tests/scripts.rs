@@ -85,7 +85,8 @@ impl Script {
             is_strict: number(args, "strict", false)?,
         };
         let rule = Committed(&fetched);
-        let (now, settings) = (self.now, &self.settings);
+        let now = self.now;
+        let settings = &self.settings;
         let acquired = self.machine.acquire(&member, &fetched, &order, &rule, now, settings);
         let mut out = String::new();
         for range in acquired {
@@ -138,7 +139,8 @@ impl Script {
             Some(next) => format!("next {next}"),
             None => "full".to_owned(),
         };
-        let (start, complete) = (self.machine.start, self.machine.runs.complete());
+        let start = self.machine.start;
+        let complete = self.machine.runs.complete();
         let runs = self.machine.runs.iter().map(|(span, run)| show_run(span, run));
         let runs: String = runs.map(|run| format!("  {run}\n")).collect();
         format!("{start}..{} {next}, {complete} complete\n{runs}", self.machine.next)

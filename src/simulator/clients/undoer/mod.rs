@@ -60,7 +60,8 @@ async fn fill(client: &mut Client, name: &str, word: &str) -> Option<Records> {
     let mut request = requests::create(name, 1, &[("retention.ms", "-1"), ("segment.ms", "1000")]);
     request.topics[0].replication_factor = 3;
     topics::insist(client, &request).await;
-    let (place, mut records) = (TopicPartition::new(name, 0), Records::new());
+    let place = TopicPartition::new(name, 0);
+    let mut records = Records::new();
     for number in 0..4 {
         let value = format!("{name}/{word}/{number}");
         let batch = requests::batch(std::slice::from_ref(&value), None);
@@ -71,13 +72,14 @@ async fn fill(client: &mut Client, name: &str, word: &str) -> Option<Records> {
 }
 
 async fn one_round(client: &mut Client, name: &str) -> Option<()> {
-    let (place, mut records) = (TopicPartition::new(name, 0), fill(client, name, "first").await?);
+    let place = TopicPartition::new(name, 0);
+    let mut records = fill(client, name, "first").await?;
     if client.random.below(5) == 0 {
         return shorten_retention(client, name).await;
     }
     let start = *records.keys().nth(client.random.below(3))?;
-    let (living, request) =
-        (records.split_off(&start), partitions::delete_records_request([(&place, start)], 2_000));
+    let living = records.split_off(&start);
+    let request = partitions::delete_records_request([(&place, start)], 2_000);
     while !client
         .ask_leader(&place, &request, 2)
         .await
@@ -250,7 +252,8 @@ async fn check_transaction(
 
 /// Reads a restored topic, which must begin at `start` and have these records.
 async fn check(client: &mut Client, name: &str, start: Offset, records: &Records, event: Event) {
-    let (place, event_log) = (TopicPartition::new(name, 0), client.shared.event_log.clone());
+    let place = TopicPartition::new(name, 0);
+    let event_log = client.shared.event_log.clone();
     for (offset, value) in records {
         let found = loop {
             match client.fetch(&place, *offset, false).await {

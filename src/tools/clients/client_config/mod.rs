@@ -259,7 +259,8 @@ impl ClientConfig {
 
     /// The cluster connection of an admin client.
     pub(crate) fn admin_cluster(&self, client_id: &str) -> Result<Cluster, Exception> {
-        let (call, request) = (self.default_api_timeout(), self.request_timeout());
+        let call = self.default_api_timeout();
+        let request = self.request_timeout();
         if call < request && self.is_given("default.api.timeout.ms") {
             let why =
                 "default.api.timeout.ms leaves no time for one request of request.timeout.ms.";

@@ -93,7 +93,8 @@ impl Instances {
         let lifetime = Duration::from_millis(
             u64::try_from(config.rest_consumer_instance_timeout_ms()).unwrap_or(0),
         );
-        let (reserve, places) = (places / 4, Arc::new(Semaphore::new(places)));
+        let reserve = places / 4;
+        let places = Arc::new(Semaphore::new(places));
         Self { open: RefCell::default(), places, reserve, lifetime }
     }
 
@@ -211,9 +212,11 @@ pub(super) async fn create(call: &Call<'_>, group: &str) -> Result<Answer, Failu
     }
     let own = open.keys().filter(|other| other.0 == key.0).count();
     let place = instances.place(&key.0, own)?;
-    let (registry, caller) = (call.shared.registry.clone(), call.caller.clone());
+    let registry = call.shared.registry.clone();
+    let caller = call.caller.clone();
     let connect = Box::new(move || registry.cluster(&caller, CLIENT_ID.to_owned()));
-    let (cluster, schemas) = (connect(), call.shared.schemas(call.caller));
+    let cluster = connect();
+    let schemas = call.shared.schemas(call.caller);
     let instance = Instance {
         group: group.to_owned(),
         form,
@@ -247,7 +250,8 @@ pub(super) async fn route(
     name: &str,
     path: &[&str],
 ) -> Result<Answer, Failure> {
-    let (instances, key) = (&call.shared.instances, key(call, group, name));
+    let instances = &call.shared.instances;
+    let key = key(call, group, name);
     let handle = instances.open.borrow().get(&key).cloned().ok_or_else(unknown)?;
     if handle.address != call.caller.address
         && rights_differ_by_host(&call.shared.registry, call.caller)
@@ -294,8 +298,8 @@ pub(super) async fn route(
         }
         _ => return Err(Failure::no_route()),
     };
-    let (closes, cannot_be_late) =
-        (matches!(order, Order::Close), matches!(order, Order::Close | Order::Choose(_)));
+    let closes = matches!(order, Order::Close);
+    let cannot_be_late = matches!(order, Order::Close | Order::Choose(_));
     let answer = handle.send(order)?;
     if closes {
         instances.open.borrow_mut().remove(&key);

@@ -88,8 +88,8 @@ fn shown(links: &Links, acl: &Acl) -> Value {
 
 async fn search(call: &Call<'_>) -> Result<Answer, Failure> {
     let filter = filter(call)?;
-    let (links, found) =
-        (Links::new(call), acls::describe(call.client().await?.cluster(), filter).await?);
+    let links = Links::new(call);
+    let found = acls::describe(call.client().await?.cluster(), filter).await?;
     let acls = found.iter().map(|acl| shown(&links, acl));
     links.list("KafkaAcl", format!("/acls?{}", call.query()).trim_end_matches('?')).with(acls)
 }
@@ -124,7 +124,9 @@ async fn delete(call: &Call<'_>) -> Result<Answer, Failure> {
             "A deletion needs resource_type, pattern_type, operation and permission. Each may be ANY.",
         ));
     }
-    let (filters, links, mut deleted) = (vec![filter(call)?], Links::new(call), Vec::new());
+    let filters = vec![filter(call)?];
+    let links = Links::new(call);
+    let mut deleted = Vec::new();
     for acl in acls::delete(call.client().await?.cluster(), filters).await? {
         deleted.push(shown(&links, &acl?));
     }

@@ -68,7 +68,8 @@ pub(super) async fn route(
     owner: Owner<'_>,
     path: &[&str],
 ) -> Result<Answer, Failure> {
-    let (links, (kind, place, word)) = (Links::new(call), owner.names());
+    let links = Links::new(call);
+    let (kind, place, word) = owner.names();
     let mut client = call.client().await?;
     let cluster = client.cluster();
     let single = |name: &str, value, operation: &str| {
@@ -78,10 +79,8 @@ pub(super) async fn route(
     let suffix = path.first().and_then(|first| first.strip_prefix(word));
     let changes = match (call.method(), suffix, path.get(1..).unwrap_or_default()) {
         ("GET", Some("s"), []) => {
-            let (list, all) = (
-                links.list(kind, &format!("{}/{word}s", place.path)),
-                describe(cluster, owner).await?,
-            );
+            let list = links.list(kind, &format!("{}/{word}s", place.path));
+            let all = describe(cluster, owner).await?;
             return list.with(all.iter().map(|config| shown(&links, owner, config)));
         }
         ("GET", Some("s"), [name]) => {
@@ -130,7 +129,8 @@ async fn alter(
 }
 
 pub(super) async fn of_all_brokers(call: &Call<'_>) -> Result<Answer, Failure> {
-    let (links, mut client) = (Links::new(call), call.client().await?);
+    let links = Links::new(call);
+    let mut client = call.client().await?;
     let mut list = links.list("KafkaBrokerConfig", "/brokers/-/configs");
     for owner in client.cluster().node_ids().await?.into_iter().map(Owner::Broker) {
         list.extend(
@@ -144,7 +144,8 @@ pub(super) async fn of_all_brokers(call: &Call<'_>) -> Result<Answer, Failure> {
 }
 
 pub(super) async fn of_all_topics(call: &Call<'_>) -> Result<Answer, Failure> {
-    let (links, mut client) = (Links::new(call), call.client().await?);
+    let links = Links::new(call);
+    let mut client = call.client().await?;
     let mut list = links.list("KafkaTopicConfig", "/topics/-/configs");
     for topic in topics::all(client.cluster()).await? {
         let owner = Owner::Topic(topic.name.as_deref().unwrap_or_default());

@@ -34,7 +34,8 @@ fn is_of_consumers(group: &ListedGroup) -> bool {
 }
 
 pub(super) async fn route(call: &Call<'_>, path: &[&str]) -> Result<Answer, Failure> {
-    let (links, mut client) = (&Links::new(call), call.client().await?);
+    let links = &Links::new(call);
+    let mut client = call.client().await?;
     let cluster = client.cluster();
     let [id, path @ ..] = path else { return list(links, cluster).await };
     let group = match members::find(cluster, id).await? {
@@ -138,10 +139,8 @@ impl Group {
 
     fn of_member(&self, links: &Links, id: &str, path: &[&str]) -> Result<Answer, Failure> {
         let member = self.members.iter().find(|member| member.id == id);
-        let (member, own) = (
-            member.ok_or_else(|| Failure::missing("The consumer"))?,
-            self.place.child("consumer", id),
-        );
+        let member = member.ok_or_else(|| Failure::missing("The consumer"))?;
+        let own = self.place.child("consumer", id);
         let assignment = |place: &TopicPartition| {
             let fields = json!({
                 "consumer_group_id": self.listed.group_id,

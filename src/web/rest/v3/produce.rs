@@ -98,7 +98,8 @@ pub(super) async fn batch(call: &Call<'_>, topic: &str) -> Result<Answer, Failur
             ),
         ));
     }
-    let (mut successes, mut failures) = (Vec::new(), Vec::new());
+    let mut successes = Vec::new();
+    let mut failures = Vec::new();
     let outcomes =
         write(call.shared, call.caller, topic, records.into_iter().map(Ok).collect()).await?;
     for (id, outcome) in ids.into_iter().zip(outcomes) {
@@ -136,7 +137,8 @@ pub(in crate::rest) async fn stream(
         return Err(first.end.and_then(Result::err).unwrap_or_else(no_body));
     }
     let (pieces, answer) = mpsc::channel(GROUPS_AHEAD);
-    let (access, caller) = (call.shared.access.clone(), call.caller.clone());
+    let access = call.shared.access.clone();
+    let caller = call.caller.clone();
     task::spawn(async move { access.in_turns(&caller, stream.run(first, pieces)).await });
     Ok(Answer::streamed(answer))
 }
@@ -166,7 +168,8 @@ struct Group {
 impl Stream {
     async fn run(mut self, mut group: Group, pieces: mpsc::Sender<Vec<u8>>) {
         // The bytes of answers queued since the client last caught up, and their memory.
-        let (mut ahead, mut room) = (0, self.share.answers());
+        let mut ahead = 0;
+        let mut room = self.share.answers();
         loop {
             let count = group.objects.len();
             let written = self.write(&mut group).await;
@@ -183,7 +186,8 @@ impl Stream {
             let has_ended = group.end.is_some();
             drop(group);
             if pieces.capacity() == GROUPS_AHEAD {
-                (ahead, room) = (0, self.share.answers());
+                ahead = 0;
+                room = self.share.answers();
             }
             ahead += text.len();
             let has_room = ahead <= AHEAD_BYTES_MAX && room.try_grow_to(ahead);
@@ -196,7 +200,8 @@ impl Stream {
                 if has_ended || !is_taken {
                     return;
                 }
-                (ahead, room) = (0, self.share.answers());
+                ahead = 0;
+                room = self.share.answers();
             }
             group = self.group(SILENCE_MAX).await;
         }
@@ -208,7 +213,8 @@ impl Stream {
             group.end = Some(Ok(()));
             return Err(refusal.into());
         }
-        let (mut parsed, bytes) = (self.share.parsed(), group.objects.iter().map(Vec::len).sum());
+        let mut parsed = self.share.parsed();
+        let bytes = group.objects.iter().map(Vec::len).sum();
         if !wait_for(&mut parsed, cost(bytes, 2 * group.objects.len())).await {
             return Err(Failure::busy());
         }
@@ -234,7 +240,8 @@ impl Stream {
 
     /// Reads records from the body into `group`. Returns whether the body has ended.
     async fn fill(&mut self, group: &mut Group, time_limit: Duration) -> Result<bool, Failure> {
-        let (mut until, mut bytes) = (self.end.min(Instant::now() + time_limit), 0);
+        let mut until = self.end.min(Instant::now() + time_limit);
+        let mut bytes = 0;
         while group.objects.len() < GROUP_RECORDS && bytes < GROUP_BYTES {
             if Instant::now() >= self.end {
                 return Err(Failure::new(
@@ -326,7 +333,8 @@ async fn encode_all(
     topic: &str,
     records: Vec<Result<Record, Failure>>,
 ) -> Result<(Vec<Result<Encoded, Failure>>, Effort), Failure> {
-    let (mut records, mut encoded) = (records.into_iter().peekable(), Vec::new());
+    let mut records = records.into_iter().peekable();
+    let mut encoded = Vec::new();
     let mut effort = Effort::begin(shared.registry.share(caller).answers());
     while records.peek().is_some() {
         let schemas = shared.schemas(caller);
@@ -430,7 +438,8 @@ fn encode(
         Ok((name, value.map_err(|_| Failure::wrong("The value of a header is not in base64."))?))
     });
     let headers = headers.collect::<Result<_, Failure>>()?;
-    let (mut bytes, mut described) = ([None, None], Vec::new());
+    let mut bytes = [None, None];
+    let mut described = Vec::new();
     for (at, (part, data)) in
         [(Part::Key, record.key), (Part::Value, record.value)].into_iter().enumerate()
     {

@@ -55,7 +55,8 @@ mod tests {
     use super::*;
 
     fn split(pieces: &[&[u8]]) -> Result<Vec<Vec<u8>>, u32> {
-        let (mut splitter, mut objects) = (Splitter::default(), Vec::new());
+        let mut splitter = Splitter::default();
+        let mut objects = Vec::new();
         for mut piece in pieces.iter().copied() {
             while let Some(object) = splitter.take(&mut piece).map_err(|failure| failure.code)? {
                 objects.push(object);

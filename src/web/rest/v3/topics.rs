@@ -187,8 +187,8 @@ struct Setting {
 async fn create(call: &Call<'_>) -> Result<Answer, Failure> {
     let asked: Creation = call.read()?;
     let configs = asked.configs.into_iter().flat_map(|all| all.0).map(|it| (it.name, it.value));
-    let (count, factor) =
-        (asked.partitions_count.unwrap_or(-1), asked.replication_factor.unwrap_or(-1));
+    let count = asked.partitions_count.unwrap_or(-1);
+    let factor = asked.replication_factor.unwrap_or(-1);
     let mut topic = topics::new(&asked.topic_name, count, factor, configs);
     topic.assignments = topics::assignments(asked.replicas_assignments.unwrap_or_default());
     let validate_only = asked.validate_only.unwrap_or(false);
@@ -234,7 +234,8 @@ async fn delete(call: &Call<'_>, name: &str) -> Result<Answer, Failure> {
 }
 
 async fn partitions(call: &Call<'_>, name: &str, path: &[&str]) -> Result<Answer, Failure> {
-    let (links, mut client) = (Links::new(call), call.client().await?);
+    let links = Links::new(call);
+    let mut client = call.client().await?;
     let topic = found(client.cluster(), name).await?;
     let [id, path @ ..] = path else {
         let list = links.list("KafkaPartition", &Place::topic(name).only("partitions").path);
@@ -302,8 +303,8 @@ fn replica(
 }
 
 pub(super) async fn replicas_on(call: &Call<'_>, broker: NodeId) -> Result<Answer, Failure> {
-    let (links, topics) =
-        (&Links::new(call), call.client().await?.cluster().metadata(None, false).await?.topics);
+    let links = &Links::new(call);
+    let topics = call.client().await?.cluster().metadata(None, false).await?.topics;
     let replicas = topics.iter().flat_map(|topic| {
         let here = topic.partitions.iter().filter(|one| one.replica_nodes.contains(&broker));
         here.map(|one| replica(links, topic.name.as_deref().unwrap_or_default(), one, broker))
@@ -316,7 +317,8 @@ pub(super) async fn replicas_on(call: &Call<'_>, broker: NodeId) -> Result<Answe
 /// The reassignments under way. A dash stands for all topics, or for all partitions.
 async fn reassignments(call: &Call<'_>, topic: &str, partition: &str) -> Result<Answer, Failure> {
     let only: Option<PartitionId> = (partition != "-").then(|| number(partition)).transpose()?;
-    let (links, mut client) = (&Links::new(call), call.client().await?);
+    let links = &Links::new(call);
+    let mut client = call.client().await?;
     if topic != "-" {
         found(client.cluster(), topic).await?;
     }

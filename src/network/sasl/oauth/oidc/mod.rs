@@ -94,7 +94,8 @@ impl Provider {
     /// Begins a login. Returns the provider's page for the browser, and the secret that the browser needs to finish.
     pub async fn begin_login(&self, monotonic_ms: Millis) -> Result<(String, String), NoTokens> {
         let endpoints = self.discover().await.map_err(NoTokens::Unavailable)?;
-        let (settings, attempt) = (&self.settings, self.attempts.begin(monotonic_ms));
+        let settings = &self.settings;
+        let attempt = self.attempts.begin(monotonic_ms);
         let challenge = attempt.challenge();
         let mut fields = vec![
             ("response_type", "code"),
@@ -161,8 +162,8 @@ impl Provider {
     pub async fn revoke_token(&self, refresh_token: &str) -> Result<(), NoTokens> {
         let Some(endpoints) = self.endpoints() else { return Ok(()) };
         let Some(revocation) = &endpoints.revocation else { return Ok(()) };
-        let (fields, secrets) =
-            ([("token_type_hint", "refresh_token")], [("token", refresh_token)]);
+        let fields = [("token_type_hint", "refresh_token")];
+        let secrets = [("token", refresh_token)];
         self.post(&endpoints, revocation, &fields, &secrets).await.map(drop)
     }
 

@@ -41,11 +41,9 @@ pub(super) struct Settings {
 
 impl Settings {
     pub(super) fn load(config: &Config) -> Result<Option<Self>, String> {
-        let (issuer, client_id, redirect_url) = (
-            config.console_oidc_issuer_url(),
-            config.console_oidc_client_id(),
-            config.console_oidc_redirect_url(),
-        );
+        let issuer = config.console_oidc_issuer_url();
+        let client_id = config.console_oidc_client_id();
+        let redirect_url = config.console_oidc_redirect_url();
         let needed =
             [(ISSUER, issuer), ("console.oidc.client.id", client_id), (REDIRECT, redirect_url)];
         if needed.iter().all(|(_, value)| value.is_empty()) {

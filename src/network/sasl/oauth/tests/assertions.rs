@@ -18,12 +18,14 @@ const RETRIEVER: (&str, &str) = (
 
 /// A new key for the curve P-256, in PEM, and its public half.
 fn elliptic_key() -> (String, Keys) {
-    let (kind, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+    let kind = &ECDSA_P256_SHA256_FIXED_SIGNING;
+    let random = SystemRandom::new();
     let bytes = EcdsaKeyPair::generate_pkcs8(kind, &random).expect("a key");
     let text = STANDARD.encode(bytes.as_ref());
     let key = EcdsaKeyPair::from_pkcs8(kind, bytes.as_ref(), &random).expect("it is right");
     let point = key.public_key().as_ref();
-    let (x, y) = (BASE64.encode(&point[1..33]), BASE64.encode(&point[33..]));
+    let x = BASE64.encode(&point[1..33]);
+    let y = BASE64.encode(&point[33..]);
     let set = json!({"keys": [{"kty": "EC", "kid": "k", "crv": "P-256", "x": x, "y": y}]});
     let pem = format!("-----BEGIN PRIVATE KEY-----\n{text}\n-----END PRIVATE KEY-----\n");
     (pem, Keys::parse(&set.to_string()).expect("a key set"))

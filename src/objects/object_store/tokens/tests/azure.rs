@@ -146,7 +146,8 @@ fn wrong_settings_stop_the_start_and_name_the_remedy() {
         let error = azure(settings, environment).err().expect(expected);
         assert!(error.contains(expected) && !error.contains("hush"), "{error}");
     };
-    let (secret, pasted) = (("client.secret", "hush"), "hush".repeat(100));
+    let secret = ("client.secret", "hush");
+    let pasted = "hush".repeat(100);
     check(&[], &IDS, "storage.azure.managed.identity.url or IDENTITY_ENDPOINT");
     check(&[secret], &IDS[..1], "client.secret needs storage.azure.client.id or AZURE_CLIENT_ID");
     check(&[secret], &IDS[1..], "AZURE_TENANT_ID");

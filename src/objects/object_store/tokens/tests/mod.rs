@@ -46,7 +46,8 @@ pub(crate) async fn with_server(
         assert_ne!(head.path, "/moved", "a redirection was followed");
         let (status, text) = rule(&head, &String::from_utf8_lossy(&sent));
         let headers = vec![("Location", "/moved".to_owned()), ("ETag", "t".to_owned())];
-        let (body, deadline) = (Body::whole(text.into_bytes()), Instant::now() + LONG);
+        let body = Body::whole(text.into_bytes());
+        let deadline = Instant::now() + LONG;
         Reply { status, headers, body, deadline, time_limit: LONG }
     };
     let serving = async {

@@ -206,8 +206,8 @@ pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Finding
             Usage::Link | Usage::Automatic => continue,
         };
         if !users.is_empty() {
-            let (subject, cause) =
-                (format!("{kind} {}", some(users)), format!("Kafka {}", ability.harm));
+            let subject = format!("{kind} {}", some(users));
+            let cause = format!("Kafka {}", ability.harm);
             findings.obstacle(ability.name, subject, cause, ability.remedy);
         }
     }

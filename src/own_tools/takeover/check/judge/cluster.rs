@@ -152,7 +152,8 @@ fn broker_settings(facts: &Facts, known: &Settings, findings: &mut Findings) {
     for (id, settings) in &facts.dynamic {
         let valid = still_valid(settings.clone(), id.is_some());
         for (name, value) in settings {
-            let (place, found) = (format!("{name} of {}", brokers(*id)), plug_ins(name, value));
+            let place = format!("{name} of {}", brokers(*id));
+            let found = plug_ins(name, value);
             for PlugIn { class, .. } in &found {
                 let cause = format!(
                     "this dynamic setting names the Java class {class}, and Vltava cannot run Java classes"
@@ -322,7 +323,8 @@ fn health(layout: &Layout, has_rights: bool, findings: &mut Findings) {
 
 /// Reports what does not work while the node is away. That is no obstacle where the cluster is too small to avoid it.
 fn stop(layout: &Layout, id: NodeId, findings: &mut Findings) {
-    let (mut offline, mut unwritable) = (Vec::new(), Vec::new());
+    let mut offline = Vec::new();
+    let mut unwritable = Vec::new();
     for found in known_harm(layout, id) {
         match found {
             Harm::Offline(at) => offline.push(at),

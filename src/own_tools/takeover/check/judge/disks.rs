@@ -135,7 +135,8 @@ fn one(config: &Config, dir: &Dir, findings: &mut Findings) {
 }
 
 fn room(dir: &Dir, volume: Volume, findings: &mut Findings) {
-    let (place, free) = (dir.path.display(), volume.free_bytes);
+    let place = dir.path.display();
+    let free = volume.free_bytes;
     let cause = format!("its disk has {} free, of {}", size(free), size(volume.bytes));
     if volume.is_read_only {
         findings.obstacle(

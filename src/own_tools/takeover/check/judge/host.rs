@@ -44,7 +44,8 @@ fn ports(machine: &Host, user: &User, way: Way, findings: &mut Findings) {
     let ports: Vec<_> =
         machine.ports.iter().filter(|port| way == Way::In || !port.is_own).collect();
     for (at, port) in ports.iter().enumerate() {
-        let (key, number) = (&port.key, port.number);
+        let key = &port.key;
+        let number = port.number;
         if let Some(other) =
             ports.iter().take(at).find(|other| port.is_own && other.number == number)
         {

@@ -52,8 +52,8 @@ impl Estimate {
         way: Way,
     ) -> Self {
         let replicas = || dirs.iter().flat_map(|dir| &dir.replicas);
-        let (partitions, unsynced_bytes) =
-            (replicas().count(), replicas().map(unsynced_bytes).sum::<u64>());
+        let partitions = replicas().count();
+        let unsynced_bytes = replicas().map(unsynced_bytes).sum::<u64>();
         let (base_us, each_us) = if way == Way::In { VLTAVA_START_US } else { KAFKA_START_US };
         let recovery =
             records.took.as_secs_f64() * unsynced_bytes as f64 / records.bytes.max(1) as f64;
@@ -81,7 +81,8 @@ impl Estimate {
     pub(crate) fn lines(&self) -> Vec<String> {
         let time =
             |ms: u64| span(i64::try_from(ms.max(1).next_multiple_of(1000)).unwrap_or(i64::MAX));
-        let (program, partitions) = (self.way.successor(), counted(self.partitions, "partition"));
+        let program = self.way.successor();
+        let partitions = counted(self.partitions, "partition");
         let mut lines = vec![format!(
             "{program} starts within about {}, with {partitions} and {}",
             time(self.total_ms()),

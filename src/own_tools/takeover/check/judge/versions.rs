@@ -55,7 +55,8 @@ pub(super) fn way_in(facts: &Facts, findings: &mut Findings) {
         by_release.entry(*level).or_default().push(*id);
     }
     for (level, ids) in by_release {
-        let (place, name) = (format!("node {}", some(ids)), release(level));
+        let place = format!("node {}", some(ids));
+        let name = release(level);
         if level < OLDEST {
             findings.obstacle(
                 "release",
@@ -84,7 +85,8 @@ pub(super) fn way_in(facts: &Facts, findings: &mut Findings) {
 }
 
 fn apis(facts: &Facts, findings: &mut Findings) {
-    let (mut forwarded, mut has_old_clients) = (BTreeSet::new(), false);
+    let mut forwarded = BTreeSet::new();
+    let mut has_old_clients = false;
     for (node, versions) in &facts.apis {
         if versions.contains_key(&ApiKey::LeaderAndIsr.code()) {
             findings.obstacle(

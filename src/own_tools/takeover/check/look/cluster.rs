@@ -264,7 +264,8 @@ fn controllers_of(config: &Config, image: Option<&Image>) -> Vec<String> {
 
 /// Connects to nodes of one `kind`. A single unreachable node is left to the health check.
 async fn try_connections(kind: &str, addresses: &[String], security: &Security, facts: &mut Facts) {
-    let (mut is_reached, mut last) = (false, Ok(()));
+    let mut is_reached = false;
+    let mut last = Ok(());
     for address in addresses.iter().take(TRIED_MAX) {
         let name = format!("the {kind} at {address}");
         let opened =

@@ -41,7 +41,9 @@ pub fn stored_image(dir: &Path) -> Result<Image, Error> {
 }
 
 fn replay(dir: &Path) -> Result<Stored, Error> {
-    let (began, mut loader, mut migration) = (Instant::now(), Loader::default(), 0);
+    let began = Instant::now();
+    let mut loader = Loader::default();
+    let mut migration = 0;
     let mut each = |record: MetadataRecord| {
         if let MetadataRecord::ZkMigrationState(state) = &record {
             migration = state.zk_migration_state;

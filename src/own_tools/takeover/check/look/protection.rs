@@ -25,7 +25,8 @@ pub(crate) struct Protection {
 }
 
 pub(crate) fn look(config: &Config) -> Protection {
-    let (mut found, now) = (Protection::default(), Clock::System.now());
+    let mut found = Protection::default();
+    let now = Clock::System.now();
     for listener in config.listeners() {
         match ListenerSecurity::load(config, &listener.name) {
             Ok(security) => {

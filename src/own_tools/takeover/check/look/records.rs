@@ -42,7 +42,8 @@ struct Segment<'a> {
 
 /// Reads at most `budget` bytes, in equal shares of all segments.
 pub(crate) fn read(dirs: &[Dir], mut budget: u64) -> Records {
-    let (mut all, mut records) = (Vec::new(), Records::default());
+    let mut all = Vec::new();
+    let mut records = Records::default();
     for replica in
         dirs.iter().flat_map(|dir| &dir.replicas).filter(|replica| !replica.has_data_keys)
     {
