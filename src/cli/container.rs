@@ -240,8 +240,10 @@ fn format(image: Image, config: &Config, start: &Start) -> Result<(), Error> {
 /// address of this machine.
 fn is_alone(config: &Config) -> bool {
     let [(host, port)] = config.controller_quorum_bootstrap_servers() else { return false };
-    let own = config.listeners().iter().chain(config.advertised_controller_listeners());
-    let own: Vec<_> = own
+    let own: Vec<_> = config
+        .listeners()
+        .iter()
+        .chain(config.advertised_controller_listeners())
         .filter(|one| config.is_controller_listener(&one.name) && one.port == *port)
         .map(|one| &*one.host)
         .collect();

@@ -395,8 +395,8 @@ mod tests {
         let plain = parse("").expect("nothing is needed");
         assert_eq!((plain.port, plain.dir.to_str()), (9092, Some("vltava-data")));
         assert!(!plain.hello && !plain.log);
-        let full = parse("--dir d --port 0 --hello --log --override a=b --override c=d");
-        let full = full.expect("it is complete");
+        let full = parse("--dir d --port 0 --hello --log --override a=b --override c=d")
+            .expect("it is complete");
         assert_eq!((full.port, full.overrides.len()), (0, 2));
         assert!(full.hello && full.log);
         assert_eq!(parse("--nodes 3").map(|options| options.nodes).ok(), Some(3));

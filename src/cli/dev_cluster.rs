@@ -104,8 +104,9 @@ fn ports(port: u16, nodes: u16) -> Result<(Vec<u16>, Vec<u16>), Error> {
     let count = nodes * 2;
     let mut all: Vec<u16> = match port {
         0 => {
-            let sockets = (0..count).map(|_| TcpListener::bind("127.0.0.1:0"));
-            let sockets = sockets.collect::<Result<Vec<_>, _>>()?;
+            let sockets = (0..count)
+                .map(|_| TcpListener::bind("127.0.0.1:0"))
+                .collect::<Result<Vec<_>, _>>()?;
             let ports = sockets.iter().map(|socket| Ok(socket.local_addr()?.port()));
             ports.collect::<Result<_, std::io::Error>>()?
         }
@@ -167,8 +168,10 @@ fn home(dir: &Path) -> PathBuf {
 fn prepare(options: &Options) -> Result<Vec<Member>, Error> {
     let home = home(&options.dir);
     let (brokers, controllers) = ports(options.port, options.nodes)?;
-    let voters = (1..=options.nodes.min(CONTROLLERS_MAX)).zip(&controllers);
-    let voters: Vec<_> = voters.map(|(id, port)| format!("{id}@127.0.0.1:{port}")).collect();
+    let voters: Vec<_> = (1..=options.nodes.min(CONTROLLERS_MAX))
+        .zip(&controllers)
+        .map(|(id, port)| format!("{id}@127.0.0.1:{port}"))
+        .collect();
     let console = known_port(dev::console_port(options.port, &home))?;
     let registry = known_port(dev::registry_port(options.port, console, &options.overrides))?;
     let mut members = Vec::new();
@@ -481,8 +484,8 @@ mod tests {
         let options = Options { dir, nodes: 4, overrides, ..Options::default() };
         let ids = |members: &[Member]| {
             let read = |member: &Member| {
-                let text = std::fs::read_to_string(member.dir.join("data/meta.properties"));
-                let text = text.expect("it is formatted");
+                let text = std::fs::read_to_string(member.dir.join("data/meta.properties"))
+                    .expect("it is formatted");
                 let id = text.lines().find(|line| line.starts_with("cluster.id="));
                 id.expect("it has a cluster").to_owned()
             };
@@ -493,8 +496,8 @@ mod tests {
         assert_eq!(first.len(), 4);
         assert!(first.iter().all(|id| *id == first[0]), "{first:?}");
         assert_eq!(ids(&prepare(&options).expect("again")), first, "the data stays");
-        let text = std::fs::read_to_string(members[3].dir.join("server.properties"));
-        let text = text.expect("it is written");
+        let text = std::fs::read_to_string(members[3].dir.join("server.properties"))
+            .expect("it is written");
         assert!(text.contains("process.roles=broker\n") && text.contains("num.partitions=3"));
         let consoles: Vec<_> = members.iter().map(|member| member.console.as_deref()).collect();
         assert_eq!(consoles, [Some("http://127.0.0.1:1"), None, None, None]);

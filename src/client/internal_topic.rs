@@ -135,8 +135,11 @@ mod tests {
         });
         let leader = Connection::open(&address.await, Settings::default()).await.expect("it runs");
         let wanted = [0, 1, 2].map(|number| (Target::new("t", number), 0));
-        let results = read(&leader, &wanted, (1, 1), 0).await.into_iter();
-        let results: Vec<_> = results.map(|(_, one)| one.map_err(ErrorCode::from)).collect();
+        let results: Vec<_> = read(&leader, &wanted, (1, 1), 0)
+            .await
+            .into_iter()
+            .map(|(_, one)| one.map_err(ErrorCode::from))
+            .collect();
         let empty = Read::Batches(Bytes::new());
         let unknown = ErrorCode::OffsetNotAvailable;
         assert_eq!(results, [Ok(empty), Ok(Read::OutOfRange(7)), Err(unknown)]);

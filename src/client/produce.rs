@@ -39,8 +39,11 @@ pub async fn send(
 ) -> Result<Offset, ClientError> {
     let request = request((at.topic, at.topic_id), [(at.partition, batch)], timeout_ms);
     let topics = leader.ask_up_to(&request, version_max(&request)).await?.responses;
-    let written = topics.into_iter().flat_map(|topic| topic.partition_responses).next();
-    let written = written.ok_or_else(missing)?;
+    let written = topics
+        .into_iter()
+        .flat_map(|topic| topic.partition_responses)
+        .next()
+        .ok_or_else(missing)?;
     let message = written.error_message.filter(|message| !message.is_empty());
     ClientError::check(written.error_code, message).map(|()| written.base_offset)
 }

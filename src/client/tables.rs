@@ -62,8 +62,13 @@ pub async fn order(
     let mut request =
         alter_request(vec![resource_with::<&str>((TABLE_RESOURCE, table), "order", [])]);
     request.unknown_tags.push(tag::TABLES, encode(order).as_bytes());
-    let answer = cluster.ask_each(&[broker], &request, ANSWER_MAX).await.into_iter().next();
-    let answer = answer.expect("each broker has a result").1?;
+    let answer = cluster
+        .ask_each(&[broker], &request, ANSWER_MAX)
+        .await
+        .into_iter()
+        .next()
+        .expect("each broker has a result")
+        .1?;
     for result in answer.responses {
         ClientError::check(result.error_code, result.error_message)?;
     }

@@ -56,8 +56,9 @@ pub(crate) fn without_secrets(settings: &Settings, message: String) -> String {
     from_vault(settings).iter().fold(message, |message, name| {
         let value = settings.get(name).map_or("", |value| value.trim());
         // A message may quote one element of a list. Shorter texts would match in its own words.
-        let parts = std::iter::once(value.to_owned()).chain(parse_list(value));
-        let parts = parts.filter(|part| part.len() > 3);
+        let parts = std::iter::once(value.to_owned())
+            .chain(parse_list(value))
+            .filter(|part| part.len() > 3);
         parts.fold(message, |message, part| message.replace(&part, "[hidden]"))
     })
 }
@@ -290,8 +291,11 @@ impl Providers<'_> {
             }
         };
         let glob = glob(pattern)?;
-        let found = values.iter().filter(|(key, _)| glob.is_match(key));
-        let found: Vec<_> = found.map(|(_, bytes)| String::from_utf8_lossy(bytes)).collect();
+        let found: Vec<_> = values
+            .iter()
+            .filter(|(key, _)| glob.is_match(key))
+            .map(|(_, bytes)| String::from_utf8_lossy(bytes))
+            .collect();
         // An empty list of authorities would mean the public ones.
         if found.is_empty() {
             return Err(format!("{path} has no key {pattern}"));

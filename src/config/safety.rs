@@ -121,10 +121,13 @@ fn default_of(key: &str) -> &'static str {
 
 /// The safety settings of a node's file that differ from their defaults. Retention is given in milliseconds.
 pub fn in_file(config: &Config) -> Settings {
-    let all = config.originals().iter();
-    let all = all.filter(|(key, _)| is_of_controllers(key) || OF_BROKERS.contains(&key.as_str()));
-    let all = all.map(|(key, text)| (key.clone(), spelled(key, text)));
-    let mut all: Settings = all.filter(|(key, text)| text != default_of(key)).collect_map();
+    let mut all: Settings = config
+        .originals()
+        .iter()
+        .filter(|(key, _)| is_of_controllers(key) || OF_BROKERS.contains(&key.as_str()))
+        .map(|(key, text)| (key.clone(), spelled(key, text)))
+        .filter(|(key, text)| text != default_of(key))
+        .collect_map();
     for (key, unit_ms) in [("log.retention.minutes", 60_000), ("log.retention.hours", 3_600_000)] {
         if let Some(count) = all.remove(key).and_then(|text| text.parse::<i64>().ok()) {
             let ms = count.saturating_mul(unit_ms).max(-1);

@@ -308,8 +308,11 @@ mod tests {
     #[test]
     fn every_invalid_value_can_be_named() {
         let wrong = ["compression.type=zst", "log.cleanup.policy=delte"];
-        let overrides = ["node.id=1", "process.roles=broker"].iter().chain(&wrong);
-        let overrides = overrides.map(|text| (*text).to_owned()).collect();
+        let overrides = ["node.id=1", "process.roles=broker"]
+            .iter()
+            .chain(&wrong)
+            .map(|text| (*text).to_owned())
+            .collect();
         let sources = Sources { overrides, ..Sources::default() };
         let errors = sources.load_with_all_errors().expect_err("two are invalid");
         for value in ["zst for", "delte for"] {

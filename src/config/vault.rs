@@ -85,8 +85,9 @@ impl Settings {
             settings.get(name).and_then(|text| filled(text)).or_else(|| filled(default(name)))
         };
         let variable = |name: &str| filled(&variable(name)?);
-        let address = get("vault.address").or_else(|| variable("VAULT_ADDR"));
-        let address = address.ok_or("neither vault.address nor VAULT_ADDR says where Vault is")?;
+        let address = get("vault.address")
+            .or_else(|| variable("VAULT_ADDR"))
+            .ok_or("neither vault.address nor VAULT_ADDR says where Vault is")?;
         let (login, credential) = login(&get, variable("VAULT_TOKEN"))?;
         let method = if matches!(login, Login::AppRole(_)) { "approle" } else { "kubernetes" };
         let login_path = get("vault.auth.path").unwrap_or_else(|| method.to_owned());

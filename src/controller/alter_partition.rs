@@ -42,8 +42,8 @@ impl Machine {
         let topics = request
             .topics
             .iter()
-            .map(|data| self.alter_topic(request.broker_id, data, version, &mut records));
-        let topics = topics.collect();
+            .map(|data| self.alter_topic(request.broker_id, data, version, &mut records))
+            .collect();
         Decision::of(records, AlterPartitionResponse { topics, ..Default::default() })
     }
 

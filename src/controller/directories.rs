@@ -42,8 +42,8 @@ impl Machine {
         let mut lost = Vec::new();
         let each = request.directories.iter();
         let directories = each
-            .map(|data| self.assign_directory(request.broker_id, data, &mut records, &mut lost));
-        let directories = directories.collect();
+            .map(|data| self.assign_directory(request.broker_id, data, &mut records, &mut lost))
+            .collect();
         // A replica in a failed directory is out of sync.
         let happening =
             BrokerTransition { removed: Some(request.broker_id), ..BrokerTransition::default() };

@@ -160,8 +160,9 @@ impl Machine {
             VersionRange { max: 0, .. } => Some(format!("{who} does not support this feature.")),
             VersionRange { min, max } => Some(format!("{who} only supports versions {min}-{max}")),
         };
-        let own = features::supported().find(|(known, _)| *known == name);
-        let own = own.map_or(none, |(_, range)| range);
+        let own = features::supported()
+            .find(|(known, _)| *known == name)
+            .map_or(none, |(_, range)| range);
         let brokers =
             self.brokers().map(|broker| ("Broker", broker.id, broker.supported_features.get(name)));
         let controllers = self.image().cluster.controllers.values();
@@ -240,8 +241,10 @@ impl Machine {
         if configs.value(ResourceType::BROKER, "", MIN_INSYNC_REPLICAS).is_none() {
             records.push(record("", Some(self.settings.config.min_insync_replicas().to_string())));
         }
-        let own = configs.of_kind(ResourceType::BROKER).filter(|(name, _)| !name.is_empty());
-        let own = own.filter(|(_, settings)| settings.contains_key(MIN_INSYNC_REPLICAS));
+        let own = configs
+            .of_kind(ResourceType::BROKER)
+            .filter(|(name, _)| !name.is_empty())
+            .filter(|(_, settings)| settings.contains_key(MIN_INSYNC_REPLICAS));
         records.extend(own.map(|(name, _)| record(name, None)));
         records
     }

@@ -81,8 +81,9 @@ impl ControllerHandle {
                 .map_err(|_| ErrorCode::NotController)?;
             answered.await.map_err(|_| ErrorCode::NotController)?
         };
-        let answer = tokio::time::timeout(time_limit, asking).await;
-        let answer = answer.unwrap_or(Err(ErrorCode::RequestTimedOut));
+        let answer = tokio::time::timeout(time_limit, asking)
+            .await
+            .unwrap_or(Err(ErrorCode::RequestTimedOut));
         if let (Err(ErrorCode::NotController), Some(noted)) = (&answer, misdirected) {
             noted.store(true, Ordering::Release);
         }

@@ -59,8 +59,9 @@ pub fn schemas_topic(config: &Config) -> CreatableTopic {
         ("flush.messages", "1"),
         ("max.message.bytes", "4194304"),
         ("unclean.leader.election.enable", "false"),
-    ];
-    let settings = settings.map(|(name, value)| (name, value.to_owned())).into();
+    ]
+    .map(|(name, value)| (name, value.to_owned()))
+    .into();
     topic(
         config.schema_registry_topic(),
         (1, config.schema_registry_topic_replication_factor()),

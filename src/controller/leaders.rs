@@ -154,11 +154,13 @@ impl Machine {
         partitions: impl Iterator<Item = &'a TopicIdPartition>,
         election: Election,
     ) -> (Vec<VersionedRecord>, bool) {
-        let records = partitions.filter_map(|&id| {
-            let (topic, partition) = self.partition(id)?;
-            self.election_record(topic, id.partition, partition, election)
-        });
-        let records: Vec<_> = records.take(ELECTIONS_PER_PASS_MAX).collect();
+        let records: Vec<_> = partitions
+            .filter_map(|&id| {
+                let (topic, partition) = self.partition(id)?;
+                self.election_record(topic, id.partition, partition, election)
+            })
+            .take(ELECTIONS_PER_PASS_MAX)
+            .collect();
         let more = records.len() == ELECTIONS_PER_PASS_MAX;
         (records, more)
     }

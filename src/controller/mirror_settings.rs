@@ -57,8 +57,8 @@ const OF_LOGIN: [&str; 29] = [
 
 /// Rejects changed TLS and SASL settings that have no effect. Values unchanged from `before` may stay.
 pub(super) fn check_effect(link: &Link, before: Option<&Link>) -> Result<(), String> {
-    let protocol = SecurityProtocol::from_name(&link.protocol());
-    let protocol = protocol.unwrap_or(SecurityProtocol::Plaintext);
+    let protocol =
+        SecurityProtocol::from_name(&link.protocol()).unwrap_or(SecurityProtocol::Plaintext);
     for (key, value) in &link.settings {
         if before.is_some_and(|before| before.get(key) == Some(value.as_str())) {
             continue;

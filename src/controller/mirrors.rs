@@ -156,8 +156,8 @@ fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) ->
     use Phase::{Draining, Mirroring, Paused, Sealing, Stopped};
     let name = resource.resource_name.as_str();
     let topic = image.topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let before = mirrors::mirror_of(image, topic.id);
-    let before = before.ok_or_else(|| invalid(format!("Topic '{name}' is not mirrored.")))?;
+    let before = mirrors::mirror_of(image, topic.id)
+        .ok_or_else(|| invalid(format!("Topic '{name}' is not mirrored.")))?;
     let mut after = before.clone();
     let mut records = Vec::new();
     let switch = switches::arriving(image, &before.link);
@@ -222,8 +222,8 @@ fn decide_partition(
     resource: &AlterConfigsResource,
 ) -> Decided {
     let phase = mirror.phase;
-    let known = image.topics.partition_by_id(id, partition);
-    let known = known.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let known =
+        image.topics.partition_by_id(id, partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     if known.leader_epoch != number::<LeaderEpoch>(resource, "leader.epoch")? {
         return Err(ErrorCode::FencedLeaderEpoch.into());
     }
@@ -334,8 +334,9 @@ impl Machine {
     /// Starts mirroring a topic. The broker has queried the source, and added the plan to the request.
     fn start_mirror(&mut self, resource: &AlterConfigsResource, permits: Permits<'_>) -> Decided {
         let name = resource.resource_name.as_str();
-        let plan = entry_of(resource, "plan").and_then(Mirror::decode);
-        let plan = plan.ok_or_else(|| invalid("Only a broker can start a mirror."))?;
+        let plan = entry_of(resource, "plan")
+            .and_then(Mirror::decode)
+            .ok_or_else(|| invalid("Only a broker can start a mirror."))?;
         let may_cut = is_on(entry_of(resource, TRUNCATE));
         let mirror =
             Mirror { phase: Phase::Mirroring, may_cut, is_in_order: false, handover: None, ..plan };
@@ -485,8 +486,12 @@ impl Machine {
     ) -> Decided {
         let name = resource.resource_name.as_str();
         let (id, partition) = name.split_once(':').unwrap_or((name, ""));
-        let topic = id.parse().ok().and_then(|id| self.topic_by_id(id)).map(Arc::clone);
-        let topic = topic.ok_or(ErrorCode::UnknownTopicId)?;
+        let topic = id
+            .parse()
+            .ok()
+            .and_then(|id| self.topic_by_id(id))
+            .map(Arc::clone)
+            .ok_or(ErrorCode::UnknownTopicId)?;
         let image = self.image();
         let mirror = mirrors::mirror_of(image, topic.id).ok_or(ErrorCode::UnknownTopicId)?;
         if let Ok(partition) = partition.parse() {

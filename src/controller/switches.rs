@@ -97,8 +97,12 @@ fn open(
     if matches!(mirror.phase, Phase::Sealing | Phase::Stopped) {
         return Ok(Vec::new());
     }
-    let ends = resource.configs.iter().filter(|config| config.name == "end");
-    let ends: Vec<Offset> = ends.filter_map(|config| config.value.as_ref()?.parse().ok()).collect();
+    let ends: Vec<Offset> = resource
+        .configs
+        .iter()
+        .filter(|config| config.name == "end")
+        .filter_map(|config| config.value.as_ref()?.parse().ok())
+        .collect();
     if ends.len() != topic.partitions.len() {
         return Err(invalid("The request lacks the end of a partition."));
     }

@@ -78,10 +78,18 @@ impl Machine {
             }));
             refusal.is_none()
         });
-        let records = doomed.keys().map(|&topic_id| {
-            (MetadataRecord::RemoveTopic(RemoveTopicRecord { topic_id, ..Default::default() }), 0)
-        });
-        let records: Vec<VersionedRecord> = records.collect();
+        let records: Vec<VersionedRecord> = doomed
+            .keys()
+            .map(|&topic_id| {
+                (
+                    MetadataRecord::RemoveTopic(RemoveTopicRecord {
+                        topic_id,
+                        ..Default::default()
+                    }),
+                    0,
+                )
+            })
+            .collect();
         responses
             .extend(doomed.into_iter().map(|(id, name)| deleted(Some(name), id, ErrorCode::None)));
         Decision::atomic(records, DeleteTopicsResponse { responses, ..Default::default() })

@@ -155,8 +155,9 @@ impl GroupMachine {
             }
             let is_mixed_up = faults::is_planted("group-offset-of-other-partition");
             let stored = if is_mixed_up { 0 } else { partition };
-            let found = offsets.and_then(|topics| topics.get(topic)?.get(&stored));
-            let found = found.filter(|known| unwanted.is_none() || known.origin != unwanted);
+            let found = offsets
+                .and_then(|topics| topics.get(topic)?.get(&stored))
+                .filter(|known| unwanted.is_none() || known.origin != unwanted);
             let deleted = self.deleted_topics.get(topic);
             let found = found.filter(|known| !deleted.is_some_and(|it| it.takes(known.topic_id)));
             partition_response(

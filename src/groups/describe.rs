@@ -104,8 +104,10 @@ impl GroupMachine {
     /// Deletes a group without members, and its offsets.
     pub(super) fn delete(&mut self, group_id: &str, step: &mut Step) -> DeletableGroupResult {
         let checked = self.check_delete(group_id);
-        let code = checked.and_then(|()| self.write_offset_tombstones(group_id, step)).err();
-        let code = code.unwrap_or(ErrorCode::None);
+        let code = checked
+            .and_then(|()| self.write_offset_tombstones(group_id, step))
+            .err()
+            .unwrap_or(ErrorCode::None);
         if code == ErrorCode::None {
             self.write_tombstones(group_id, step);
         }

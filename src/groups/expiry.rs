@@ -164,8 +164,11 @@ impl GroupMachine {
             gone.extend(self.offsets.open_in(topic));
         }
         for (group_id, topics) in self.offsets.groups() {
-            let old = topics.get(topic).into_iter().flatten();
-            let old = old.filter(|(_, committed)| what.takes(committed.topic_id));
+            let old = topics
+                .get(topic)
+                .into_iter()
+                .flatten()
+                .filter(|(_, committed)| what.takes(committed.topic_id));
             gone.extend(old.map(|(partition, _)| (group_id, *partition)));
         }
         gone

@@ -62,8 +62,8 @@ async fn alter(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let mut configs = Vec::new();
     for (option, setting) in SETTINGS {
         if given.has(option) {
-            let values = given.values(option).into_iter();
-            let values: Vec<_> = values.flat_map(|list| java::tokens(list, ',')).collect();
+            let values: Vec<_> =
+                given.values(option).into_iter().flat_map(|list| java::tokens(list, ',')).collect();
             configs.push(change(setting, &values.join(",")));
         }
     }

@@ -232,8 +232,9 @@ async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception>
     ClientError::check(answer.error_code, None).map_err(Exception::from)?;
     let mut text = format!("Total number of tokens : {}{}", answer.tokens.len(), headers());
     for token in answer.tokens {
-        let renewers = token.renewers.iter();
-        let renewers: Vec<_> = renewers
+        let renewers: Vec<_> = token
+            .renewers
+            .iter()
             .map(|renewer| (renewer.principal_type.clone(), renewer.principal_name.clone()))
             .collect();
         text.push_str(&row(&token, &shown(&renewers)));

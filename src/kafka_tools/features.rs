@@ -66,8 +66,9 @@ fn dependencies(features: &[String]) -> Result<(), Exception> {
         let (name, level) = name_and_level(text)?;
         let version = MetadataVersion::all(MetadataVersion::LATEST_TESTING);
         let line = if name == METADATA_VERSION {
-            let version = version.into_iter().find(|version| version.level() == level);
             let version = version
+                .into_iter()
+                .find(|version| version.level() == level)
                 .ok_or_else(|| Exception::plain(format!("Unknown metadata.version {level}")))?;
             format!("{name}={level} ({version}) has no dependencies.")
         } else {
@@ -181,12 +182,14 @@ async fn change(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Exception>
     let mut failures = BTreeMap::new();
     for name in levels.keys() {
         // From version 2 on all features change together, and the response lists none of them.
-        let own = answer.results.iter().find(|result| result.feature == *name);
-        let own = own.map_or(Ok(()), |result| {
-            ClientError::check(result.error_code, result.error_message.clone())
-        });
-        let error = own.err().map(|error| error.to_string());
-        let error = error.or_else(|| whole.as_ref().err().map(ToString::to_string));
+        let own =
+            answer.results.iter().find(|result| result.feature == *name).map_or(Ok(()), |result| {
+                ClientError::check(result.error_code, result.error_message.clone())
+            });
+        let error = own
+            .err()
+            .map(|error| error.to_string())
+            .or_else(|| whole.as_ref().err().map(ToString::to_string));
         failures.extend(error.map(|error| (name.clone(), error)));
     }
     report(parsed.command, &levels, &failures, validate_only)

@@ -101,14 +101,15 @@ async fn elect(
 ) -> Result<(), Exception> {
     let (name, election_type) = kind.unwrap_or_default();
     let outcomes =
-        partitions::elect(cluster, election_type, partitions.as_ref(), ELECTION_TIMEOUT_MS).await;
-    let outcomes = outcomes.map_err(|error| match error.code() {
-        Some(ErrorCode::ClusterAuthorizationFailed) => {
-            Exception::plain("Not authorized to perform leader election")
-        }
-        Some(_) => Exception::plain(error.to_string()),
-        None => error.into(),
-    })?;
+        partitions::elect(cluster, election_type, partitions.as_ref(), ELECTION_TIMEOUT_MS)
+            .await
+            .map_err(|error| match error.code() {
+            Some(ErrorCode::ClusterAuthorizationFailed) => {
+                Exception::plain("Not authorized to perform leader election")
+            }
+            Some(_) => Exception::plain(error.to_string()),
+            None => error.into(),
+        })?;
     let mut elected = Vec::new();
     let mut valid = Vec::new();
     let mut failures = Vec::new();

@@ -75,8 +75,8 @@ async fn describe(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Exceptio
         _ => {}
     }
     let mut answer = cluster.call(&quorum::request()).await?;
-    let partition = answer.topics.first_mut().and_then(|topic| topic.partitions.pop());
-    let partition = partition.unwrap_or_default();
+    let partition =
+        answer.topics.first_mut().and_then(|topic| topic.partitions.pop()).unwrap_or_default();
     if parsed.has("status") {
         let described = cluster.describe(parsed.has("bootstrap-controller"), false).await?;
         say(&status(&described.cluster_id, &answer, &partition));
@@ -91,10 +91,14 @@ fn status(
     answer: &DescribeQuorumResponse,
     partition: &PartitionDataResponse,
 ) -> String {
-    let leader = partition.current_voters.iter().find(|v| v.replica_id == partition.leader_id);
-    let leader = leader.cloned().unwrap_or_default();
-    let slowest = partition.current_voters.iter().min_by_key(|voter| voter.log_end_offset);
-    let slowest = slowest.unwrap_or(&leader);
+    let leader = partition
+        .current_voters
+        .iter()
+        .find(|v| v.replica_id == partition.leader_id)
+        .cloned()
+        .unwrap_or_default();
+    let slowest =
+        partition.current_voters.iter().min_by_key(|voter| voter.log_end_offset).unwrap_or(&leader);
     let lag_ms = match (leader.last_caught_up_timestamp, slowest.last_caught_up_timestamp) {
         _ if slowest.replica_id == leader.replica_id => 0,
         // The replica never caught up with the leader, so there is no lag in time.
@@ -311,10 +315,10 @@ fn metadata_directory_id(properties: &Properties) -> Result<Uuid, Exception> {
             "Neither metadata.log.dir nor log.dirs were found. {VALID}"
         )));
     };
-    let found = MetaProperties::read(&Disk, Path::new(path)).map_err(|error| {
-        Exception::plain(format!("Unable to read meta.properties from {path}: {error}"))
-    })?;
-    let found = found
+    let found = MetaProperties::read(&Disk, Path::new(path))
+        .map_err(|error| {
+            Exception::plain(format!("Unable to read meta.properties from {path}: {error}"))
+        })?
         .ok_or_else(|| Exception::plain(format!("Unable to read meta.properties from {path}")))?;
     found.directory_id.ok_or_else(|| Exception::plain(format!("No directory id found in {path}")))
 }

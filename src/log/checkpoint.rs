@@ -89,8 +89,8 @@ pub fn read(files: &dyn Files, path: &Path) -> Result<Offsets, Error> {
 
 /// The text of a checkpoint of offsets.
 pub(crate) fn text<'a>(offsets: impl IntoIterator<Item = (&'a TopicPartition, Offset)>) -> String {
-    let lines = offsets.into_iter();
-    let lines = lines.map(|(at, offset)| format!("{} {} {offset}", at.topic, at.partition));
+    let lines =
+        offsets.into_iter().map(|(at, offset)| format!("{} {} {offset}", at.topic, at.partition));
     encode(lines.collect::<Vec<_>>().iter())
 }
 

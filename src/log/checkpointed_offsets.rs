@@ -105,8 +105,12 @@ impl CheckpointedOffsets {
                 checkpointed.logs.entry(at).or_default().offsets[file] = offset.max(NONE_OFFSET);
             }
         }
-        let here = files.list(dir).map_err(Error::io(dir.display()))?;
-        let here: HashSet<_> = here.into_iter().map(|entry| entry.name).collect();
+        let here: HashSet<_> = files
+            .list(dir)
+            .map_err(Error::io(dir.display()))?
+            .into_iter()
+            .map(|entry| entry.name)
+            .collect();
         let is_gone = |at: &&TopicPartition| !here.contains(&names::partition(at));
         let gone: Vec<_> = checkpointed.logs.keys().filter(is_gone).cloned().collect();
         for at in gone {

@@ -231,8 +231,9 @@ impl Log {
         let first =
             segments.partition_point(|segment| segment.base_offset() <= synced).saturating_sub(1);
         let touched = segments.iter().skip(first).filter(|segment| segment.base_offset() < up_to);
-        let data = touched.map(|segment| Ok((segment.clone(), segment.file()?)));
-        let data = data.collect::<io::Result<Vec<_>>>()?;
+        let data = touched
+            .map(|segment| Ok((segment.clone(), segment.file()?)))
+            .collect::<io::Result<Vec<_>>>()?;
         let sealed = self.unsynced.indexes.values().map(|(_, segment)| segment.clone()).collect();
         let dir = self.dir();
         let mut dirs = Vec::new();
@@ -242,9 +243,12 @@ impl Log {
         if self.unsynced.dir.is_some() {
             dirs.extend(dir.parent().map(Path::to_owned));
         }
-        let snapshots = self.unsynced.snapshots.keys();
-        let snapshots =
-            snapshots.map(|offset| dir.join(names::file(*offset, names::SNAPSHOT))).collect();
+        let snapshots = self
+            .unsynced
+            .snapshots
+            .keys()
+            .map(|offset| dir.join(names::file(*offset, names::SNAPSHOT)))
+            .collect();
         let epochs = self.unsynced.epochs.map(|_| names::LEADER_EPOCHS);
         let keys = self.unsynced.keys.filter(|_| self.place.data_keys.in_use());
         let written = epochs.into_iter().chain(keys.map(|_| names::ENCRYPTION_KEYS)).collect();

@@ -89,8 +89,8 @@ fn first_since(
     timestamp: Millis,
     start: Offset,
 ) -> Result<Option<TimedOffset>, SearchError> {
-    let floor = segment.ask_times(|entries| floor_timestamp(entries, timestamp));
-    let floor = floor.map_err(Error::from)?;
+    let floor =
+        segment.ask_times(|entries| floor_timestamp(entries, timestamp)).map_err(Error::from)?;
     let from = floor
         .map_or(segment.base_offset(), |entry| segment.base_offset() + Offset::from(entry.offset));
     find(segment, from.max(start), |record| record.timestamp >= timestamp && record.offset >= start)

@@ -109,8 +109,11 @@ impl MetaProperties {
             _ => return Err(format!("version {stored} is unknown")),
         };
         let cluster_id = values.get("cluster.id").cloned();
-        let directory_id = values.get("directory.id").map(|id| id.parse::<Uuid>()).transpose();
-        let directory_id = directory_id.map_err(|_| "directory.id is not a uuid")?;
+        let directory_id = values
+            .get("directory.id")
+            .map(|id| id.parse::<Uuid>())
+            .transpose()
+            .map_err(|_| "directory.id is not a uuid")?;
         if version == 1 && (cluster_id.is_none() || node_id.is_none()) {
             return Err("cluster.id or node.id is missing".into());
         }

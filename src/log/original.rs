@@ -107,8 +107,9 @@ impl Segment {
         interval: u32,
     ) -> Result<Original, Error> {
         let path = self.place().dir().join(names::file(end, names::SNAPSHOT));
-        let stored = self.read_beside(&self.path(names::LOG), &path)?;
-        let stored = stored.filter(|bytes| snapshot::decode(bytes).is_ok());
+        let stored = self
+            .read_beside(&self.path(names::LOG), &path)?
+            .filter(|bytes| snapshot::decode(bytes).is_ok());
         let mut replayed = match stored {
             Some(_) => None,
             None => Some(self.first_producers()?.unwrap_or_default()),
@@ -173,8 +174,10 @@ impl Segment {
             let corrupt = |bad: Bad| self.corrupt(found.position, &bad);
             let last = found.header.last_offset();
             // Check the offset's range separately: the batch's crc does not cover its base offset.
-            let offset = u32::try_from(last - self.base_offset()).ok().filter(|_| last < end);
-            let offset = offset.ok_or_else(|| corrupt(Bad::Order(last)))?;
+            let offset = u32::try_from(last - self.base_offset())
+                .ok()
+                .filter(|_| last < end)
+                .ok_or_else(|| corrupt(Bad::Order(last)))?;
             let batch = scanner.batch(&found).map_err(corrupt)?;
             batch.check_crc().map_err(|bad| corrupt(bad.into()))?;
             if let Some(producers) = producers.as_mut().filter(|_| found.header.has_producer_id()) {

@@ -64,12 +64,13 @@ impl Log {
             self.unsynced.names_changed();
         }
         let dir = self.dir();
-        let snapshots = self.unsynced.snapshots.keys();
-        let snapshots = snapshots.map(|offset| names::file(*offset, names::SNAPSHOT));
+        let snapshots =
+            self.unsynced.snapshots.keys().map(|offset| names::file(*offset, names::SNAPSHOT));
         let sealed = self.unsynced.indexes.keys().copied();
         let suffixes = [names::INDEX, names::TIME_INDEX, names::TXN_INDEX];
-        let indexes = sealed.chain([self.active.segment.base_offset()]);
-        let indexes = indexes.flat_map(|base| suffixes.map(|suffix| names::file(base, suffix)));
+        let indexes = sealed
+            .chain([self.active.segment.base_offset()])
+            .flat_map(|base| suffixes.map(|suffix| names::file(base, suffix)));
         snapshots.chain(indexes).try_for_each(|name| self.rewrite_file(&dir.join(name)))
     }
 

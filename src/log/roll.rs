@@ -107,8 +107,10 @@ impl Log {
             let files = &self.place.files;
             // An older snapshot at this offset, from the last stop, is still valid and stays.
             let snapshot = (!self.snapshots.contains(&base)).then_some(names::SNAPSHOT);
-            let left = [Some(names::LOG), snapshot];
-            let mut left = left.into_iter().flatten().map(|suffix| names::file(base, suffix));
+            let mut left = [Some(names::LOG), snapshot]
+                .into_iter()
+                .flatten()
+                .map(|suffix| names::file(base, suffix));
             if left.any(|name| remove_if_there(&**files, &dir.join(name)).is_err()) {
                 self.fail();
             }

@@ -20,8 +20,8 @@ pub fn intact_batches(
     let mut at = 0;
     while end - at >= BatchHeader::SIZE as u64 {
         let left = usize::try_from(end - at).unwrap_or(usize::MAX);
-        let rest = window.get(usize::try_from(at - begin).unwrap_or(usize::MAX)..);
-        let rest: &[u8] = rest.unwrap_or_default();
+        let rest: &[u8] =
+            window.get(usize::try_from(at - begin).unwrap_or(usize::MAX)..).unwrap_or_default();
         let size = BatchHeader::parse(rest).ok().flatten().map(|header| header.size_in_bytes());
         let size = size.filter(|size| *size <= left.min(batch_max));
         let needed = size.unwrap_or(BatchHeader::SIZE);

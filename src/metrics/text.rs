@@ -263,11 +263,12 @@ mod tests {
         assert!(pieces.len() > 2 && pieces.iter().all(|piece| piece.len() < PIECE_BYTES + 100));
         let text = pieces.concat();
         assert_eq!(text, Exposition::new(page).into_text());
-        let wanted = ["# HELP g G.", "# TYPE g gauge", "g 3", "# HELP a A.", "# TYPE a gauge"];
-        let wanted = wanted.map(str::to_owned).into_iter();
-        let wanted = wanted.chain((0..10_000).map(|row| format!("a{{row=\"{row}\"}} 1")));
-        let wanted = wanted.chain(["# HELP b B.", "# TYPE b gauge"].map(str::to_owned));
-        let wanted = wanted.chain((7_001..10_000).map(|row| format!("b{{row=\"{row}\"}} 2")));
+        let wanted = ["# HELP g G.", "# TYPE g gauge", "g 3", "# HELP a A.", "# TYPE a gauge"]
+            .map(str::to_owned)
+            .into_iter()
+            .chain((0..10_000).map(|row| format!("a{{row=\"{row}\"}} 1")))
+            .chain(["# HELP b B.", "# TYPE b gauge"].map(str::to_owned))
+            .chain((7_001..10_000).map(|row| format!("b{{row=\"{row}\"}} 2")));
         assert!(text.lines().eq(wanted), "{} lines", text.lines().count());
     }
 }

@@ -51,8 +51,11 @@ pub(super) async fn offset(
     time: Millis,
 ) -> Result<Offset, Halt> {
     let response = connection.ask(&offsets::request([(target(job), time)])).await?;
-    let answer = response.topics.first().and_then(|topic| topic.partitions.first());
-    let answer = answer.ok_or(ErrorCode::UnknownServerError)?;
+    let answer = response
+        .topics
+        .first()
+        .and_then(|topic| topic.partitions.first())
+        .ok_or(ErrorCode::UnknownServerError)?;
     check(answer.error_code)?;
     match OFFSETS.contains(&answer.offset) {
         true => Ok(answer.offset),

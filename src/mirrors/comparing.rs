@@ -63,8 +63,8 @@ impl Pending {
             let bytes = led.replica.read_bytes(at.offset - 1, 0).await?;
             header = first(&bytes).map(|batch| *batch.header());
             // Ignores a batch timestamp in the future, which a producer may have set.
-            let written_at = header.map(|it| it.max_timestamp).filter(|at| (0..=now).contains(at));
-            let written_at = written_at.unwrap_or(0);
+            let written_at =
+                header.map(|it| it.max_timestamp).filter(|at| (0..=now).contains(at)).unwrap_or(0);
             led.progress.lock().caught_up.begin(led.stored.caught_up_at.unwrap_or(written_at));
             last = if header.is_some() { Last::Silent } else { Last::Other };
         }
@@ -258,8 +258,9 @@ async fn first_difference(
     let mut offset = high - 1;
     while low < high {
         let bytes = asking::batch(connection, job, offset).await?;
-        let theirs = first(&bytes).filter(|batch| behind(batch.header()) > offset);
-        let theirs = theirs.ok_or_else(|| asking::no_batch(offset))?;
+        let theirs = first(&bytes)
+            .filter(|batch| behind(batch.header()) > offset)
+            .ok_or_else(|| asking::no_batch(offset))?;
         let base = theirs.header().base_offset;
         let next = behind(theirs.header());
         if base >= high {

@@ -156,10 +156,16 @@ impl View {
         let at = topic
             .partitions
             .binary_search_by_key(&led.replica.id.partition, |it| it.partition_index);
-        let partition = at.ok().and_then(|at| topic.partitions.get(at));
-        let partition = partition.filter(|it| it.leader_epoch >= 0).ok_or_else(leaderless)?;
-        let broker = metadata.brokers.iter().find(|broker| broker.node_id == partition.leader_id);
-        let broker = broker.ok_or_else(leaderless)?;
+        let partition = at
+            .ok()
+            .and_then(|at| topic.partitions.get(at))
+            .filter(|it| it.leader_epoch >= 0)
+            .ok_or_else(leaderless)?;
+        let broker = metadata
+            .brokers
+            .iter()
+            .find(|broker| broker.node_id == partition.leader_id)
+            .ok_or_else(leaderless)?;
         let source_topic = topic.topic_id;
         let source_epoch = partition.leader_epoch;
         let job = Job { led: led.clone(), source_topic, source_epoch };

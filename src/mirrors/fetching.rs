@@ -262,9 +262,13 @@ impl Fetcher {
         cluster: Option<&str>,
     ) -> Result<(), ClientError> {
         let now = Instant::now();
-        let due = self.slots.values().filter(|slot| slot.end.is_none() && slot.retry_at <= now);
-        let due = due.filter(|slot| !slot.job.led.replica.device().is_stuck());
-        let due = due.map(|slot| slot.job.clone()).collect();
+        let due = self
+            .slots
+            .values()
+            .filter(|slot| slot.end.is_none() && slot.retry_at <= now)
+            .filter(|slot| !slot.job.led.replica.device().is_stuck())
+            .map(|slot| slot.job.clone())
+            .collect();
         for (id, end) in comparing::compare(&self.shared.context, connection, cluster, due).await? {
             match end {
                 Ok(end) => self.begin(id, end),

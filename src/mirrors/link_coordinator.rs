@@ -118,8 +118,8 @@ async fn finish_stops(context: &Context, link: &Link, link_sync: &LinkSync<'_>) 
         let mut sealed: Vec<_> = all.into_iter().filter(Topic::is_sealed).collect();
         // Runs the last sync for topics that fail over: their logs are final, and no client has written yet. Topics
         // that stop gracefully have already had theirs.
-        let sudden = sealed.iter().filter(|topic| !topic.mirror.is_in_order);
-        let sudden: Vec<_> = sudden.map(Topic::mirrored).collect();
+        let sudden: Vec<_> =
+            sealed.iter().filter(|topic| !topic.mirror.is_in_order).map(Topic::mirrored).collect();
         if !link_sync.before_fail_over(&sudden).await {
             sealed.retain(|topic| topic.mirror.is_in_order);
         }

@@ -119,9 +119,11 @@ pub(super) async fn run(context: Arc<Context>, link: Link) {
             sleep(PAUSE).await;
         }
         let results = opener.results.lock().clone();
-        let problem =
-            brokers.as_ref().err().map(|error| format!("The destination does not answer: {error}"));
-        let problem = problem.or_else(|| results.values().find_map(|result| result.clone().err()));
+        let problem = brokers
+            .as_ref()
+            .err()
+            .map(|error| format!("The destination does not answer: {error}"))
+            .or_else(|| results.values().find_map(|result| result.clone().err()));
         let seen = running.len() as u64;
         let copied = results.values().flatten().count() as u64;
         status.note(Part::Offers, Outcome { seen, copied, problem, ..Outcome::default() });

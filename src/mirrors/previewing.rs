@@ -16,8 +16,8 @@ pub(super) async fn all(
     resources: &[&str],
 ) -> Result<Vec<Result<Entries, ApiError>>, ApiError> {
     let link = resources.first().and_then(|first| first.split_once(':')).map(|(link, _)| link);
-    let names = resources.iter().map(|name| name.strip_prefix(link?)?.strip_prefix(':'));
-    let names: Option<Vec<_>> = names.collect();
+    let names: Option<Vec<_>> =
+        resources.iter().map(|name| name.strip_prefix(link?)?.strip_prefix(':')).collect();
     let (link, names) = link
         .zip(names)
         .ok_or_else(|| invalid("The resource name must have the form link:topic."))?;

@@ -187,10 +187,11 @@ fn planned(
             Stored { keep_from: keep.keep_from.filter(|_| switch.is_none()), ..keep }.encode(),
         )
     };
-    let facts = facts.into_iter().chain(plan.keep.into_iter().map(kept));
-    let facts = facts.chain(switch.map(|id| (switch::SWITCH, id.to_owned())));
-    let facts =
-        facts.chain(plan.keeps_id.then(|| ("new.id", plan.mirror.source_topic.to_string())));
+    let facts = facts
+        .into_iter()
+        .chain(plan.keep.into_iter().map(kept))
+        .chain(switch.map(|id| (switch::SWITCH, id.to_owned())))
+        .chain(plan.keeps_id.then(|| ("new.id", plan.mirror.source_topic.to_string())));
     let settings = plan.settings.into_iter().map(|(key, value)| (format!("config.{key}"), value));
     let entries = facts.map(|(key, value)| (key.to_owned(), Some(value))).chain(settings);
     resource_with((TOPIC, name), "start", entries)
@@ -298,9 +299,10 @@ async fn entries(call: &Call, resource: &DescribeConfigsResource) -> Result<Entr
             }
         }
         TOPIC => {
-            let named = image.topics.by_name(name);
-            let named =
-                named.and_then(|topic| Some((topic, mirrors::mirror_of(&image, topic.id)?)));
+            let named = image
+                .topics
+                .by_name(name)
+                .and_then(|topic| Some((topic, mirrors::mirror_of(&image, topic.id)?)));
             let all = name.is_empty().then(|| mirrors::mirrors(&image));
             for (topic, mirror) in named.into_iter().chain(all.into_iter().flatten()) {
                 let one = crate::describe(context, &image, topic, mirror);
@@ -312,8 +314,8 @@ async fn entries(call: &Call, resource: &DescribeConfigsResource) -> Result<Entr
         }
         REPORT => {
             let unknown = format!("There is no cluster mirror '{name}'.");
-            let link = mirrors::link(&image, name);
-            let link = link.ok_or_else(|| ApiError::new(ErrorCode::ResourceNotFound, unknown))?;
+            let link = mirrors::link(&image, name)
+                .ok_or_else(|| ApiError::new(ErrorCode::ResourceNotFound, unknown))?;
             entries = link_sync::entries(context, &link);
         }
         _ => return Err(invalid("This resource type cannot be described.")),

@@ -192,8 +192,9 @@ fn answered<'a>(
     topic: Option<&'a MetadataResponseTopic>,
     name: &str,
 ) -> Result<&'a MetadataResponseTopic, ApiError> {
-    let code = topic.and_then(|topic| ErrorCode::from_code(topic.error_code));
-    let code = code.unwrap_or(ErrorCode::UnknownTopicOrPartition);
+    let code = topic
+        .and_then(|topic| ErrorCode::from_code(topic.error_code))
+        .unwrap_or(ErrorCode::UnknownTopicOrPartition);
     let refusal =
         || ApiError::new(code, format!("The source returned {} for '{name}'.", code.name()));
     topic.filter(|topic| topic.error_code == 0).ok_or_else(refusal)
@@ -241,8 +242,8 @@ impl Opened {
         names: &[(&str, Option<&str>)],
     ) -> Result<Self, ApiError> {
         let unknown = format!("There is no cluster mirror '{link}'.");
-        let link = mirrors::link(image, link);
-        let link = link.ok_or_else(|| ApiError::new(ErrorCode::ResourceNotFound, unknown))?;
+        let link = mirrors::link(image, link)
+            .ok_or_else(|| ApiError::new(ErrorCode::ResourceNotFound, unknown))?;
         if link.is_offer() {
             return Err(refused(
                 "This end of the link only opens connections: ask the destination.".to_owned(),
@@ -276,8 +277,10 @@ impl Opened {
         let settings = settings(context, &link).await;
         let settings = settings.map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;
         let mut source = cluster(&link, settings);
-        let metadata = source.metadata(Some(&Vec::from_iter(names.values().cloned())), false).await;
-        let metadata = metadata.map_err(|error| unanswered(source.with_cause(error)))?;
+        let metadata = source
+            .metadata(Some(&Vec::from_iter(names.values().cloned())), false)
+            .await
+            .map_err(|error| unanswered(source.with_cause(error)))?;
         Ok(Self { link, source, metadata, mirrored: None, names })
     }
 

@@ -59,11 +59,13 @@ async fn raise(leader: &Connection, epochs: &mut Epochs) -> Result<(), ClientErr
             let none = OffsetForLeaderPartition::default();
             OffsetForLeaderPartition { partition, current_leader_epoch, leader_epoch, ..none }
         };
-        let topics = std::mem::take(&mut doubtful).into_iter().map(|topic| {
-            let partitions = epochs.get(&topic).into_iter().flatten().map(partition).collect();
-            OffsetForLeaderTopic { topic, partitions, ..Default::default() }
-        });
-        let topics: Vec<_> = topics.collect();
+        let topics: Vec<_> = std::mem::take(&mut doubtful)
+            .into_iter()
+            .map(|topic| {
+                let partitions = epochs.get(&topic).into_iter().flatten().map(partition).collect();
+                OffsetForLeaderTopic { topic, partitions, ..Default::default() }
+            })
+            .collect();
         if topics.is_empty() {
             break;
         }

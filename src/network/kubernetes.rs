@@ -171,8 +171,8 @@ impl Api {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.map_err(|error| error.to_string())?.block_on(self.get_with_retries(object))
         };
-        let read = std::thread::scope(|scope| scope.spawn(reading).join());
-        let read = read.unwrap_or_else(|_| Err("the request has failed".to_owned()));
+        let read = std::thread::scope(|scope| scope.spawn(reading).join())
+            .unwrap_or_else(|_| Err("the request has failed".to_owned()));
         read.map_err(|why| format!("cannot read {object}: {why}"))
     }
 

@@ -6,11 +6,12 @@ use vltava_runtime::host_name::host_name;
 /// The names by which browsers may ask for the metrics of this node: all that its configuration has, and the machine's.
 pub(super) fn known_names(config: &Config) -> Vec<String> {
     let brokers = config.advertised_broker_listeners();
-    let advertised = brokers.chain(config.advertised_controller_listeners());
-    let advertised = advertised.map(|listener| match listener.host.as_str() {
-        // The machine's host name was resolved at startup, so this does not block.
-        "" | "0.0.0.0" => host_name().to_owned(),
-        host => host.to_owned(),
+    let advertised = brokers.chain(config.advertised_controller_listeners()).map(|listener| {
+        match listener.host.as_str() {
+            // The machine's host name was resolved at startup, so this does not block.
+            "" | "0.0.0.0" => host_name().to_owned(),
+            host => host.to_owned(),
+        }
     });
     let metrics = config.metrics_listener().map(|(host, _)| host.to_owned());
     let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();

@@ -247,8 +247,10 @@ async fn live(
 
 /// Warns of replication factors that one node cannot satisfy: clients of groups and transactions would only wait.
 fn warn_of_factors(config: &Config) {
-    let controllers = config.controller_quorum_voters().len();
-    let controllers = controllers.max(config.controller_quorum_bootstrap_servers().len());
+    let controllers = config
+        .controller_quorum_voters()
+        .len()
+        .max(config.controller_quorum_bootstrap_servers().len());
     let is_alone = config.is_controller() && config.is_broker() && controllers <= 1;
     for (key, factor) in
         config.coordinator_factors().into_iter().filter(|(_, factor)| is_alone && *factor > 1)

@@ -63,8 +63,8 @@ pub(super) fn master_keys(config: &Config) -> Result<MasterKeys, Error> {
     if log_dirs(config).iter().any(|dir| path.starts_with(dir)) {
         tracing::warn!(path = %path.display(), "the master keys are inside a log directory, so any copy of it contains them: move them elsewhere");
     }
-    let keys = KeyFile::open(path);
-    let keys = keys.map_err(|why| Error::Config(format!("encryption.keys.location: {why}")))?;
+    let keys = KeyFile::open(path)
+        .map_err(|why| Error::Config(format!("encryption.keys.location: {why}")))?;
     let keys = MasterKeys::of(Arc::new(keys));
     let wrapped = keys.wrapped();
     if config.is_broker() && !wrapped.is_empty() {

@@ -116,8 +116,8 @@ impl NodeParts {
         } = Loaded::of(&config, dependencies);
         let logs = Arc::new(logs.with_master_keys(keys?));
         let tables = tables?;
-        let remote = archive?.zip(remote_metadata?);
-        let remote = remote
+        let remote = archive?
+            .zip(remote_metadata?)
             .map(|(store, settings)| Opened::new(&config, &files, store, settings))
             .transpose()?;
         let routes = Routes::of(outbound?, &transport);

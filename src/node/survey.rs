@@ -104,8 +104,13 @@ fn peers(parts: &NodeParts) -> BTreeMap<NodeId, Peer> {
         Some((id, Peer { address, is_voter: true, is_alive }))
     });
     let mut peers = voting.collect_map();
-    let brokers = image.cluster.brokers.keys().copied();
-    let mut brokers: Vec<_> = brokers.filter(|id| *id != me && !peers.contains_key(id)).collect();
+    let mut brokers: Vec<_> = image
+        .cluster
+        .brokers
+        .keys()
+        .copied()
+        .filter(|id| *id != me && !peers.contains_key(id))
+        .collect();
     brokers.sort_by_key(|id| (!image.cluster.is_alive(*id), *id < me, *id));
     let listener = config.inter_broker_listener_name();
     peers.extend(brokers.into_iter().take(BROKERS_MAX).filter_map(|id| {

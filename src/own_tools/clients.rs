@@ -91,8 +91,8 @@ fn table(
 ) -> String {
     let row = |(who, rates): &(Identity, Rates)| {
         let user = if who.user.is_empty() { "(others)" } else { &who.user };
-        let names = [user, &who.client_id, &who.software, &who.address];
-        let names = names.map(|it| OnOneLine(if it.is_empty() { "-" } else { it }).to_string());
+        let names = [user, &who.client_id, &who.software, &who.address]
+            .map(|it| OnOneLine(if it.is_empty() { "-" } else { it }).to_string());
         [&names[..], &[rates.connections.to_string()], &cells(rates)].concat()
     };
     let rows = Vec::from_iter(usage.clients.iter().take(top).map(row));

@@ -61,8 +61,8 @@ pub(crate) fn run(
     work: impl AsyncFnOnce(&Parsed, &mut Cluster) -> Result<i32, Failure>,
 ) -> i32 {
     execute(program, args, async |parsed| {
-        let cluster = tool::cluster_of(parsed, parsed.value("command-config"));
-        let cluster = cluster.map_err(|thrown| Failure { code: MISREAD, ..thrown.into() })?;
+        let cluster = tool::cluster_of(parsed, parsed.value("command-config"))
+            .map_err(|thrown| Failure { code: MISREAD, ..thrown.into() })?;
         work(parsed, &mut cluster.within(TIME_LIMIT)).await
     })
 }

@@ -59,13 +59,15 @@ pub(crate) fn run(args: &[String]) -> i32 {
 }
 
 fn erasure(parsed: &Parsed) -> Result<Task, Failure> {
-    let file = parsed.value("values").filter(|_| parsed.has("column"));
-    let file = file.ok_or_else(|| Failure::misread("--erase needs --column and --values"))?;
+    let file = parsed
+        .value("values")
+        .filter(|_| parsed.has("column"))
+        .ok_or_else(|| Failure::misread("--erase needs --column and --values"))?;
     let wrong = |why: &str| Failure::misread(format!("{file}: {why}"));
     let bytes = std::fs::read(file).map_err(|error| wrong(&error.to_string()))?;
-    let text = encoding::decode(&bytes).filter(|text| !text.contains('\0'));
-    let text =
-        text.ok_or_else(|| wrong("it is neither UTF-8, nor UTF-16 with a byte order mark"))?;
+    let text = encoding::decode(&bytes)
+        .filter(|text| !text.contains('\0'))
+        .ok_or_else(|| wrong("it is neither UTF-8, nor UTF-16 with a byte order mark"))?;
     let lines = text.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty());
     // Spreadsheets add quotes, and a value with blanks or control characters needs them.
     let values = Vec::from_iter(
@@ -168,8 +170,10 @@ async fn find(
     cluster: &mut Cluster,
     is_meant: impl Fn(&str, &Entry) -> bool,
 ) -> Result<Option<(Entry, Status)>, Failure> {
-    let all = tables::list(cluster).await?.into_iter();
-    let mut all = all.filter_map(|table| Some((table.entry.clone()?, table)));
+    let mut all = tables::list(cluster)
+        .await?
+        .into_iter()
+        .filter_map(|table| Some((table.entry.clone()?, table)));
     Ok(all.find(|(entry, table)| is_meant(&table.name, entry)))
 }
 

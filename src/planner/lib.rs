@@ -73,8 +73,8 @@ pub fn plan(layout: &Layout, goal: &Goal) -> Plan {
 fn plan_led(layout: &Layout, goal: &Goal) -> Plan {
     // A cordoned broker takes no replicas: it is about to be stopped, or was emptied.
     let takes = |id: &NodeId| !layout.cordoned.contains(id) || goal.onto.contains(id);
-    let serving = layout.brokers.iter().filter(|(id, broker)| broker.serves && takes(id));
-    let serving = serving.map(|(id, _)| *id);
+    let serving =
+        layout.brokers.iter().filter(|(id, broker)| broker.serves && takes(id)).map(|(id, _)| *id);
     let open: BTreeSet<NodeId> = serving.filter(|id| !goal.off.contains(id)).collect();
     let is_general = goal.onto.is_empty() && goal.off.is_empty();
     let mut placement = Placement::new(layout, open.clone());

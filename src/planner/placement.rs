@@ -158,9 +158,11 @@ impl<'a> Placement<'a> {
     /// Empties brokers, the largest replicas first. Returns the partitions that no other broker can take.
     pub(super) fn leave(&mut self, off: &BTreeSet<NodeId>, ignores_racks: bool) -> BTreeSet<usize> {
         let held = |id: &NodeId| self.loads.get(id).map(|load| (*id, &load.held));
-        let leaving = off.iter().filter_map(held);
-        let mut leaving: Vec<(usize, NodeId)> =
-            leaving.flat_map(|(id, held)| held.iter().map(move |index| (*index, id))).collect();
+        let mut leaving: Vec<(usize, NodeId)> = off
+            .iter()
+            .filter_map(held)
+            .flat_map(|(id, held)| held.iter().map(move |index| (*index, id)))
+            .collect();
         leaving.sort_by_key(|(index, id)| (Reverse(self.partitions[*index].bytes), *index, *id));
         let mut stuck = BTreeSet::new();
         for (index, from) in leaving {
@@ -237,9 +239,12 @@ impl<'a> Placement<'a> {
         let mut sources: Vec<_> = self.open.iter().map(|id| (self.held(*id), *id)).collect();
         sources.sort_by_key(|(count, id)| (Reverse(*count), *id));
         let is_target = |(count, id): &&(usize, NodeId)| *count < share && onto.contains(id);
-        let targets = sources.iter().rev().filter(is_target);
-        let targets: Vec<_> =
-            targets.map(|(count, id)| (*count, *id, self.racks.of(*id))).collect();
+        let targets: Vec<_> = sources
+            .iter()
+            .rev()
+            .filter(is_target)
+            .map(|(count, id)| (*count, *id, self.racks.of(*id)))
+            .collect();
         for &(most, from) in &sources {
             let closed = closed.entry(from).or_default();
             for &(_, to, rack) in targets.iter().take_while(|(least, ..)| least + 2 <= most) {
@@ -325,9 +330,9 @@ impl<'a> Placement<'a> {
             let moved = size(index).saturating_sub(size(&small));
             moved > gap / 10 && moved < gap - gap / 10
         };
-        let large = movable(heavy, light).filter(gains);
-        let large =
-            large.min_by_key(|index| (((size(index) - size(&small)) * 2).abs_diff(gap), *index))?;
+        let large = movable(heavy, light)
+            .filter(gains)
+            .min_by_key(|index| (((size(index) - size(&small)) * 2).abs_diff(gap), *index))?;
         Some((large, small))
     }
 }

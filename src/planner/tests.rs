@@ -218,11 +218,12 @@ fn no_stage_of_a_plan_raises_the_replicas_in_one_rack() {
         let mut random = Random::new(seed);
         let racks: Vec<_> = (0..8).map(|_| *random.one(&["a", "a", "b", "b", "c"])).collect();
         let mut ids: Vec<NodeId> = (1..=7).collect();
-        let placed = (0..12).map(|number| {
-            random.shuffle(&mut ids);
-            ids[..2 + number % 4].to_vec()
-        });
-        let placed: Vec<_> = placed.collect();
+        let placed: Vec<_> = (0..12)
+            .map(|number| {
+                random.shuffle(&mut ids);
+                ids[..2 + number % 4].to_vec()
+            })
+            .collect();
         let before = Layout::of(&racks, &placed.iter().map(Vec::as_slice).collect::<Vec<_>>());
         let off = [1, 2].into();
         let onto = [8].into();

@@ -17,8 +17,8 @@ pub(crate) fn seconds([year, rest @ ..]: [i64; 6]) -> Option<i64> {
 
 /// The reverse of [`seconds`]. `time` ends with the year 9999, but a record may have any timestamp.
 fn parts(seconds: i64) -> [i64; 6] {
-    let at = UtcDateTime::from_unix_timestamp(seconds.rem_euclid(ERA_SECONDS));
-    let at = at.expect("the time is before the year 2370");
+    let at = UtcDateTime::from_unix_timestamp(seconds.rem_euclid(ERA_SECONDS))
+        .expect("the time is before the year 2370");
     let year = i64::from(at.year()) + 400 * seconds.div_euclid(ERA_SECONDS);
     let [month, day, hour, minute, second] =
         [at.month().into(), at.day(), at.hour(), at.minute(), at.second()]

@@ -128,8 +128,11 @@ fn read_history(
 /// The error for a sole voter that has lost the committed records up to `lost`: the operator decides. Later segments
 /// must be deleted with the truncation, or the next start would refuse them.
 fn refusal(segments: &[Segment], segment: &Path, damage: &Damage, lost: Offset) -> Error {
-    let later = segments.iter().filter(|(base, _)| *base > damage.segment);
-    let later: Vec<String> = later.map(|(_, path)| path.display().to_string()).collect();
+    let later: Vec<String> = segments
+        .iter()
+        .filter(|(base, _)| *base > damage.segment)
+        .map(|(_, path)| path.display().to_string())
+        .collect();
     let removal = match later.is_empty() {
         true => String::new(),
         false => format!(" && rm {}", later.join(" ")),

@@ -48,8 +48,11 @@ fn an_observer_with_a_full_disk_keeps_its_leader_and_retries() {
         let lost = leader.propose(1, None, vec![vec![topic("a")]]).await;
         assert!(!matches!(lost, Ok(Ok(_))), "{lost:?}");
         leads(&leader, 2).await;
-        let last = leader.propose(2, None, vec![vec![topic("b")]]).await;
-        let last = last.expect("it leads").expect("it commits");
+        let last = leader
+            .propose(2, None, vec![vec![topic("b")]])
+            .await
+            .expect("it leads")
+            .expect("it commits");
         until(|| quorum.leader_and_epoch() == leader.leader_and_epoch()).await;
         let before = network.fetches();
         until(|| network.fetches() > before + 2).await;
@@ -129,8 +132,11 @@ fn an_observer_joins_a_leader_whose_log_was_reset() {
         for (epoch, snapshots) in [(1, 1), (2, 2)] {
             let (leader, top, end) = start(keeping());
             leads(&leader, epoch).await;
-            let last = leader.propose(epoch, None, vec![vec![no_op()]]).await;
-            let last = last.expect("it runs").expect("it commits");
+            let last = leader
+                .propose(epoch, None, vec![vec![no_op()]])
+                .await
+                .expect("it runs")
+                .expect("it commits");
             leader.offer_image(image(last, epoch, &Image::default()));
             until(|| snapshot::list(&files, dir).unwrap().len() == snapshots).await;
             stop(&top, end).await;

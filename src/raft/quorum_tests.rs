@@ -152,11 +152,14 @@ fn a_new_leader_takes_over_from_one_that_stops_and_one_that_is_cut_off() {
         assert!(!matches!(lost.await, Ok(Ok(_))), "committed without a majority");
         voters.network.set_cut(port(second), false);
         voters.all_know(last).await;
-        let logs = voters.members.values().map(|member| {
-            let view = member.quorum.view().expect("open");
-            view.read(0, 1 << 20, true, last + 1).expect("readable").to_vec().expect("readable")
-        });
-        let logs: Vec<Vec<u8>> = logs.collect();
+        let logs: Vec<Vec<u8>> = voters
+            .members
+            .values()
+            .map(|member| {
+                let view = member.quorum.view().expect("open");
+                view.read(0, 1 << 20, true, last + 1).expect("readable").to_vec().expect("readable")
+            })
+            .collect();
         assert!(logs[0] == logs[1] && logs[1] == logs[2], "the logs differ");
     });
 }

@@ -182,8 +182,7 @@ fn change(command: &Command) -> Outcome<Event> {
         }
         _ => {
             let first = args.lookup_parse("first")?;
-            let upgrade = args.lookup_parse("upgrade")?;
-            let upgrade = upgrade.unwrap_or(false);
+            let upgrade = args.lookup_parse("upgrade")?.unwrap_or(false);
             return Ok(Event::WriteVoters { ticket, epoch, first, upgrade });
         }
     };
@@ -229,8 +228,11 @@ fn event(command: &Command) -> Outcome<Event> {
         }
         "unwritten" => Event::Unwritten { end: args.next_pos().ok_or("end")?.parse()? },
         "snapshot_fetched" => {
-            let named = args.lookup_parse::<String>("voters")?;
-            let named = named.map(|ids| voters(&ids)).transpose()?.map(Control::Voters);
+            let named = args
+                .lookup_parse::<String>("voters")?
+                .map(|ids| voters(&ids))
+                .transpose()?
+                .map(Control::Voters);
             let version = named.iter().map(|_| Control::KraftVersion(1)).collect::<Vec<_>>();
             let control = version.into_iter().chain(named).collect();
             Event::SnapshotFetched(at(args.lookup_parse("at")?)?, control)
@@ -256,8 +258,8 @@ fn query(command: &Command, machine: &mut Machine, now: Millis) -> Outcome<(Stri
     let key = |id: Option<i32>| ReplicaKey::new(id.unwrap_or(-1), Uuid::ZERO);
     if command.name == "fetch" {
         let has_directory = !machine.me().directory_id.is_zero();
-        let replica = args.lookup_parse("replica")?;
-        let replica = replica
+        let replica = args
+            .lookup_parse("replica")?
             .map(|id| if has_directory { known_key(id) } else { ReplicaKey::new(id, Uuid::ZERO) });
         let at = position(&args.lookup_parse::<String>("at")?.ok_or("at=offset@epoch")?)?;
         args.reject_rest()?;

@@ -143,9 +143,11 @@ impl Meaning {
             let mut contexts = BTreeSet::new();
             let side = Side { origin: None, ..side };
             let values = Side { is_key: false, ..side }.own_subject();
-            let holders = side.holders(frame).iter().filter(|it| it.context() != names::TAGS);
-            let holders =
-                holders.filter(|it| contexts.insert(it.context()) || *it.subject == values);
+            let holders = side
+                .holders(frame)
+                .iter()
+                .filter(|it| it.context() != names::TAGS)
+                .filter(|it| contexts.insert(it.context()) || *it.subject == values);
             holders.flat_map(|it| side.plans(frame.id, it).unwrap_or_default()).collect()
         })
     }
@@ -174,9 +176,10 @@ impl Trial {
         data: &[u8],
         is_certain: bool,
     ) -> Option<bool> {
-        let keys =
-            WINDOW_BYTES.iter().filter_map(|bytes| data.get(..data.len().checked_sub(*bytes)?));
-        let keys = keys.filter(|key| is_certain || key.len() != 8);
+        let keys = WINDOW_BYTES
+            .iter()
+            .filter_map(|bytes| data.get(..data.len().checked_sub(*bytes)?))
+            .filter(|key| is_certain || key.len() != 8);
         let fits = |plan: &Arc<Plan>| {
             keys.clone().find_map(|key| self.has_hidden(plan, &frame(header, key)?, key))
         };

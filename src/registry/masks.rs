@@ -272,8 +272,9 @@ impl Family {
     pub(super) fn plan(&self, state: &State, version: &Version) -> Result<Arc<Plan>, Unusable> {
         let (Found { tagging, versions }, index) = self.locate(state, version)?;
         let compile = || {
-            let plan = tagging.plan(index, &self.source(state, version)?);
-            let plan = plan.map_err(|error| format!("its schema cannot be masked: {error}"))?;
+            let plan = tagging
+                .plan(index, &self.source(state, version)?)
+                .map_err(|error| format!("its schema cannot be masked: {error}"))?;
             self.bytes.fetch_add(plan.bytes(), Ordering::Relaxed);
             Ok(Arc::new(plan))
         };

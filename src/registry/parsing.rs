@@ -275,8 +275,8 @@ impl Draft {
             let text = hash(&text);
             alike().find(|version| prints(scope, version).is_some_and(|it| it.normalized == text))
         };
-        let found = with_text(self.schema.normalized());
-        let found = found.or_else(|| with_text(self.schema.former_text(true)?));
+        let found = with_text(self.schema.normalized())
+            .or_else(|| with_text(self.schema.former_text(true)?));
         if found.is_some() || !self.schema.is_descriptor() {
             return found;
         }

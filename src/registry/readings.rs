@@ -153,10 +153,13 @@ impl<'a> Side<'a> {
             }
         }
         let of_source = format!("{}{}", self.context(), names::TAGS);
-        let added = subjects.iter().flat_map(|it| {
-            [names::TAGS, &of_source].map(|tags| names::join(tags, names::split(it).1))
-        });
-        let added: Vec<_> = added.filter(|it| self.state.has_subject(it, true)).collect();
+        let added: Vec<_> = subjects
+            .iter()
+            .flat_map(|it| {
+                [names::TAGS, &of_source].map(|tags| names::join(tags, names::split(it).1))
+            })
+            .filter(|it| self.state.has_subject(it, true))
+            .collect();
         subjects.extend(added);
         let details = self.topic.details.map(|it| {
             (

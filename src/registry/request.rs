@@ -81,8 +81,11 @@ pub(super) struct Target {
 impl Target {
     pub(super) fn parse(target: &str) -> Result<Self, Fault> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let parts = path.split('/').filter(|part| !part.is_empty()).map(unescape);
-        let mut parts = parts.collect::<Result<Vec<_>, _>>()?;
+        let mut parts = path
+            .split('/')
+            .filter(|part| !part.is_empty())
+            .map(unescape)
+            .collect::<Result<Vec<_>, _>>()?;
         let mut context = None;
         if parts.len() > 2 && parts[0] == "contexts" {
             context = Some(names::context_in_path(&parts[1])?);

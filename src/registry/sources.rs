@@ -94,14 +94,16 @@ impl Comparison {
 impl State {
     /// The request that stores in `other` how it compares with this registry, that of `cluster`. None if it has that.
     pub fn comparison_for(&self, other: &Self, cluster: &str) -> Option<Request> {
-        let referenced = self.all().flat_map(|version| {
-            version
-                .content
-                .references
-                .iter()
-                .map(|it| (it.subject_from(&version.subject), it.version))
-        });
-        let referenced: BTreeSet<_> = referenced.collect();
+        let referenced: BTreeSet<_> = self
+            .all()
+            .flat_map(|version| {
+                version
+                    .content
+                    .references
+                    .iter()
+                    .map(|it| (it.subject_from(&version.subject), it.version))
+            })
+            .collect();
         let lacks = |it: &Version| {
             let known = other.version(&it.subject, it.number, true);
             known.is_none_or(|known| (known.id, known.guid) != (it.id, it.guid))

@@ -49,8 +49,8 @@ impl Place {
         ask: impl AsyncFnOnce(&Connection) -> Result<T, ClientError>,
     ) -> Result<T, ApiError> {
         let unsent = |why: String| ApiError::new(ErrorCode::LeaderNotAvailable, why);
-        let address = address_of(context, self.leader);
-        let address = address.ok_or_else(|| unsent("the topic has no leader".to_owned()))?;
+        let address = address_of(context, self.leader)
+            .ok_or_else(|| unsent("the topic has no leader".to_owned()))?;
         let mut moved = pin!(Self::changed(context, Some(self)));
         let connection = tokio::select! {
             connected = pool.connection(&address) => connected.map_err(|error| unsent(error.to_string()))?,

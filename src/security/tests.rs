@@ -326,13 +326,16 @@ fn may_with_groups(acls: &[Acl], groups: &[&str], host: &str, action: Action<'_>
         };
         says(3) && !says(2)
     };
-    let roles = ["r", "s"].into_iter().filter(|role| {
-        let name = format!("/roles/{role}");
-        verdict(&names, &|acl| {
-            acl.resource_name == name && acl.pattern_type != PREFIXED && acl.operation != 4
+    let roles: Vec<String> = ["r", "s"]
+        .into_iter()
+        .filter(|role| {
+            let name = format!("/roles/{role}");
+            verdict(&names, &|acl| {
+                acl.resource_name == name && acl.pattern_type != PREFIXED && acl.operation != 4
+            })
         })
-    });
-    let roles: Vec<String> = roles.map(|role| format!("Role:{role}")).collect();
+        .map(|role| format!("Role:{role}"))
+        .collect();
     names.extend(roles);
     verdict(&names, &|acl| {
         let covers = match acl.pattern_type {

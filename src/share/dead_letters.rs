@@ -213,8 +213,12 @@ fn find(
     config: &Config,
 ) -> Result<Option<Queue>, ErrorCode> {
     let Some(found) = image.topics.by_name(topic) else { return Ok(None) };
-    let settings = image.configs.topic(topic).map(|own| LogConfig::lenient(config, own));
-    let settings = settings.filter(|one| one.takes_dead_letters).ok_or(ErrorCode::InvalidConfig)?;
+    let settings = image
+        .configs
+        .topic(topic)
+        .map(|own| LogConfig::lenient(config, own))
+        .filter(|one| one.takes_dead_letters)
+        .ok_or(ErrorCode::InvalidConfig)?;
     let count = i32::try_from(found.partitions.len()).unwrap_or(i32::MAX).max(1);
     let partition = letters.id.partition % count;
     let leader = found.partition(partition).and_then(|registration| registration.leader());

@@ -481,17 +481,14 @@ fn config(id: NodeId, site: &Site) -> Config {
         ("group.share.record.lock.duration.ms", &lock_ms),
         ("group.share.delivery.count.limit", &limit),
     ];
-    let settings =
-        settings.into_iter().chain(with_racks.into_iter().filter(|_| site.features.racks));
-    let settings = settings.chain(SETTINGS.iter().chain(&site.defaults).copied());
-    let settings =
-        settings.chain(tiering::SETTINGS.iter().copied().filter(|_| site.features.tiering));
-    let settings =
-        settings.chain(tables::SETTINGS.iter().copied().filter(|_| site.features.tables));
-    let settings =
-        settings.chain(SINGLE_NODE.iter().copied().filter(|_| site.features.single_node));
-    let settings =
-        settings.chain(groups::SETTINGS.iter().copied().filter(|_| site.features.groups));
+    let settings = settings
+        .into_iter()
+        .chain(with_racks.into_iter().filter(|_| site.features.racks))
+        .chain(SETTINGS.iter().chain(&site.defaults).copied())
+        .chain(tiering::SETTINGS.iter().copied().filter(|_| site.features.tiering))
+        .chain(tables::SETTINGS.iter().copied().filter(|_| site.features.tables))
+        .chain(SINGLE_NODE.iter().copied().filter(|_| site.features.single_node))
+        .chain(groups::SETTINGS.iter().copied().filter(|_| site.features.groups));
     Config::from_map(settings).expect("the settings of a simulated node are valid")
 }
 

@@ -57,8 +57,7 @@ fn only_deleted_records_and_those_of_a_lost_object_may_be_missing() {
         known.delete(&place, 1);
         known.excuse(&place, 2..4);
         assert_eq!([0, 1, 2, 3, 4].map(|at| known.next_readable(&place, at)), [1, 1, 4, 4, 4]);
-        let found = offsets.iter().map(|at| (*at, format!("producer-2/{at}")));
-        let found = found.collect();
+        let found = offsets.iter().map(|at| (*at, format!("producer-2/{at}"))).collect();
         known.compare(&place, &found);
         known.check_gaps(&place, &found);
         event_log.has_findings()
@@ -161,8 +160,8 @@ fn share_groups_moves_and_compaction_survive_their_faults() {
         aims.iter().find(|(_, event)| counts.of(*event) == 0).map(|(step, _)| *step)
     });
     let plan = Plan { seed: number("SEED").unwrap_or(0), steps: 0, is_loud: false, planted: None };
-    let counts = follow(plan, Course { features, steps });
-    let counts = counts.unwrap_or_else(|finding| panic!("{}", text(&finding)));
+    let counts = follow(plan, Course { features, steps })
+        .unwrap_or_else(|finding| panic!("{}", text(&finding)));
     let besides =
         [Event::Redelivery, Event::Move, Event::Abort, Event::CompactedRecord, Event::Audit];
     for event in aims.map(|(_, event)| event).into_iter().chain(besides) {
@@ -188,8 +187,8 @@ fn tiered_topics_survive_their_faults() {
         (taken < 2 * round.len() || counts.of(Event::LocalDeletion) < 10).then_some(step)
     });
     let plan = Plan { seed: number("SEED").unwrap_or(0), steps: 0, is_loud: false, planted: None };
-    let counts = follow(plan, Course { features, steps });
-    let counts = counts.unwrap_or_else(|finding| panic!("{}", text(&finding)));
+    let counts = follow(plan, Course { features, steps })
+        .unwrap_or_else(|finding| panic!("{}", text(&finding)));
     assert!(counts.of(Event::Copy) > 0 && counts.of(Event::LocalDeletion) >= 10, "{counts}");
     assert!(counts.of(Event::Reference) > 0, "{counts}");
 }
@@ -201,8 +200,8 @@ fn tables_survive_their_faults() {
         [Step::InjectStoreFault, Step::Wait, Step::Kill, Step::Wait, Step::Revive, Step::Repair];
     let mut steps = round.into_iter().cycle().take(2 * round.len());
     let plan = Plan { seed: number("SEED").unwrap_or(0), steps: 0, is_loud: false, planted: None };
-    let counts = follow(plan, Course { features, steps: Box::new(move |_| steps.next()) });
-    let counts = counts.unwrap_or_else(|finding| panic!("{}", text(&finding)));
+    let counts = follow(plan, Course { features, steps: Box::new(move |_| steps.next()) })
+        .unwrap_or_else(|finding| panic!("{}", text(&finding)));
     assert!(counts.of(Event::TableRow) > 0, "{counts}");
 }
 
@@ -238,8 +237,8 @@ fn a_single_node_loses_nothing_acknowledged() {
 fn mirrors_survive_their_faults() {
     let first = number("SEED").unwrap_or(0);
     for seed in (first..).take(number("SEEDS").unwrap_or(2) as usize) {
-        let counts = run_mirrors(Plan { seed, steps: 24, is_loud: false, planted: None });
-        let counts = counts.unwrap_or_else(|finding| panic!("{}", text(&finding)));
+        let counts = run_mirrors(Plan { seed, steps: 24, is_loud: false, planted: None })
+            .unwrap_or_else(|finding| panic!("{}", text(&finding)));
         for event in [Event::Failback, Event::MirroredWrite, Event::RefusedWrite] {
             assert!(counts.of(event) > 0, "no {event:?} with seed {seed}:\n{counts}");
         }

@@ -136,8 +136,13 @@ impl Bucket {
                 let Some(view) = replica.open_view() else { continue };
                 let incarnation = (node.incarnation_id(), replica.id);
                 let name = &replica.name;
-                let from = self.followed.get(&incarnation).copied().unwrap_or(0);
-                let from = from.max(view.local_start_offset()).max(known.deleted(name));
+                let from = self
+                    .followed
+                    .get(&incarnation)
+                    .copied()
+                    .unwrap_or(0)
+                    .max(view.local_start_offset())
+                    .max(known.deleted(name));
                 // Read errors are skipped: they are faults that the simulation has injected.
                 let read = view.read(from, READ_BYTES, true, view.high_watermark()).ok();
                 let bytes = read.and_then(|data| data.to_vec().ok()).unwrap_or_default();
@@ -169,8 +174,10 @@ impl Bucket {
     ) -> Vec<(Offset, Committed)> {
         let folder = format!("{}-{}/{}/", view.topic_partition().topic, id.topic_id, id.partition);
         let keys = self.store.keys();
-        let stems = keys.iter().filter(|key| key.starts_with(&folder));
-        let stems = stems.filter_map(|key| key.strip_suffix(".rsm-manifest"));
+        let stems = keys
+            .iter()
+            .filter(|key| key.starts_with(&folder))
+            .filter_map(|key| key.strip_suffix(".rsm-manifest"));
         let mut found = Vec::new();
         for bytes in stems.filter_map(|stem| self.store.object(&format!("{stem}.log"))) {
             for batch in split(&bytes).filter_map(Result::ok) {

@@ -38,9 +38,11 @@ pub(crate) fn json_schema(schema: &Value) -> Value {
             json!({"type": "object", "additionalProperties": json_schema(&schema["values"])})
         }
         "struct" => {
-            let fields = schema["fields"].as_array().into_iter().flatten();
-            let fields =
-                fields.filter_map(|it| Some((it["field"].as_str()?.to_owned(), json_schema(it))));
+            let fields = schema["fields"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(|it| Some((it["field"].as_str()?.to_owned(), json_schema(it))));
             json!({"type": "object", "properties": Map::from_iter(fields), "additionalProperties": false})
         }
         _ => json!({}),

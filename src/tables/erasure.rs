@@ -127,8 +127,7 @@ impl Erasure {
         for path in &self.columns {
             let leaves: Option<Vec<_>> =
                 layout.find(path).iter().map(|it| leaf_of(it.id, &it.kind)).collect();
-            let leaves = leaves.filter(|it| !it.is_empty());
-            let leaves = leaves.ok_or_else(|| {
+            let leaves = leaves.filter(|it| !it.is_empty()).ok_or_else(|| {
                 format!("it has no column {path} of texts, bytes or whole numbers")
             })?;
             if leaves.iter().all(|(_, is_number)| *is_number)

@@ -376,8 +376,10 @@ impl Rows {
         if let Some(known) = self.plans.get(&key) {
             return known.clone().map_err(unfit);
         }
-        let grown = self.layout.with(&draft.members(self.kind));
-        let grown = grown.inspect_err(|why| drop(self.plans.insert(key, Err(why.clone()))));
+        let grown = self
+            .layout
+            .with(&draft.members(self.kind))
+            .inspect_err(|why| drop(self.plans.insert(key, Err(why.clone()))));
         let (layout, sources) = grown.map_err(unfit)?;
         let file = match &mut self.file {
             Some(_) if !layout.has_columns_of(&self.layout) => {

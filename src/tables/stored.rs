@@ -69,9 +69,8 @@ impl ChunkReader for Window {
     fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes, ParquetError> {
         let at = start
             .checked_sub(self.start)
-            .filter(|_| start.saturating_add(length as u64) <= self.len());
-        let at =
-            at.ok_or_else(|| ParquetError::EOF("a page is outside of its row group".to_owned()))?;
+            .filter(|_| start.saturating_add(length as u64) <= self.len())
+            .ok_or_else(|| ParquetError::EOF("a page is outside of its row group".to_owned()))?;
         Ok(self.bytes.slice(at as usize..at as usize + length))
     }
 }
@@ -189,8 +188,10 @@ impl<'a> Stored<'a> {
     /// Fetches one column of a row group alone. It must have a number in each row.
     pub(crate) async fn numbers(&self, number: usize, path: &str) -> Result<Vec<i64>> {
         let chunks = self.footer.row_group(number).columns();
-        let at = chunks.iter().position(|it| it.column_path().string() == path);
-        let at = at.ok_or_else(|| damaged(self.url, format!("it lacks the column {path}")))?;
+        let at = chunks
+            .iter()
+            .position(|it| it.column_path().string() == path)
+            .ok_or_else(|| damaged(self.url, format!("it lacks the column {path}")))?;
         let group = self.group(number, range_of(&chunks[at])).await?;
         let rows = group.rows.len();
         let leaf = compute(move || group.column(at)).await??;

@@ -364,8 +364,11 @@ impl Writer {
 }
 
 async fn registry(context: &Context, image: &Image, topic: &TopicImage) -> Result<Registry> {
-    let loaded = context.schemas.latest().await;
-    let loaded = loaded.ok_or("this broker cannot catch up with the schemas topic")?;
+    let loaded = context
+        .schemas
+        .latest()
+        .await
+        .ok_or("this broker cannot catch up with the schemas topic")?;
     let source = mirrors::mirror_of(image, topic.id).map(|mirror| {
         let progress = match mirrors::link(image, &mirror.link) {
             _ if mirror.phase == Phase::Stopped => Progress::Stopped,

@@ -127,13 +127,12 @@ impl Tiering {
         let epochs = view.epochs();
         let start = view.log_start_offset().max(segment.base_offset());
         let original = self.check(replica, segment, end, epochs.clone()).await?;
-        let copy = RemoteSegment::new(
+        let mut copy = RemoteSegment::new(
             ids::of_cluster(Uuid::random(), &self.node.cluster_id),
             segment.base_offset()..end,
             epochs_in(&epochs, start, end),
-        );
-        let mut copy =
-            copy.ok_or_else(|| Failure::Lasting("the segment has no leader epoch".to_owned()))?;
+        )
+        .ok_or_else(|| Failure::Lasting("the segment has no leader epoch".to_owned()))?;
         copy.size = u32::try_from(original.size).unwrap_or(u32::MAX);
         copy.max_timestamp = original.max_timestamp;
         copy.changed_at = self.tier().clock.now();
@@ -237,8 +236,8 @@ impl Tiering {
             transactions: (!copy.txn_index_empty).then(|| Bytes::from(original.transactions)),
         };
         let masters = Vec::from_iter(master.as_deref().map(str::to_owned));
-        let copied = timeout(deadline, self.tier().storage.copy_fed(new, feed, master)).await;
-        let copied = copied
+        let copied = timeout(deadline, self.tier().storage.copy_fed(new, feed, master))
+            .await
             .map_err(|_| Failure::Passing(format!("the upload timed out after {deadline:?}")))?;
         let note = copied?.custom_metadata;
         copy.set_custom_metadata(with_masters(note.as_ref(), &masters).as_deref());

@@ -53,8 +53,12 @@ impl Tiering {
         for some in doomed.chunks(AT_ONCE) {
             let keys: Vec<_> = some.iter().map(|copy| copies.key(copy)).collect();
             let results = self.tier().storage.delete(&keys).await;
-            let deleted = some.iter().zip(&results).filter(|(_, result)| result.is_ok());
-            let deleted: Vec<_> = deleted.map(|(copy, _)| copy.clone()).collect();
+            let deleted: Vec<_> = some
+                .iter()
+                .zip(&results)
+                .filter(|(_, result)| result.is_ok())
+                .map(|(copy, _)| copy.clone())
+                .collect();
             let metrics = &self.tier().metrics.tiering;
             metrics.count(partition.0, RemoteEvent::DeleteRequest, some.len() as u64);
             metrics.count(
@@ -100,9 +104,11 @@ impl Tiering {
             return Ok(());
         };
         let is_removed = self.node.image.load().removals.has(id.topic_id);
-        let doomed =
-            copies.iter().filter(|copy| is_removed || copy.state == RemoteSegmentState::Deleting);
-        let doomed: Vec<_> = doomed.cloned().collect();
+        let doomed: Vec<_> = copies
+            .iter()
+            .filter(|copy| is_removed || copy.state == RemoteSegmentState::Deleting)
+            .cloned()
+            .collect();
         self.delete(&copies, &doomed).await?;
         let storage = &self.tier().storage;
         let topic = copies.partition().0;
@@ -181,15 +187,18 @@ impl Tiering {
             .iter()
             .flat_map(|topic| &topic.partitions)
             .find(|one| one.error_code == 0);
-        let end = quorum.and_then(|quorum| {
-            let leader =
-                quorum.current_voters.iter().find(|voter| voter.replica_id == quorum.leader_id)?;
-            Some(leader.log_end_offset.max(quorum.high_watermark))
-                .filter(|_| quorum.high_watermark > 0)
-        });
-        let end = end.ok_or_else(|| {
-            format!("DescribeQuorum has failed ({})", crate::reading::code(response.error_code))
-        })?;
+        let end = quorum
+            .and_then(|quorum| {
+                let leader = quorum
+                    .current_voters
+                    .iter()
+                    .find(|voter| voter.replica_id == quorum.leader_id)?;
+                Some(leader.log_end_offset.max(quorum.high_watermark))
+                    .filter(|_| quorum.high_watermark > 0)
+            })
+            .ok_or_else(|| {
+                format!("DescribeQuorum has failed ({})", crate::reading::code(response.error_code))
+            })?;
         let has_all = || self.node.image.load().provenance.offset + 1 >= end;
         if !poll_until(Duration::from_secs(5), has_all).await {
             return Err("this node's metadata lags".to_owned());

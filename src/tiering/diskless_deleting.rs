@@ -146,8 +146,11 @@ impl Tiering {
         }
         self.report_unknown(&round, before, &ledger);
         if is_confirmed && !self.node.table.deletions().is_paused() {
-            let doomed = round.unneeded.intersection(&before.unneeded);
-            let doomed: Vec<_> = doomed.map(|one| diskless.path_of(*one)).collect();
+            let doomed: Vec<_> = round
+                .unneeded
+                .intersection(&before.unneeded)
+                .map(|one| diskless.path_of(*one))
+                .collect();
             diskless.count_deleted(storage.delete_shared(&doomed).await.map_err(text)?);
             round.unneeded.retain(|one| !before.unneeded.contains(one));
         }

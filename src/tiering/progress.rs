@@ -169,13 +169,14 @@ let seconds = progress.waiting.for_ms(now) / 1_000;
                 })
             })
         });
-        let deleting = all.values().find(|(_, progress)| is_long(&progress.delete_failure));
-        let deleting = deleting.map(|(name, progress)| {
-            format!(
-                "segments cannot be deleted from remote storage, such as those of {name}{}",
-                why(&progress.delete_failure)
-            )
-        });
+        let deleting = all.values().find(|(_, progress)| is_long(&progress.delete_failure)).map(
+            |(name, progress)| {
+                format!(
+                    "segments cannot be deleted from remote storage, such as those of {name}{}",
+                    why(&progress.delete_failure)
+                )
+            },
+        );
         [copying, deleting]
     }
 

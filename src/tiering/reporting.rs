@@ -38,8 +38,12 @@ impl Tiering {
         own: &mut Report,
         unsettled: ObjectId,
     ) -> Result<(), String> {
-        let found = self.report_of(unsettled.node).await.map_err(|error| error.to_string())?;
-        let found = found.map(|report| report.stamp).filter(|_| is_guarded());
+        let found = self
+            .report_of(unsettled.node)
+            .await
+            .map_err(|error| error.to_string())?
+            .map(|report| report.stamp)
+            .filter(|_| is_guarded());
         let referred: Vec<_> = own.needs.newest().filter(|one| one.run != unsettled.run).collect();
         let is_synced = self.sync_references().await;
         let adopted = self.adopted_runs();

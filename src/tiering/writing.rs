@@ -78,14 +78,20 @@ impl Tiering {
             self.tier().until_read(number, base_offset + records.len() as Offset - 1).await;
             Ok(())
         };
-        let written = timeout(duration(self.node.settings.wait_ms), writing).await;
-        let written = written.unwrap_or(Err(last_error));
+        let written =
+            timeout(duration(self.node.settings.wait_ms), writing).await.unwrap_or(Err(last_error));
         written.map_err(|code| format!("{REMOTE_LOG_TOPIC}-{number} cannot be written: {code}"))
     }
 
     async fn produce(&self, number: PartitionId, batch: Bytes) -> Result<Offset, ErrorCode> {
-        let topic = self.node.image.load().topics.by_name(REMOTE_LOG_TOPIC).cloned();
-        let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let topic = self
+            .node
+            .image
+            .load()
+            .topics
+            .by_name(REMOTE_LOG_TOPIC)
+            .cloned()
+            .ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let leader = topic.partition(number).and_then(|partition| partition.leader());
         let leader = Peer(&self.node.writers, leader.ok_or(ErrorCode::LeaderNotAvailable)?);
         let at = Target::new(REMOTE_LOG_TOPIC, number).with_id(topic.id);

@@ -295,8 +295,8 @@ mod tests {
 
     #[test]
     fn the_declaration_defines_the_options() {
-        let given = parse("--flag --count 3 --text -x --perhaps --count=4");
-        let given = given.expect("it can be read");
+        let given =
+            parse("--flag --count 3 --text -x --perhaps --count=4").expect("it can be read");
         assert!(given.has("flag") && given.has("perhaps") && !given.has("help"));
         assert_eq!(given.values("count"), ["3", "4"]);
         assert_eq!(given.value("text"), Ok(Some("-x")));

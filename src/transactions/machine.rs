@@ -94,11 +94,11 @@ impl TransactionMachine {
         state: &Transaction,
         out: &mut Decision<Self>,
     ) -> Result<(), ErrorCode> {
-        let record = records::transaction(transactional_id, state, self.level);
-        let record = record.map_err(|cause| {
-            error!(transactional_id, %cause, "cannot encode the state of a transaction");
-            ErrorCode::UnknownServerError
-        })?;
+        let record =
+            records::transaction(transactional_id, state, self.level).map_err(|cause| {
+                error!(transactional_id, %cause, "cannot encode the state of a transaction");
+                ErrorCode::UnknownServerError
+            })?;
         // A record may take only half of the batch limit, because ending a transaction may write two in one batch.
         if record.bytes() > self.settings.batch_bytes_max / 2 {
             error!(transactional_id, "the state of a transaction is too large for a record batch");

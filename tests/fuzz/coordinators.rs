@@ -56,8 +56,11 @@ fn values() -> Vec<(i16, Bytes)> {
     ];
     let mut values = Vec::new();
     for (kind, name) in NAMES {
-        let codec = ALL.iter().map(|codec| codec()).find(|codec| codec.name == name);
-        let codec = codec.unwrap_or_else(|| panic!("{name} is known"));
+        let codec = ALL
+            .iter()
+            .map(|codec| codec())
+            .find(|codec| codec.name == name)
+            .unwrap_or_else(|| panic!("{name} is known"));
         for version in codec.versions.clone() {
             let bytes = [&version.to_be_bytes()[..], &(codec.default)(version)[..]].concat();
             values.push((kind, bytes.into()));

@@ -79,8 +79,10 @@ fn attempt(target: &Target, input: &[u8]) -> Result<(), String> {
 fn survive(target: &Target, input: &[u8]) -> Result<(), String> {
     let outcome = catch_unwind(AssertUnwindSafe(|| (target.run)(input)));
     outcome.map_err(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+        let text = panic
+            .downcast_ref::<String>()
+            .map(String::as_str)
+            .or_else(|| panic.downcast_ref::<&str>().copied());
         text.unwrap_or("a panic").to_owned()
     })
 }

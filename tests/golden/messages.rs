@@ -72,8 +72,8 @@ fn check(vector: &Value) -> Result<(), String> {
     if vector["instance"] == "unknown_tags" && LEARNT.contains(&name) {
         return Ok(());
     }
-    let outcome = (codec.read)(bytes.clone(), version);
-    let outcome = outcome.map_err(|error| format!("is not read: {error}"))?;
+    let outcome =
+        (codec.read)(bytes.clone(), version).map_err(|error| format!("is not read: {error}"))?;
     same("left", &outcome.left, &0)?;
     if !same_json(&outcome.json, &vector["json"]) {
         return Err(format!("json: got {}, expected {}", outcome.json, vector["json"]));

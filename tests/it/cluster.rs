@@ -203,8 +203,8 @@ impl Cluster {
     fn format(&self, id: i32, arguments: &[&str]) {
         let mut tool = vltava();
         tool.args(["storage", "format", "-t", CLUSTER_ID]).args(arguments).arg("-c");
-        let output = tool.arg(self.members[&id].dir.join("server.properties")).output();
-        let output = output.expect("a tool");
+        let output =
+            tool.arg(self.members[&id].dir.join("server.properties")).output().expect("a tool");
         assert!(output.status.success(), "{}", text(&output));
     }
 
@@ -470,8 +470,9 @@ impl Cluster {
         let consumers: Vec<_> = consumers.collect();
         let mut missing = produced.acked.clone();
         while !missing.is_empty() {
-            let line = lines.recv_timeout(Duration::from_secs(30));
-            let line = line.unwrap_or_else(|_| panic!("acknowledged and lost: {missing:?}"));
+            let line = lines
+                .recv_timeout(Duration::from_secs(30))
+                .unwrap_or_else(|_| panic!("acknowledged and lost: {missing:?}"));
             missing.remove(&line.parse().expect("a number"));
         }
         for mut consumer in consumers {

@@ -31,12 +31,12 @@ impl Trace {
     }
 
     fn attach(process: u32, arguments: &[&str]) -> Option<Self> {
-        let strace = Command::new("strace")
+        let mut strace = Command::new("strace")
             .args(arguments)
             .args(["-p", &process.to_string()])
             .stderr(Stdio::piped())
-            .spawn();
-        let mut strace = strace.ok()?;
+            .spawn()
+            .ok()?;
         let mut said = BufReader::new(strace.stderr.take().expect("its output")).lines();
         let first = said.next().and_then(Result::ok).unwrap_or_default();
         // `strace` would end if nobody read its messages about new threads.

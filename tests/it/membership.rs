@@ -14,8 +14,8 @@ const WAITS: &str = "waiting until it is safe to stop";
 
 /// A value of a node's `meta.properties`.
 fn stored(cluster: &Cluster, id: i32, key: &str) -> String {
-    let text = std::fs::read_to_string(cluster.dir(id).join("data/meta.properties"));
-    let text = text.expect("it is formatted");
+    let text = std::fs::read_to_string(cluster.dir(id).join("data/meta.properties"))
+        .expect("it is formatted");
     text.lines().find_map(|line| line.strip_prefix(key)).expect("it has the key").to_owned()
 }
 

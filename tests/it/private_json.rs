@@ -71,8 +71,9 @@ fn each_field_and_variant_is_in_a_sample() {
     for item in source.split("Deserialize)]\n").skip(1) {
         let body = Vec::from_iter(item.lines().take_while(|line| *line != "}"));
         let sent = body.windows(2).filter(|pair| !pair[0].contains("serde(skip)"));
-        let members = sent.filter_map(|pair| pair[1].strip_prefix("    "));
-        let members = members.filter(|line| line.starts_with(char::is_alphabetic));
+        let members = sent
+            .filter_map(|pair| pair[1].strip_prefix("    "))
+            .filter(|line| line.starts_with(char::is_alphabetic));
         names.extend(
             members.flat_map(|it| it.trim_start_matches("pub ").split([':', ',', '(', ' ']).next()),
         );

@@ -196,8 +196,11 @@ fn no_secret_is_in_anything_that_a_busy_node_lets_out() {
     found.add("the audit log", cluster.tool("console-consumer", &audit, ""));
     cluster.stop(1);
     // The key store has another password by then.
-    let server = vltava().arg("server").arg(cluster.dir(1).join("server.properties")).output();
-    let server = server.expect("a process");
+    let server = vltava()
+        .arg("server")
+        .arg(cluster.dir(1).join("server.properties"))
+        .output()
+        .expect("a process");
     assert!(!server.status.success());
     found.add("the error of a start", text(&server));
     let mut paths: Vec<PathBuf> = Vec::new();

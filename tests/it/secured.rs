@@ -26,8 +26,12 @@ impl Certificates {
     pub(super) fn with_password(password: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let mut script = Command::new("scripts/make-certs");
-        let made = script.env("PASSWORD", password).arg(folder.path()).arg("node").output();
-        let made = made.expect("a script");
+        let made = script
+            .env("PASSWORD", password)
+            .arg(folder.path())
+            .arg("node")
+            .output()
+            .expect("a script");
         assert!(made.status.success(), "{}", text(&made));
         Self(folder)
     }

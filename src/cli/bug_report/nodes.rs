@@ -101,8 +101,10 @@ async fn describe(
 fn endpoint(node: &DescribeClusterBroker, settings: &[Setting]) -> Result<String, String> {
     let is_local =
         |host: &str| host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-    let listener = settings.iter().find(|it| it.name == status::KEY);
-    let listener = listener.and_then(|it| Address::of_http(it.value.as_ref()?));
+    let listener = settings
+        .iter()
+        .find(|it| it.name == status::KEY)
+        .and_then(|it| Address::of_http(it.value.as_ref()?));
     let Address { host, port, .. } =
         listener.ok_or_else(|| format!("it has no {}", status::KEY))?;
     let host = if matches!(host, "" | "0.0.0.0" | "::") { &node.host } else { host };

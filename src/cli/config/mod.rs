@@ -98,12 +98,13 @@ fn check(parsed: &Parsed) -> i32 {
         return server::unparsed(CONFIG.wrong("name one server.properties"));
     };
     let mut findings = Findings::default();
-    let sources = server::variables().map(|variables| Sources {
-        file: Some(Path::new(file)),
-        variables,
-        overrides: parsed.values("override").to_vec(),
-    });
-    let sources = sources.map_err(|error| vec![error.to_string()]);
+    let sources = server::variables()
+        .map(|variables| Sources {
+            file: Some(Path::new(file)),
+            variables,
+            overrides: parsed.values("override").to_vec(),
+        })
+        .map_err(|error| vec![error.to_string()]);
     match sources.and_then(|sources| sources.load_with_all_errors()) {
         Ok(config) => examine(&config, file, &System, &mut findings),
         Err(errors) => {

@@ -128,8 +128,9 @@ pub(super) fn addresses(config: &Config, machine: &dyn Host, findings: &mut Find
     let is_alone = is_alone(config);
     let brokers = config.advertised_broker_listeners().filter(|_| config.is_broker());
     let has_voters = !config.controller_quorum_voters().is_empty();
-    let controllers = config.advertised_controller_listeners();
-    let controllers = controllers.filter(|_| config.is_controller() && !has_voters && !is_alone);
+    let controllers = config
+        .advertised_controller_listeners()
+        .filter(|_| config.is_controller() && !has_voters && !is_alone);
     let mut seen = BTreeSet::new();
     for listener in brokers.chain(controllers) {
         let is_unnamed = matches!(&*listener.host, "" | "0.0.0.0");

@@ -94,8 +94,12 @@ struct Node {
 impl Node {
     /// The node's configuration, with `settings` changed after formatting.
     fn with(&self, settings: &[(&str, &str)]) -> Config {
-        let own = self.config.originals().iter().map(|(name, value)| (&**name, &**value));
-        let own = own.filter(|(name, _)| *name != "broker.id");
+        let own = self
+            .config
+            .originals()
+            .iter()
+            .map(|(name, value)| (&**name, &**value))
+            .filter(|(name, _)| *name != "broker.id");
         Config::combined(own.chain(settings.iter().copied()))
     }
 }

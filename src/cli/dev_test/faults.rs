@@ -33,8 +33,11 @@ impl Faults {
 
     pub(super) fn list(&mut self) -> Result<Value, Error> {
         self.listed = self.newest;
-        let rules = self.rules.list()?.into_iter();
-        let rules = rules.map(|it| json!({ "id": it.id, "rule": it.text, "hits": it.hits }));
+        let rules = self
+            .rules
+            .list()?
+            .into_iter()
+            .map(|it| json!({ "id": it.id, "rule": it.text, "hits": it.hits }));
         Ok(json!({ "rules": rules.collect::<Vec<_>>() }))
     }
 

@@ -104,11 +104,13 @@ pub(super) fn plan(options: &Options, count: u16, root: &Path) -> Result<Plan, E
     let mut ports = Ports::default();
     let wanted = |at| if options.port == 0 { 0 } else { options.port + at };
     let clients = (0..count).map(|at| ports.reserve(wanted(at))).collect::<Result<Vec<_>, _>>()?;
-    let controllers = (0..count.min(CONTROLLERS_MAX)).map(|_| ports.reserve(0));
-    let controllers = controllers.collect::<Result<Vec<_>, _>>()?;
-    let voters =
-        (1..).zip(&controllers).map(|(id, port): (u16, _)| format!("{id}@127.0.0.1:{port}"));
-    let voters = voters.collect::<Vec<_>>().join(",");
+    let controllers =
+        (0..count.min(CONTROLLERS_MAX)).map(|_| ports.reserve(0)).collect::<Result<Vec<_>, _>>()?;
+    let voters = (1..)
+        .zip(&controllers)
+        .map(|(id, port): (u16, _)| format!("{id}@127.0.0.1:{port}"))
+        .collect::<Vec<_>>()
+        .join(",");
     let host = options.advertise.as_deref();
     let bound = host.map_or(Ok(Ipv4Addr::LOCALHOST), bound_for)?;
     let mut nodes = Vec::new();

@@ -50,8 +50,10 @@ fn prepare() -> Result<Config, Error> {
     let home = variables.get("KAFKA_HOME").map_or("/opt/kafka", String::as_str);
     let given = PathBuf::from(home).join("custom-config");
     let mut settings = properties(&given.join("server.config"))?;
-    let agent = Some(given.join("agent.config")).filter(|file| file.exists());
-    let agent = agent.map(|file| properties(&file)).transpose()?;
+    let agent = Some(given.join("agent.config"))
+        .filter(|file| file.exists())
+        .map(|file| properties(&file))
+        .transpose()?;
     let mut warnings =
         strimzi::complete(&mut settings, &variables, agent).map_err(Error::Config)?;
     opa_trust::prepare(&mut settings, Path::new(home), &std::env::temp_dir())?;

@@ -33,8 +33,10 @@ pub(super) fn prepare(settings: &mut Map, home: &Path, temporary: &Path) -> Resu
 
 /// The entries of a folder, without the hidden ones that Kubernetes adds to a volume.
 fn entries(folder: &Path) -> Result<Vec<PathBuf>, Error> {
-    let all = std::fs::read_dir(folder).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let all = all.map_err(Error::io(folder.display()))?.into_iter();
+    let all = std::fs::read_dir(folder)
+        .and_then(Iterator::collect::<Result<Vec<_>, _>>)
+        .map_err(Error::io(folder.display()))?
+        .into_iter();
     let shown = all.filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
     Ok(shown.map(|entry| entry.path()).collect())
 }

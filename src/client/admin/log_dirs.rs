@@ -19,12 +19,13 @@ pub async fn describe(
     partitions: Option<&[TopicPartition]>,
 ) -> Result<DescribeLogDirsResponse, ClientError> {
     let topics = partitions.map(|all| {
-        let topics = by_topic(all.iter().map(|place| (place, place.partition))).into_iter();
-        let topics = topics.map(|(topic, partitions)| DescribableLogDirTopic {
-            topic: topic.to_owned(),
-            partitions,
-            ..Default::default()
-        });
+        let topics = by_topic(all.iter().map(|place| (place, place.partition))).into_iter().map(
+            |(topic, partitions)| DescribableLogDirTopic {
+                topic: topic.to_owned(),
+                partitions,
+                ..Default::default()
+            },
+        );
         topics.collect()
     });
     cluster.node(broker).await?.ask(&DescribeLogDirsRequest { topics, ..Default::default() }).await

@@ -97,12 +97,13 @@ pub async fn elect(
     timeout_ms: i32,
 ) -> Result<Vec<(TopicPartition, Result<(), ClientError>)>, ClientError> {
     let topic_partitions = partitions.map(|all| {
-        let topics = by_topic(all.iter().map(|place| (place, place.partition))).into_iter();
-        let topics = topics.map(|(topic, partitions)| TopicPartitions {
-            topic: topic.to_owned(),
-            partitions,
-            ..Default::default()
-        });
+        let topics = by_topic(all.iter().map(|place| (place, place.partition))).into_iter().map(
+            |(topic, partitions)| TopicPartitions {
+                topic: topic.to_owned(),
+                partitions,
+                ..Default::default()
+            },
+        );
         topics.collect()
     });
     let election_type = kind as i8;

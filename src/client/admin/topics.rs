@@ -109,11 +109,13 @@ pub async fn add_partitions(
     timeout_ms: i32,
 ) -> Result<(), ClientError> {
     let assignment = |broker_ids| CreatePartitionsAssignment { broker_ids, ..Default::default() };
-    let topics = topics.into_iter().map(|(name, replicas)| {
-        let assignments = replicas.map(|all| all.into_iter().map(assignment).collect());
-        CreatePartitionsTopic { name, count, assignments, ..Default::default() }
-    });
-    let topics = topics.collect();
+    let topics = topics
+        .into_iter()
+        .map(|(name, replicas)| {
+            let assignments = replicas.map(|all| all.into_iter().map(assignment).collect());
+            CreatePartitionsTopic { name, count, assignments, ..Default::default() }
+        })
+        .collect();
     let request = CreatePartitionsRequest { topics, timeout_ms, ..Default::default() };
     cluster.call(&request).await.map(drop)
 }

@@ -17,12 +17,13 @@ use vltava_protocol::wire::messages::write_txn_markers::{
 
 /// The request to a broker for the producers in its logs of `partitions`.
 pub fn producers_request(partitions: &[TopicPartition]) -> DescribeProducersRequest {
-    let topics = by_topic(partitions.iter().map(|place| (place, place.partition))).into_iter();
-    let topics = topics.map(|(name, partition_indexes)| TopicRequest {
-        name: name.to_owned(),
-        partition_indexes,
-        ..Default::default()
-    });
+    let topics = by_topic(partitions.iter().map(|place| (place, place.partition))).into_iter().map(
+        |(name, partition_indexes)| TopicRequest {
+            name: name.to_owned(),
+            partition_indexes,
+            ..Default::default()
+        },
+    );
     DescribeProducersRequest { topics: topics.collect(), ..Default::default() }
 }
 

@@ -97,8 +97,12 @@ impl Consumer {
     }
 
     async fn find_committed(&mut self) -> Result<(), ConsumerError> {
-        let open = self.positions.iter().filter(|(_, position)| **position == Position::Committed);
-        let open: Vec<_> = open.map(|(place, _)| place.clone()).collect();
+        let open: Vec<_> = self
+            .positions
+            .iter()
+            .filter(|(_, position)| **position == Position::Committed)
+            .map(|(place, _)| place.clone())
+            .collect();
         if open.is_empty() {
             return Ok(());
         }

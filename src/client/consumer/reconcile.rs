@@ -11,13 +11,13 @@ impl Consumer {
     /// Revokes the partitions that are not in `places`, and starts reading the new ones.
     pub(super) async fn reconcile(&mut self, places: Vec<TopicPartition>) {
         let wanted: BTreeSet<_> = places.into_iter().collect();
-        let gone = self.positions.keys().filter(|place| !wanted.contains(place)).cloned();
-        let gone: Vec<_> = gone.collect();
+        let gone: Vec<_> =
+            self.positions.keys().filter(|place| !wanted.contains(place)).cloned().collect();
         if !gone.is_empty() {
             self.revoke_partitions(gone).await;
         }
-        let new = wanted.into_iter().filter(|place| !self.positions.contains_key(place));
-        let new: Vec<_> = new.collect();
+        let new: Vec<_> =
+            wanted.into_iter().filter(|place| !self.positions.contains_key(place)).collect();
         if !new.is_empty() {
             self.begin(&new);
             self.events.push_back(Event::Assigned(new));

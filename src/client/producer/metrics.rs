@@ -256,8 +256,13 @@ impl<T: Send + 'static> Producer<T> {
         }
         for (address, counts) in &parts {
             let tags = format!(", node-id=node-{}", self.node_at(address));
-            let latency = self.metrics.meters.latency_ms_of.get(&self.node_at(address));
-            let latency = latency.copied().unwrap_or_default();
+            let latency = self
+                .metrics
+                .meters
+                .latency_ms_of
+                .get(&self.node_at(address))
+                .copied()
+                .unwrap_or_default();
             let latency = [
                 ("request-latency-avg", latency.average(now)),
                 ("request-latency-max", latency.max(now)),

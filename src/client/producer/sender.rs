@@ -285,16 +285,20 @@ mod tests {
                 return Some(Bytes::new());
             };
             let request: ProduceRequest = asked.read();
-            let responses = request.topic_data.iter().map(|topic| {
-                let taken = topic.partition_data.iter().map(|partition| PartitionProduceResponse {
-                    index: partition.index,
-                    error_code: code.code(),
-                    ..Default::default()
-                });
-                let partition_responses = taken.collect();
-                TopicProduceResponse { partition_responses, ..Default::default() }
-            });
-            let responses = responses.collect();
+            let responses = request
+                .topic_data
+                .iter()
+                .map(|topic| {
+                    let taken =
+                        topic.partition_data.iter().map(|partition| PartitionProduceResponse {
+                            index: partition.index,
+                            error_code: code.code(),
+                            ..Default::default()
+                        });
+                    let partition_responses = taken.collect();
+                    TopicProduceResponse { partition_responses, ..Default::default() }
+                })
+                .collect();
             asked.answer::<ProduceRequest>(&ProduceResponse { responses, ..Default::default() })
         }
     }

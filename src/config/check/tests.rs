@@ -208,8 +208,8 @@ fn the_examples_are_valid() {
     for file in files {
         let text = std::fs::read(&file).expect("it can be read");
         let settings = crate::parse_properties(&text).expect("properties");
-        let config = Config::from_map(settings);
-        let config = config.unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+        let config = Config::from_map(settings)
+            .unwrap_or_else(|error| panic!("{}: {error}", file.display()));
         assert!(config.warnings().is_empty(), "{}: {:?}", file.display(), config.warnings());
     }
 }

@@ -37,8 +37,11 @@ pub(super) fn complete(settings: &mut Map) {
             }
         }
     }
-    let listeners = listeners.iter().map(|(name, port)| format!("{name}://0.0.0.0:{port}"));
-    let listeners = listeners.collect::<Vec<_>>().join(",");
+    let listeners = listeners
+        .iter()
+        .map(|(name, port)| format!("{name}://0.0.0.0:{port}"))
+        .collect::<Vec<_>>()
+        .join(",");
     settings.insert("listeners".to_owned(), listeners);
 }
 

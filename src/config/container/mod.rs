@@ -348,9 +348,11 @@ fn fill(image: Image, settings: &mut Map) -> Result<(), String> {
         missing.push("advertised.listeners");
     }
     if !missing.is_empty() {
-        let names =
-            missing.iter().map(|name| format!("{prefix}{}", name.replace('.', "_").to_uppercase()));
-        let names = names.collect::<Vec<_>>().join(", ");
+        let names = missing
+            .iter()
+            .map(|name| format!("{prefix}{}", name.replace('.', "_").to_uppercase()))
+            .collect::<Vec<_>>()
+            .join(", ");
         return Err(format!("these variables are missing: {names}"));
     }
     listeners::complete(settings);

@@ -62,8 +62,8 @@ pub(super) fn protocols(settings: &Map, others: &[&str]) -> Vec<(String, String)
         "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL";
     let map = settings.get("listener.security.protocol.map").map_or(USUAL, String::as_str);
     let listeners = settings.get("listeners").map(|all| all.to_uppercase()).unwrap_or_default();
-    let entries = list_items(map).filter_map(|entry| entry.rsplit_once(':'));
-    let entries = entries
+    let entries = list_items(map)
+        .filter_map(|entry| entry.rsplit_once(':'))
         .map(|(name, protocol)| (name.trim().to_uppercase(), protocol.trim().to_uppercase()));
     let is_used =
         |name: &str| list_items(&listeners).any(|it| it.starts_with(&format!("{name}://")));
@@ -78,8 +78,8 @@ fn certificates(
 ) -> Result<(), String> {
     let is_pem = value(variables, "KAFKA_TLS_TYPE").is_some_and(|kind| kind == "PEM");
     let ending = if is_pem { "pem" } else { "jks" };
-    let folders = [Image::Bitnami.own_folder(), super::bitnamis_mounted_folder(variables)];
-    let folders = folders.map(|folder| format!("{folder}/certs"));
+    let folders = [Image::Bitnami.own_folder(), super::bitnamis_mounted_folder(variables)]
+        .map(|folder| format!("{folder}/certs"));
     let find = |file: &str| {
         let mut paths = folders.iter().map(|folder| format!("{folder}/{file}"));
         paths.find_map(|path| Some((read(&path)?, path)))

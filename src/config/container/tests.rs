@@ -108,24 +108,26 @@ fn levels_of_the_log_have_kafkas_names() {
     let variables = [
         ("KAFKA_LOG4J_ROOT_LOGLEVEL", "warn"),
         ("KAFKA_LOG4J_LOGGERS", "kafka.controller=INFO, kafka.log.LogManager=debug,x"),
-    ];
-    let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    ]
+    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+    .into();
     let expected =
-        [("root", "WARN"), ("kafka.controller", "INFO"), ("kafka.log.LogManager", "DEBUG")];
-    let expected = expected.map(|(name, level)| (name.to_owned(), level.to_owned()));
+        [("root", "WARN"), ("kafka.controller", "INFO"), ("kafka.log.LogManager", "DEBUG")]
+            .map(|(name, level)| (name.to_owned(), level.to_owned()));
     assert_eq!(loggers(&variables), expected);
 }
 
 #[test]
 fn the_written_file_has_the_same_settings() {
-    let settings = [
+    let settings: Map = [
         ("ssl.keystore.key", "-----BEGIN\nabc\n-----END"),
         ("a", " begins with a space"),
         ("b", r#"x required password="a\\b";"#),
         ("c", ""),
         ("d", "prag-südost #1!"),
-    ];
-    let settings: Map = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    ]
+    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+    .into();
     let read = parse_properties(properties(&settings).as_bytes()).expect("properties");
     assert_eq!(read.into_iter().collect::<Map>(), settings);
 }

@@ -23,8 +23,9 @@ fn answer(config: &Config, case: &str) -> Result<(), ApiError> {
         "GROUP" => validate_group(config, &settings),
         "CLIENT_METRICS" => validate_client_metrics(&settings),
         "BROKER_LOGGER" => {
-            let known = [("root", "INFO"), ("kafka.server.ReplicaManager", "INFO")];
-            let known = known.map(|(logger, level)| (logger.to_string(), level.to_string())).into();
+            let known = [("root", "INFO"), ("kafka.server.ReplicaManager", "INFO")]
+                .map(|(logger, level)| (logger.to_string(), level.to_string()))
+                .into();
             settings.iter().try_for_each(|(key, level)| {
                 validate_logger(&known, key, Operation::Set, Some(level))
             })
@@ -113,8 +114,8 @@ fn invalid_stored_settings_are_skipped() {
         ("log.retention.ms", "5"),
         ("log.segment.bytes", "1000"),
         ("no.such.key", "1"),
-    ];
-    let stored = stored.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    ]
+    .map(|(key, value)| (key.to_owned(), value.to_owned()));
     let left: Vec<_> = still_valid(stored.into(), true).into_keys().collect();
     assert_eq!(left, ["log.retention.ms", "no.such.key"]);
 }

@@ -99,8 +99,11 @@ fn a_logger_has_the_level_of_its_nearest_package() {
                 logger.c.name = org.apache\nlogger.c = OFF, console\n";
     let names =
         ["root", "kafka.server.KafkaApis", "kafka.log.LogManager", "kafka.logs", "org.apache.x"];
-    let levels = log_levels(file.as_bytes(), names).expect("the file is valid");
-    let levels: Vec<_> = levels.into_iter().map(|(_, level)| level).collect();
+    let levels: Vec<_> = log_levels(file.as_bytes(), names)
+        .expect("the file is valid")
+        .into_iter()
+        .map(|(_, level)| level)
+        .collect();
     assert_eq!(levels, ["WARN", "INFO", "DEBUG", "INFO", "FATAL"]);
     assert!(log_levels(b"rootLogger.level=LOUD", names).is_err_and(|why| why.contains("LOUD")));
 }

@@ -144,8 +144,8 @@ fn one_request_starts_many_topics_but_none_that_collide() {
     let unfence = UnfenceBrokerRecord { id: 1, epoch: cluster.epoch(1), ..Default::default() };
     cluster.take(vec![(MetadataRecord::UnfenceBroker(unfence), 0)]);
     let plan = Mirror { link: "east".to_owned(), ..Mirror::default() }.encode();
-    let entries = [("plan", plan.as_str()), ("partitions", "1"), ("replication.factor", "1")];
-    let entries = entries.map(|(name, value)| (name, Some(value.to_owned())));
+    let entries = [("plan", plan.as_str()), ("partitions", "1"), ("replication.factor", "1")]
+        .map(|(name, value)| (name, Some(value.to_owned())));
     let start = |name| resource_with((TOPIC, name), "start", entries.clone());
     let resources = ["a.b", "c", "a_b"].map(start).into();
     let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };

@@ -197,12 +197,15 @@ impl Cluster {
 
     fn run_grow(&mut self, mut args: ArgumentConsumer<'_>) -> Outcome<String> {
         let count = number(&mut args, "count", 1)?;
-        let assigned = args.lookup_parse::<String>("assign")?;
-        let assigned = assigned.map(|text| assignments(&text)).transpose()?.map(|lists| {
-            let assignment =
-                |broker_ids| CreatePartitionsAssignment { broker_ids, ..Default::default() };
-            lists.into_iter().map(assignment).collect::<Vec<_>>()
-        });
+        let assigned = args
+            .lookup_parse::<String>("assign")?
+            .map(|text| assignments(&text))
+            .transpose()?
+            .map(|lists| {
+                let assignment =
+                    |broker_ids| CreatePartitionsAssignment { broker_ids, ..Default::default() };
+                lists.into_iter().map(assignment).collect::<Vec<_>>()
+            });
         let names = args.rest_pos();
         let topic = |name: &&goldenscript::Argument| CreatePartitionsTopic {
             name: name.value.clone(),

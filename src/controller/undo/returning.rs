@@ -48,9 +48,11 @@ impl Machine {
         stamp: &Stamp,
     ) -> Result<Option<Source>, ApiError> {
         let Some(text) = settings.get(UNDO_SOURCE) else { return Ok(None) };
-        let source = decode::<Source>(text).ok().filter(|it| (1..i32::MAX / 2).contains(&it.epoch));
-        let source = source.filter(|_| text.len() <= Source::BYTES_MAX);
-        let mut source = source.ok_or_else(|| refuse(format!("{UNDO_SOURCE} cannot be read.")))?;
+        let mut source = decode::<Source>(text)
+            .ok()
+            .filter(|it| (1..i32::MAX / 2).contains(&it.epoch))
+            .filter(|_| text.len() <= Source::BYTES_MAX)
+            .ok_or_else(|| refuse(format!("{UNDO_SOURCE} cannot be read.")))?;
         let image = self.image();
         let (former, deletion) = match source.since {
             None => undo::deleted(image, source.topic_id).unzip(),
@@ -58,9 +60,9 @@ impl Machine {
                 (image.topics.by_id(source.topic_id).map(|it| undo::describe(image, it)), None)
             }
         };
-        let former = former.filter(|former| former.name == source.topic);
-        let former =
-            former.ok_or_else(|| refuse("The topic of the records is unknown.".to_owned()))?;
+        let former = former
+            .filter(|former| former.name == source.topic)
+            .ok_or_else(|| refuse("The topic of the records is unknown.".to_owned()))?;
         let is_same = |other: &Source| (other.topic_id, other.since) == (former.id, source.since);
         // A sender whose broker lags may take the restored topic for a namesake.
         let present = image.topics.id(name).and_then(|id| undo::source(image, id));
@@ -155,8 +157,9 @@ impl Machine {
         }
         for (broker, dir, numbers) in account.iter().flat_map(|account| &account.coordinators) {
             let is_there = |number: &&PartitionId| {
-                let now = image.topics.partition(OFFSETS_TOPIC, **number);
-                let now = now
+                let now = image
+                    .topics
+                    .partition(OFFSETS_TOPIC, **number)
                     .filter(|it| it.is_replica(*broker) && image.cluster.broker(*broker).is_some());
                 now.is_some_and(|it| is_reserved(dir) || it.directory(*broker) == Some(*dir))
             };

@@ -45,8 +45,11 @@ fn member_of(group: &ConsumerGroup, member: &Member, image: &Image) -> Described
     }
     let assigned =
         owned.into_iter().map(|(topic, partitions)| (topic, partitions.into_keys().collect()));
-    let target = group.target(&member.id).into_iter().flatten();
-    let target = target.map(|(topic, partitions)| (*topic, partitions.iter().copied().collect()));
+    let target = group
+        .target(&member.id)
+        .into_iter()
+        .flatten()
+        .map(|(topic, partitions)| (*topic, partitions.iter().copied().collect()));
     DescribedMember {
         member_id: member.id.as_ref().into(),
         instance_id: subscription.instance_id.as_deref().map(Into::into),

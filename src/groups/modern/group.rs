@@ -179,8 +179,7 @@ impl<P: Protocol> GroupOf<P> {
     }
 
     fn set_profile(&mut self, member_id: Arc<str>, profile: Arc<P::Profile>) {
-        let member = self.members.remove(&member_id);
-        let mut member = member.unwrap_or_else(|| Member::new(member_id));
+        let mut member = self.members.remove(&member_id).unwrap_or_else(|| Member::new(member_id));
         self.forget_profile(&member);
         self.own.count(&profile, true);
         if let Some(instance) = P::instance_id(&profile) {

@@ -112,8 +112,9 @@ impl States {
         for id in self.deleting.keys() {
             all.entry(*id).or_default().extend(partitions_of(*id, image));
         }
-        let known = std::mem::take(&mut self.initialized).into_iter();
-        let known = known.chain(std::mem::take(&mut self.initializing));
+        let known = std::mem::take(&mut self.initialized)
+            .into_iter()
+            .chain(std::mem::take(&mut self.initializing));
         self.deleting.extend(known.map(|(id, topic)| (id, topic.name)));
         all.retain(|_, partitions| !partitions.is_empty());
         all

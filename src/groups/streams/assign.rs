@@ -227,8 +227,12 @@ impl Assignment {
         for task in tasks {
             for placed in 0..standbys {
                 let has_room = |member: &usize| self.counts[*member] < self.total_quota.each;
-                let before = self.active_before.get(&task).copied();
-                let before = before.filter(|member| !self.has(*member, &task)).filter(has_room);
+                let before = self
+                    .active_before
+                    .get(&task)
+                    .copied()
+                    .filter(|member| !self.has(*member, &task))
+                    .filter(has_room);
                 let copy = || self.copy_with_least_load(&task, true).filter(has_room);
                 let Some(member) = before.or_else(copy) else {
                     rest.push((task.clone(), standbys - placed));

@@ -146,8 +146,8 @@ fn fit(topology: &Topology, image: &Image) -> Result<ConfiguredTopology, Failure
 
 fn check_source_topics(topology: &Topology, image: &Image) -> Result<(), Problem> {
     let sources = topology.subtopologies.values().flat_map(|one| &one.source_topics);
-    let missing = sources.filter(|topic| image.topics.by_name(topic).is_none());
-    let missing: BTreeSet<&str> = missing.map(String::as_str).collect();
+    let missing: BTreeSet<&str> =
+        sources.filter(|topic| image.topics.by_name(topic).is_none()).map(String::as_str).collect();
     if missing.is_empty() {
         return Ok(());
     }
@@ -162,8 +162,9 @@ fn missing_topics(
     image: &Image,
     internal: &BTreeMap<String, PartitionId>,
 ) -> Result<Vec<CreatableTopic>, Problem> {
-    let topics = topology.subtopologies.values();
-    let topics = topics
+    let topics = topology
+        .subtopologies
+        .values()
         .flat_map(|one| one.repartition_source_topics.iter().chain(&one.state_changelog_topics));
     let mut missing = BTreeMap::new();
     for topic in topics {

@@ -67,14 +67,14 @@ impl StreamsHeartbeat {
         let together = |group: &CopartitionGroup| {
             size_of::<i16>() * (group.source_topics.len() + group.repartition_source_topics.len())
         };
-        let subtopologies = self.request.topology.iter().flat_map(|one| &one.subtopologies);
-        let subtopologies = subtopologies.map(|one| {
-            names(&one.source_topics)
-                + names(&one.repartition_sink_topics)
-                + topics(&one.repartition_source_topics)
-                + topics(&one.state_changelog_topics)
-                + one.copartition_groups.iter().map(together).sum::<usize>()
-        });
+        let subtopologies =
+            self.request.topology.iter().flat_map(|one| &one.subtopologies).map(|one| {
+                names(&one.source_topics)
+                    + names(&one.repartition_sink_topics)
+                    + topics(&one.repartition_source_topics)
+                    + topics(&one.state_changelog_topics)
+                    + one.copartition_groups.iter().map(together).sum::<usize>()
+            });
         let tags = self.request.client_tags.iter().flatten();
         subtopologies.sum::<usize>()
             + tags.map(|tag| tag.key.len() + tag.value.len()).sum::<usize>()

@@ -33,9 +33,9 @@ pub(super) fn decide(topology: &Topology, image: &Image) -> Result<Counts, Failu
     for (id, subtopology) in &topology.subtopologies {
         let most =
             input_topics(subtopology).filter_map(|topic| count(image, &decided, topic)).max();
-        let most = most.filter(|most| *most > 0);
-        let most =
-            most.ok_or_else(|| invalid(format!("No source topics found for subtopology {id}")))?;
+        let most = most
+            .filter(|most| *most > 0)
+            .ok_or_else(|| invalid(format!("No source topics found for subtopology {id}")))?;
         let topics = subtopology.state_changelog_topics.iter();
         changelogs.extend(topics.map(|topic| (topic.name.clone(), most)));
     }
@@ -110,10 +110,12 @@ fn most_partitions(
     image: &Image,
     counts: &Counts,
 ) -> Option<PartitionId> {
-    let repartition = subtopology.repartition_source_topics.iter();
-    let repartition = repartition.filter_map(|topic| counts.get(&topic.name).copied());
-    let sources = subtopology.source_topics.iter();
-    let sources = sources.filter_map(|topic| count(image, &Counts::new(), topic));
+    let repartition = subtopology
+        .repartition_source_topics
+        .iter()
+        .filter_map(|topic| counts.get(&topic.name).copied());
+    let sources =
+        subtopology.source_topics.iter().filter_map(|topic| count(image, &Counts::new(), topic));
     repartition.chain(sources).max()
 }
 

@@ -92,11 +92,16 @@ pub(super) fn copartitioned<'a>(
     group: &'a CopartitionGroup,
 ) -> BTreeSet<&'a str> {
     let at = |index: &i16| usize::try_from(*index).ok();
-    let sources = group.source_topics.iter().filter_map(at);
-    let sources = sources.filter_map(|index| subtopology.source_topics.get(index));
-    let repartition = group.repartition_source_topics.iter().filter_map(at);
-    let repartition =
-        repartition.filter_map(|index| subtopology.repartition_source_topics.get(index));
+    let sources = group
+        .source_topics
+        .iter()
+        .filter_map(at)
+        .filter_map(|index| subtopology.source_topics.get(index));
+    let repartition = group
+        .repartition_source_topics
+        .iter()
+        .filter_map(at)
+        .filter_map(|index| subtopology.repartition_source_topics.get(index));
     sources.map(String::as_str).chain(repartition.map(|topic| topic.name.as_str())).collect()
 }
 

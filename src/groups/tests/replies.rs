@@ -120,10 +120,13 @@ fn show_join(reply: &JoinGroupResponse) -> String {
     if reply.error_code != 0 {
         return format!("join {} member={name:?}", code(reply.error_code));
     }
-    let members = reply.members.iter().map(|member| {
-        short_name(&member.member_id) + &bracketed(member.group_instance_id.as_deref())
-    });
-    let members: Vec<String> = members.collect();
+    let members: Vec<String> = reply
+        .members
+        .iter()
+        .map(|member| {
+            short_name(&member.member_id) + &bracketed(member.group_instance_id.as_deref())
+        })
+        .collect();
     format!(
         "join member={name} generation={} protocol={} leader={}{}{}",
         reply.generation_id,

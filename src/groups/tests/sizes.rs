@@ -54,8 +54,11 @@ fn more_offsets_than_a_batch_holds_are_refused() {
         let request = commit_of("t", 0..partitions, 0);
         let replies = shard.ask(GroupRequest::CommitOffsets { request, version: 8 });
         let [(_, GroupReply::CommitOffsets(reply))] = &replies[..] else { panic!("{replies:?}") };
-        let codes = reply.topics.iter().flat_map(|topic| &topic.partitions);
-        let codes = codes.map(|partition| ErrorCode::from_code(partition.error_code));
+        let codes = reply
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .map(|partition| ErrorCode::from_code(partition.error_code));
         (codes.collect::<std::collections::HashSet<_>>(), shard.log.len())
     };
     assert_eq!(commit(1_000), ([Some(ErrorCode::UnknownServerError)].into(), 0));

@@ -200,8 +200,10 @@ impl<'a> Chooser<'a> {
         let fits = |to: NodeId| {
             self.disks.has_room(to, partition.bytes) && self.placement.may_replace(index, from, to)
         };
-        let best = self.placement.destination(index, from, |to| fits(to) && self.admits(index, to));
-        let best = best.or_else(|| self.placement.destination(index, from, fits));
+        let best = self
+            .placement
+            .destination(index, from, |to| fits(to) && self.admits(index, to))
+            .or_else(|| self.placement.destination(index, from, fits));
         let to =
             best.ok_or("no other broker has both room and a suitable rack for its replicas")?;
         let strangers = partition.replicas.iter().filter(|id| !self.is_registered(**id));

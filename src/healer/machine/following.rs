@@ -31,8 +31,8 @@ fn is_safe(view: &View, one: &Move) -> bool {
     let Some(partition) = view.layout.partitions.get(&one.place) else { return true };
     let former = |id: &NodeId| if *id == one.to { one.from } else { *id };
     let replicas: Vec<_> = partition.replicas.iter().map(former).collect();
-    let lagging = replicas.iter().copied().filter(|id| !partition.in_sync.contains(id));
-    let lagging: Vec<_> = lagging.collect();
+    let lagging: Vec<_> =
+        replicas.iter().copied().filter(|id| !partition.in_sync.contains(id)).collect();
     let shift = Shift { replicas: &replicas, lagging: &lagging, from: one.from, to: one.to };
     Racks::new(&view.layout).allows(shift)
 }

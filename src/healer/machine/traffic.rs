@@ -23,8 +23,11 @@ pub(super) struct Traffic<'a> {
 impl<'a> Traffic<'a> {
     pub(super) fn new(view: &'a View) -> Self {
         let layout = &view.layout;
-        let ids = layout.brokers.keys().copied();
-        let ids = ids.filter(|id| layout.serves(*id) && !layout.cordoned.contains(id));
+        let ids = layout
+            .brokers
+            .keys()
+            .copied()
+            .filter(|id| layout.serves(*id) && !layout.cordoned.contains(id));
         let mut brokers: BTreeMap<NodeId, u64> = ids.map(|id| (id, 0)).collect_map();
         let mut partitions: BTreeMap<&TopicPartition, (u64, u64)> = BTreeMap::new();
         for (place, replica) in view.loads.values().flat_map(|load| &load.replicas) {

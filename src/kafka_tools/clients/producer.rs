@@ -139,8 +139,10 @@ mod tests {
     use super::*;
 
     fn settings(text: &str) -> Result<Settings, Exception> {
-        let pairs = text.split_whitespace().chain(["bootstrap.servers=127.0.0.1:1"]);
-        let pairs = pairs.filter_map(|pair| pair.split_once('='));
+        let pairs = text
+            .split_whitespace()
+            .chain(["bootstrap.servers=127.0.0.1:1"])
+            .filter_map(|pair| pair.split_once('='));
         Settings::new(&pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
     }
 

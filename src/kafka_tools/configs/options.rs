@@ -130,8 +130,12 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
 
 /// The types of entities on the command line.
 fn kinds(given: &Given) -> Result<Vec<Kind>, String> {
-    let short = SHORT.iter().chain(&SHORT_DEFAULTS).filter(|(option, _)| given.has(option));
-    let short: Vec<&str> = short.map(|(_, kind)| kind.name()).collect();
+    let short: Vec<&str> = SHORT
+        .iter()
+        .chain(&SHORT_DEFAULTS)
+        .filter(|(option, _)| given.has(option))
+        .map(|(_, kind)| kind.name())
+        .collect();
     let all = [given.values("entity-type"), short].concat();
     let twice = duplicates(&all);
     if !twice.is_empty() {

@@ -113,8 +113,11 @@ async fn alter_quotas(
     let known = quotas_of(cluster, options).await?;
     let known = known.first().map_or(&[][..], |entry| &entry.values);
     // Deleting a key that is not set is an error, reported before anything changes.
-    let unset = deleted.iter().filter(|key| !known.iter().any(|(known, _)| known == *key));
-    let unset: Vec<&str> = unset.map(String::as_str).collect();
+    let unset: Vec<&str> = deleted
+        .iter()
+        .filter(|key| !known.iter().any(|(known, _)| known == *key))
+        .map(String::as_str)
+        .collect();
     if !unset.is_empty() {
         let names = unset.join(",");
         return Err(Exception::plain(format!("Invalid config(s): {names}")));
@@ -141,9 +144,10 @@ async fn alter_credentials(
     deleted: &[String],
 ) -> Result<(), Exception> {
     let deleted: Vec<_> = deleted.iter().filter_map(|name| Mechanism::from_name(name)).collect();
-    let set =
-        added.iter().filter_map(|(name, text)| Some(credential(Mechanism::from_name(name)?, text)));
-    let set: Vec<_> = set.collect::<Result<_, _>>()?;
+    let set: Vec<_> = added
+        .iter()
+        .filter_map(|(name, text)| Some(credential(Mechanism::from_name(name)?, text)))
+        .collect::<Result<_, _>>()?;
     users::alter(cluster, user, &deleted, &set).await.map_err(Exception::from)
 }
 
@@ -224,8 +228,8 @@ fn entity_json(
     values: impl IntoIterator<Item = (String, impl ToString)>,
 ) -> Value {
     let entity: Map<_, _> = entity.into_iter().map(|(kind, name)| (kind, json!(name))).collect();
-    let configs = values.into_iter();
-    let configs = configs.map(|(name, value)| json!({"name": name, "value": value.to_string()}));
+    let configs =
+        values.into_iter().map(|(name, value)| json!({"name": name, "value": value.to_string()}));
     json!({"entity": entity, "configs": Value::from_iter(configs)})
 }
 

@@ -211,8 +211,12 @@ impl JsonReader {
         let id = Frame::read(header, bytes).map_err(|why| unreadable(why.message))?.id;
         let catalog = self.catalog.as_ref().ok_or_else(|| no_registry(name))?;
         self.readers.learn(catalog, of, id).await.map_err(|why| unreadable(why.message))?;
-        let decoded = self.readers.decode(of, header, bytes, Style::Exact);
-        let decoded = decoded.map_err(|why| unreadable(why.message))?.value.to_string();
+        let decoded = self
+            .readers
+            .decode(of, header, bytes, Style::Exact)
+            .map_err(|why| unreadable(why.message))?
+            .value
+            .to_string();
         let value = |text: &str| serde_json::from_str::<Value>(text).ok();
         let is_equal = || value(&decoded).zip(value(json.get())).is_some_and(|(a, b)| same(&a, &b));
         if decoded == json.get() || is_equal() {

@@ -152,8 +152,8 @@ impl Sending {
                 None => text,
             };
             let mut line = self.reader.parse(text, self.number)?;
-            let encoded = self.encoding.as_ref().map(|one| one.encode(&line, self.number));
-            let encoded = encoded.transpose()?;
+            let encoded =
+                self.encoding.as_ref().map(|one| one.encode(&line, self.number)).transpose()?;
             if let Some([key, value]) = &encoded {
                 line.key = key.as_deref();
                 line.value = value.as_deref();

@@ -69,8 +69,8 @@ fn checked(given: &Given, format: Option<Format>) -> Result<Options, Exception> 
     )?;
     let reader =
         tool::properties_given(given, &["reader-config"], &["reader-property", "property"])?;
-    let defaults = DEFAULTS.into_iter().filter(|(name, _)| property(&producer, name).is_none());
-    let defaults: Vec<_> = defaults.collect();
+    let defaults: Vec<_> =
+        DEFAULTS.into_iter().filter(|(name, _)| property(&producer, name).is_none()).collect();
     let mut set = |name: &str, value: &str| producer.push((name.to_owned(), value.to_owned()));
     for (name, value) in defaults {
         set(name, value);

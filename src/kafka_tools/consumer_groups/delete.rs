@@ -56,10 +56,13 @@ pub(crate) async fn delete_offsets_of(
             rows.push((name, "-".to_owned(), code));
             continue;
         };
-        let partitions = partitions.into_iter().map(|partition_index| {
-            OffsetDeleteRequestPartition { partition_index, ..Default::default() }
-        });
-        let partitions = partitions.collect();
+        let partitions = partitions
+            .into_iter()
+            .map(|partition_index| OffsetDeleteRequestPartition {
+                partition_index,
+                ..Default::default()
+            })
+            .collect();
         topics.push(OffsetDeleteRequestTopic { name, partitions, ..Default::default() });
     }
     let request = OffsetDeleteRequest { group_id: group.clone(), topics, ..Default::default() };

@@ -146,8 +146,11 @@ fn offsets(
 
 /// An assignment as `a:0,1;b:2`, or `-` if it is empty.
 fn assignment(assignment: &Assignment) -> String {
-    let topics = assignment.iter().filter(|(_, partitions)| !partitions.is_empty());
-    let topics: Vec<_> = topics.map(|(topic, all)| format!("{topic}:{}", joined(all))).collect();
+    let topics: Vec<_> = assignment
+        .iter()
+        .filter(|(_, partitions)| !partitions.is_empty())
+        .map(|(topic, all)| format!("{topic}:{}", joined(all)))
+        .collect();
     if topics.is_empty() { "-".to_owned() } else { topics.join(";") }
 }
 

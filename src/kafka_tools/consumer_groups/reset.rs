@@ -106,8 +106,9 @@ pub(crate) async fn plan(
     if let Some(text) = given.value("by-duration")? {
         let wrong =
             || format!("--by-duration takes a time such as 15m, 7d or PT15M, not '{text}'.");
-        let ago = java::parse_duration(text).or_else(|| vltava_protocol::text::parse_span(text));
-        let ago = ago.ok_or_else(|| Exception::plain(wrong()))?;
+        let ago = java::parse_duration(text)
+            .or_else(|| vltava_protocol::text::parse_span(text))
+            .ok_or_else(|| Exception::plain(wrong()))?;
         return at_time(cluster, &partitions, Clock::System.now().saturating_sub(ago)).await;
     }
     if let Some(by) = given.number::<i64>("shift-by")? {

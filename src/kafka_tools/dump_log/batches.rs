@@ -145,8 +145,8 @@ impl Dump<'_> {
     /// The data keys beside `file`, if the options name the master keys.
     fn keys(&self, file: &Path) -> Result<Option<KeyReader>, Failure> {
         let Some(path) = &self.options.encryption_keys else { return Ok(None) };
-        let masters = key_file::open(path, || vault_settings(self.options.vault_config.as_deref()));
-        let masters = masters.map_err(exception)?;
+        let masters = key_file::open(path, || vault_settings(self.options.vault_config.as_deref()))
+            .map_err(exception)?;
         let file = absolute(file);
         let dir = Path::new(&file).parent().unwrap_or(Path::new("/"));
         Ok(KeyReader::open(dir, MasterKeys::of(masters)))

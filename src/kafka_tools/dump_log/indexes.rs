@@ -73,8 +73,7 @@ impl Dump<'_> {
                 return Ok(()); // The remaining entries are preallocated space, left behind by a crash.
             }
             log.slice(position, u64::try_from(limit).unwrap_or(0))?;
-            let found = log.read(position)?;
-            let found = found.ok_or_else(|| {
+            let found = log.read(position)?.ok_or_else(|| {
                 Failure::Exception("The index points behind the last batch.".to_owned())
             })?;
             let last_offset = batch(&found)?.header().last_offset();

@@ -138,10 +138,15 @@ fn acls(image: &Image) -> Node {
 }
 
 fn features(image: &Image) -> Node {
-    let version = image.features.metadata_version;
-    let version = version.map_or("Optional.empty".to_owned(), |v| format!("Optional[{v}]"));
-    let others = image.features.iter().filter(|(name, _)| *name != METADATA_VERSION);
-    let others = others.map(|(name, level)| (format!("finalized_{name}"), Node::file(level)));
+    let version = image
+        .features
+        .metadata_version
+        .map_or("Optional.empty".to_owned(), |v| format!("Optional[{v}]"));
+    let others = image
+        .features
+        .iter()
+        .filter(|(name, _)| *name != METADATA_VERSION)
+        .map(|(name, level)| (format!("finalized_{name}"), Node::file(level)));
     Node::directory(others.chain([("metadataVersion".to_owned(), Node::File(version))]))
 }
 

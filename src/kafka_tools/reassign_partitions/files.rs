@@ -59,12 +59,14 @@ pub(super) fn parse(text: &str) -> Result<(Assignment, LogDirs), Exception> {
             "Partition reassignment contains duplicate topic partitions: {twice}"
         )));
     }
-    let doubled = assignment.iter().filter_map(|(partition, replicas)| {
-        let again = duplicates(replicas);
-        (!again.is_empty())
-            .then(|| format!("{partition} contains multiple entries for {}", joined(again)))
-    });
-    let doubled: Vec<_> = doubled.collect();
+    let doubled: Vec<_> = assignment
+        .iter()
+        .filter_map(|(partition, replicas)| {
+            let again = duplicates(replicas);
+            (!again.is_empty())
+                .then(|| format!("{partition} contains multiple entries for {}", joined(again)))
+        })
+        .collect();
     if !doubled.is_empty() {
         let doubled = doubled.join("; ");
         return Err(Exception::plain(format!("A partition has the same broker twice: {doubled}")));

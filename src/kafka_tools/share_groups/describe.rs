@@ -86,12 +86,15 @@ fn offsets(
 
 /// An assignment as `a:0,1;b:2`.
 fn assigned(assignment: &Assignment) -> String {
-    let topics = assignment.topic_partitions.iter().map(|topic| {
-        let mut partitions = topic.partitions.clone();
-        partitions.sort_unstable();
-        format!("{}:{}", topic.topic_name, joined(partitions))
-    });
-    let mut topics: Vec<_> = topics.collect();
+    let mut topics: Vec<_> = assignment
+        .topic_partitions
+        .iter()
+        .map(|topic| {
+            let mut partitions = topic.partitions.clone();
+            partitions.sort_unstable();
+            format!("{}:{}", topic.topic_name, joined(partitions))
+        })
+        .collect();
     topics.sort_unstable();
     topics.join(";")
 }

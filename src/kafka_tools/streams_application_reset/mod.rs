@@ -103,8 +103,11 @@ async fn internal_topics(
     topics: &[String],
 ) -> Result<Vec<String>, Exception> {
     let is_read = |topic| options.input.contains(&topic) || options.intermediate.contains(&topic);
-    let found = topics.iter().filter(|it| is_internal(options.id, it) && !is_read(it.as_str()));
-    let mut found: Vec<_> = found.cloned().collect();
+    let mut found: Vec<_> = topics
+        .iter()
+        .filter(|it| is_internal(options.id, it) && !is_read(it.as_str()))
+        .cloned()
+        .collect();
     if let Some(other) = options.internal.iter().find(|name| !found.iter().any(|it| it == *name)) {
         return Err(Exception::plain(format!(
             "{other} is no internal topic of this application. --dry-run without --internal-topics lists them."

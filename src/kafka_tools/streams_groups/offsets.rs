@@ -127,8 +127,7 @@ async fn new_offsets(
     groups: &[String],
 ) -> Result<Offsets, Failure> {
     let partitions = if given.has("all-input-topics") {
-        let inputs = inputs(cluster, group).await;
-        let inputs = inputs.map_err(Exception::from)?;
+        let inputs = inputs(cluster, group).await.map_err(Exception::from)?;
         inputs.into_keys().collect()
     } else if given.has("input-topic") {
         let partitions = existing_partitions(cluster, &given.values("input-topic")).await?;
@@ -208,8 +207,7 @@ fn table(planned: &BTreeMap<String, Offsets>) -> String {
 pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let group = given.value("group")?.unwrap_or_default().to_owned();
     let named = if given.has("all-input-topics") {
-        let inputs = inputs(cluster, &group).await;
-        let inputs = inputs.map_err(Exception::from)?;
+        let inputs = inputs(cluster, &group).await.map_err(Exception::from)?;
         let mut topics: BTreeMap<String, Option<Vec<PartitionId>>> = BTreeMap::new();
         for place in inputs.into_keys() {
             let partitions = topics.entry(place.topic).or_default();

@@ -127,16 +127,19 @@ async fn by_id(cluster: &mut Cluster, id: Uuid, required: bool) -> Result<Vec<To
 }
 
 fn from_metadata(topic: MetadataResponseTopic) -> Topic {
-    let partitions = topic.partitions.into_iter().map(|partition| Partition {
-        index: partition.partition_index,
-        leader: partition.leader_id,
-        replicas: partition.replica_nodes,
-        isr: partition.isr_nodes,
-        elr: None,
-        last_known_elr: None,
-        reassignment: None,
-    });
-    let mut partitions: Vec<_> = partitions.collect();
+    let mut partitions: Vec<_> = topic
+        .partitions
+        .into_iter()
+        .map(|partition| Partition {
+            index: partition.partition_index,
+            leader: partition.leader_id,
+            replicas: partition.replica_nodes,
+            isr: partition.isr_nodes,
+            elr: None,
+            last_known_elr: None,
+            reassignment: None,
+        })
+        .collect();
     partitions.sort_by_key(|partition| partition.index);
     let name = topic.name.unwrap_or_default();
     Topic { name, id: topic.topic_id, partitions, configs: Vec::new() }

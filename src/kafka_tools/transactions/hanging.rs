@@ -64,8 +64,8 @@ async fn partitions_of(
         Some(_) => "Failed to describe 1 topics",
         None => "Failed to list topics",
     };
-    let answer = cluster.metadata(named.as_deref(), false).await;
-    let answer = answer.map_err(|error| failed(what, error))?;
+    let answer =
+        cluster.metadata(named.as_deref(), false).await.map_err(|error| failed(what, error))?;
     let mut partitions = Vec::new();
     for topic in answer.topics {
         let checked = ClientError::check(topic.error_code, None);

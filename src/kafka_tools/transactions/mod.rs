@@ -121,8 +121,9 @@ async fn list(cluster: &mut Cluster, parsed: &Parsed, numbers: &Numbers) -> Resu
         transactional_id_pattern: parsed.value("transactional-id-pattern").map(str::to_owned),
         ..Default::default()
     };
-    let listed = list_transactions(cluster, &request).await;
-    let listed = listed.map_err(|error| failed("Failed to list transactions", error))?;
+    let listed = list_transactions(cluster, &request)
+        .await
+        .map_err(|error| failed("Failed to list transactions", error))?;
     let row = |(id, one): (NodeId, list_transactions::TransactionState)| {
         let producer = one.producer_id.to_string();
         vec![one.transactional_id, id.to_string(), producer, one.transaction_state]
@@ -376,8 +377,8 @@ mod tests {
             TOOL.parse(&args)
         };
         let parsed =
-            parse("--bootstrap-server b:1 abort --topic t --partition 3 --start-offset -5");
-        let parsed = parsed.expect("it makes sense");
+            parse("--bootstrap-server b:1 abort --topic t --partition 3 --start-offset -5")
+                .expect("it makes sense");
         assert_eq!((parsed.command, parsed.value("topic")), ("abort", Some("t")));
         assert_eq!(Numbers::of(&parsed).expect("numbers").start_offset, Some(-5));
         let Err(Stop::Wrong(wrong)) = parse("--bootstrap-server b:1") else { panic!("no command") };

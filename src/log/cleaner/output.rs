@@ -77,11 +77,12 @@ impl Output {
         interval: u64,
         master: Option<&Arc<str>>,
     ) -> Result<Self, Error> {
-        let encryption = master.map(|master| {
-            let (key, claim) = place.claim_data_key(base_offset, master)?;
-            Ok::<_, Error>(Encryption { key, nonces: Nonces::random(), claim })
-        });
-        let encryption = encryption.transpose()?;
+        let encryption = master
+            .map(|master| {
+                let (key, claim) = place.claim_data_key(base_offset, master)?;
+                Ok::<_, Error>(Encryption { key, nonces: Nonces::random(), claim })
+            })
+            .transpose()?;
         let log = path(place, base_offset, LOG, CLEANED);
         let file = place.files.create(&log).map_err(Error::io(log.display()))?;
         Ok(Self {

@@ -166,8 +166,9 @@ impl Work {
         pace: Pace<'_>,
     ) -> Result<bool, Error> {
         let damaged_at = &self.basis.damaged_at;
-        let first = segment.locate(from, segment.size());
-        let first = first.map_err(|error| note_damage(damaged_at, segment, error))?;
+        let first = segment
+            .locate(from, segment.size())
+            .map_err(|error| note_damage(damaged_at, segment, error))?;
         let Some(first) = first else { return Ok(true) };
         let map = &mut self.map;
         let transactions = &mut self.transactions;
@@ -254,8 +255,10 @@ impl Work {
         let delete_retention_ms = basis.settings.delete_retention_ms.saturating_add(*delay_ms);
         let rules = Rules { map, now: *now, delete_retention_ms };
         let mut written = 0;
-        let end = is_last.then(|| segment.read_next_offset()).transpose();
-        let end = end.map_err(|error| note_damage(&basis.damaged_at, segment, error))?;
+        let end = is_last
+            .then(|| segment.read_next_offset())
+            .transpose()
+            .map_err(|error| note_damage(&basis.damaged_at, segment, error))?;
         walk(segment, 0, &basis.damaged_at, &mut |bytes| pace(bytes), |batch| {
             let header = batch.header();
             stats.read_bytes += batch.bytes().len() as u64;

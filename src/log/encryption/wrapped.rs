@@ -62,8 +62,9 @@ impl Held {
     pub(super) fn take(&mut self, answer: Answer) {
         // `vault write` is easily given the text of a key in place of its bytes.
         let key_in = |bytes: Vec<u8>| {
-            let key = Key::try_from(&*bytes).ok();
-            let key = key.or_else(|| parse_key(std::str::from_utf8(&bytes).ok()?));
+            let key = Key::try_from(&*bytes)
+                .ok()
+                .or_else(|| parse_key(std::str::from_utf8(&bytes).ok()?));
             key.ok_or_else(|| Failure::Unknown("Vault's answer is no key of 32 bytes".to_owned()))
         };
         let digest_of = |key: &Key| digest(&SHA256, key).as_ref().to_vec();

@@ -410,8 +410,8 @@ impl LogManager {
     pub fn may_be_dirty(&self, log_dir: usize, at: &TopicPartition) -> bool {
         let Some(path) = self.partition_path(log_dir, at) else { return false };
         let Ok(entries) = self.files.list(&path) else { return false };
-        let bases = entries.iter().filter_map(|entry| names::offset(&entry.name, names::LOG));
-        let bases: BTreeSet<_> = bases.collect();
+        let bases: BTreeSet<_> =
+            entries.iter().filter_map(|entry| names::offset(&entry.name, names::LOG)).collect();
         let active = bases.last().copied().unwrap_or(0);
         bases.len() > 1 && self.cleaned(log_dir, at).is_none_or(|end| end < active)
     }
@@ -465,8 +465,9 @@ impl LogManager {
         at: &TopicPartition,
         named: impl FnOnce(&TopicPartition) -> String,
     ) -> Result<PathBuf, Error> {
-        let path = self.partition_path(log_dir, at);
-        let path = path.ok_or_else(|| Error::Io(io::ErrorKind::NotFound.into()))?;
+        let path = self
+            .partition_path(log_dir, at)
+            .ok_or_else(|| Error::Io(io::ErrorKind::NotFound.into()))?;
         self.check_own_name(log_dir, at)?;
         let target = path.with_file_name(named(at));
         let renamed = self.files.rename(&path, &target);

@@ -328,9 +328,9 @@ impl Segment {
         limit: u64,
     ) -> Result<Option<Found>, Error> {
         let position = u32::try_from(limit).unwrap_or(u32::MAX);
-        let hint =
-            self.ask_offsets(|entries| index::floor_position(entries, position.saturating_sub(1)))?;
-        let hint = hint.filter(|entry| u64::from(entry.position) > from);
+        let hint = self
+            .ask_offsets(|entries| index::floor_position(entries, position.saturating_sub(1)))?
+            .filter(|entry| u64::from(entry.position) > from);
         let mut last = None;
         let file = self.file()?;
         let (scanner, first) = self.scanner(&*file, hint, from, self.size());

@@ -192,8 +192,11 @@ fn a_crash_during_a_repair_leaves_the_old_or_the_repaired_segment() {
         let files = closed.after_kill();
         let mut log = damaged(&files, base_offset);
         let segments = log.view().segments();
-        let found = segments.iter().filter(|segment| segment.is_damaged());
-        let found: Vec<_> = found.map(|segment| segment.base_offset()).collect();
+        let found: Vec<_> = segments
+            .iter()
+            .filter(|segment| segment.is_damaged())
+            .map(|segment| segment.base_offset())
+            .collect();
         assert_eq!(found, [base_offset]);
         files.keep_deaths();
         assert!(log.repair(found, 0, NOW).unwrap());

@@ -65,8 +65,11 @@ impl LogManager {
         if all.is_empty() {
             return Ok(());
         }
-        let start = self.offsets_at_rest(log_dir, at).log_start_offset;
-        let start = start.max(bases(files, &dir)?.first().copied()).unwrap_or(0);
+        let start = self
+            .offsets_at_rest(log_dir, at)
+            .log_start_offset
+            .max(bases(files, &dir)?.first().copied())
+            .unwrap_or(0);
         for (number, Folder { path, note, .. }) in all.iter().enumerate() {
             if let Some(note) = note.as_ref().filter(|_| !is_internal_topic(&at.topic)) {
                 let end = match note.end {

@@ -70,10 +70,11 @@ impl Log {
             let epoch = self.view().epochs().epoch_for_offset(first.max(self.log_start_offset()));
             epoch.unwrap_or(leader_epoch) < restored_in
         };
-        let open =
-            self.active_producers().filter(|(_, entry)| entry.txn_first_offset.is_some_and(is_old));
-        let mut open: Vec<_> =
-            open.map(|(id, entry)| (id, entry.epoch, entry.coordinator_epoch)).collect();
+        let mut open: Vec<_> = self
+            .active_producers()
+            .filter(|(_, entry)| entry.txn_first_offset.is_some_and(is_old))
+            .map(|(id, entry)| (id, entry.epoch, entry.coordinator_epoch))
+            .collect();
         open.sort_unstable();
         for (id, epoch, coordinator_epoch) in open {
             let aborted = !committed.contains(&id);

@@ -206,8 +206,10 @@ impl PartitionView {
             if data.next_offset >= up_to || data.slices.len() == SLICES_MAX {
                 break;
             }
-            let next = segments.get(at + 1).map(|segment| segment.base_offset());
-            let next = next.filter(|base| *base <= up_to);
+            let next = segments
+                .get(at + 1)
+                .map(|segment| segment.base_offset())
+                .filter(|base| *base <= up_to);
             let one = range.min_one && data.slices.is_empty();
             let read = match next {
                 Some(next) => Ok(Limit { position: segment.size(), offset: next }),

@@ -95,10 +95,11 @@ pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
     // For the same reason, grants are removed before denials.
     gone.sort_by_key(|acl| acl.permission_type == DENY);
     for some in gone.chunks(BATCH) {
-        let deleted =
-            acls::delete(&mut round.here, some.iter().cloned().map(acls::exactly).collect()).await;
         let deleted: Vec<_> =
-            deleted.and_then(|all| all.into_iter().collect()).map_err(in_this_cluster)?;
+            acls::delete(&mut round.here, some.iter().cloned().map(acls::exactly).collect())
+                .await
+                .and_then(|all| all.into_iter().collect())
+                .map_err(in_this_cluster)?;
         round.outcome.copied += deleted.len() as u64;
     }
     if grants.len().saturating_mul(left_out.len()) > PAIRS_MAX {

@@ -154,8 +154,9 @@ async fn arrived(
         let ready = some.iter().filter(|(topic, _)| is_ready(topic));
         let stored = ready.flat_map(|(topic, _)| aligned(&image, topic)).collect_map();
         let times = stored.keys().map(|place| (place.clone(), offsets::LATEST)).collect_map();
-        let ends = offsets::list_offsets(&mut round.here, &times, READ_COMMITTED).await;
-        let mut ends = ends.map_err(in_this_cluster)?;
+        let mut ends = offsets::list_offsets(&mut round.here, &times, READ_COMMITTED)
+            .await
+            .map_err(in_this_cluster)?;
         for (place, stored) in stored {
             let mut end = match ends.remove(&place) {
                 Some(Ok(end)) if end >= 0 => end,

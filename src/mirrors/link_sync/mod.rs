@@ -124,8 +124,11 @@ impl Round<'_> {
         let mut confirmed = Vec::new();
         for some in topics.chunks(BATCH) {
             let names: Vec<_> = some.iter().map(name_at_source).collect();
-            let metadata = self.source.metadata(Some(&names), false).await;
-            let metadata = metadata.map_err(|error| at_source(self.source.with_cause(error)))?;
+            let metadata = self
+                .source
+                .metadata(Some(&names), false)
+                .await
+                .map_err(|error| at_source(self.source.with_cause(error)))?;
             for (topic, mirror) in some {
                 match source::find(&metadata, &topic.name, mirror) {
                     Ok(_) => confirmed.push((topic.clone(), mirror.clone())),

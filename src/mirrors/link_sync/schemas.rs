@@ -189,8 +189,10 @@ pub(super) async fn copy(
 ) -> Result<[State; 2], String> {
     let context = round.context;
     let link = round.link;
-    let theirs = reading.read(context, link, &mut round.source, Names::new()).await;
-    let theirs = theirs.map_err(|error| format!("'{}': {}", topic_of(link), at_source(error)))?;
+    let theirs = reading
+        .read(context, link, &mut round.source, Names::new())
+        .await
+        .map_err(|error| format!("'{}': {}", topic_of(link), at_source(error)))?;
     round.outcome.skipped = reading.unreadable;
     let mut name = context_of(&link.name);
     let mut only = None;

@@ -100,9 +100,8 @@ pub(super) async fn copy_settings(round: &mut Round<'_>, topics: &[Mirrored]) ->
             let theirs = answer
                 .topics
                 .remove(one.1.name_at_source(name))
-                .map(|told| told.map_err(at_source));
-            let theirs =
-                theirs.unwrap_or_else(|| Err("The source returned no settings.".to_owned()));
+                .map(|told| told.map_err(at_source))
+                .unwrap_or_else(|| Err("The source returned no settings.".to_owned()));
             let Ok(theirs) = theirs.map_err(|why| round.fail(name, why)) else { continue };
             if let Some(why) = rules.refused(&theirs) {
                 round.fail(name, format!("This cluster rejects a setting of the source: {why}"));

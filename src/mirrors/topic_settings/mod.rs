@@ -39,9 +39,14 @@ fn request<'a>(names: impl IntoIterator<Item = &'a String>) -> DescribeConfigsRe
     let others = marked(TOPIC, Mark::Mirrored).filter(|key| !RETAINING.contains(key));
     // These say which subjects a masked topic needs.
     let strategies = marked(TOPIC, Mark::Own).filter(|key| key.ends_with(".subject.name.strategy"));
-    let keys =
-        RETAINING.into_iter().chain(others).chain(switches).chain(strategies).chain(masks::DETAILS);
-    let keys: Vec<_> = keys.chain([TIMESTAMP_DIFFERENCE, ENCRYPTION_KEY]).collect();
+    let keys: Vec<_> = RETAINING
+        .into_iter()
+        .chain(others)
+        .chain(switches)
+        .chain(strategies)
+        .chain(masks::DETAILS)
+        .chain([TIMESTAMP_DIFFERENCE, ENCRYPTION_KEY])
+        .collect();
     settings::describe_request(settings::TOPIC, names, Scope::Keys(&keys))
 }
 

@@ -281,8 +281,11 @@ fn outgoing(url: &Url, message: &Message<'_>, proxy: Option<&Proxy>) -> Result<O
         Some(("Host", host.as_str())),
         length.as_deref().map(|length| ("Content-Length", length)),
         proxy.and_then(|proxy| Some(("Proxy-Authorization", proxy.authorization.as_deref()?))),
-    ];
-    let own = own.into_iter().flatten().chain(USUAL_HEADERS).filter(|(name, _)| !is_given(name));
+    ]
+    .into_iter()
+    .flatten()
+    .chain(USUAL_HEADERS)
+    .filter(|(name, _)| !is_given(name));
     for (name, value) in own.chain(message.headers.iter().copied()) {
         request = request.header(name, value);
     }

@@ -197,9 +197,10 @@ async fn protect(
     visit: &AcceptedConnection,
 ) -> Result<Box<dyn Stream>, String> {
     let accepting = tokio_rustls::TlsAcceptor::from(tls.config()).accept(stream);
-    let stream = timeout(HANDSHAKE_MAX, accepting).await;
-    let stream = stream.map_err(|_| "the TLS handshake timed out")?;
-    let stream = stream.map_err(|error| tls::explain(&error))?;
+    let stream = timeout(HANDSHAKE_MAX, accepting)
+        .await
+        .map_err(|_| "the TLS handshake timed out")?
+        .map_err(|error| tls::explain(&error))?;
     if let Some(chain) = stream.get_ref().1.peer_certificates() {
         let certified = Certified::new(tls.clone(), chain)?;
         // The revocation lists may have changed during the handshake.

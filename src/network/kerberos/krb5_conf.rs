@@ -102,9 +102,12 @@ impl Krb5Conf {
         include: &mut dyn FnMut(&mut Self, &str, &Path) -> Result<(), String>,
     ) -> Result<(), String> {
         let mut names: Vec<String> = Vec::new();
-        let lines = text.lines().map(str::trim).enumerate();
-        let mut lines =
-            lines.filter(|(_, line)| !line.is_empty() && !line.starts_with(['#', ';'])).peekable();
+        let mut lines = text
+            .lines()
+            .map(str::trim)
+            .enumerate()
+            .filter(|(_, line)| !line.is_empty() && !line.starts_with(['#', ';']))
+            .peekable();
         while let Some((number, line)) = lines.next() {
             let wrong = || format!("line {} is wrong", number + 1);
             if let Some((directive @ ("include" | "includedir"), path)) =

@@ -121,8 +121,10 @@ impl Login {
         }
         // Concurrent callers wait here for the same tickets.
         let tickets = self.tickets.clone().lock_owned().await;
-        let ticket = self.start(tickets, host, now_ms).await;
-        let ticket = ticket.unwrap_or_else(|error| Err(error.to_string()))?;
+        let ticket = self
+            .start(tickets, host, now_ms)
+            .await
+            .unwrap_or_else(|error| Err(error.to_string()))?;
         Ok(InitiatorExchange::new(ticket, now_ms))
     }
 

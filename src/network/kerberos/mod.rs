@@ -106,8 +106,11 @@ fn service_name(options: &Options, settings: Lookup<'_>) -> Result<String, Strin
 
 /// The path of the keytab that the options, `krb5.conf` or the system name.
 fn keytab_path(options: &Options, conf: &Krb5Conf) -> String {
-    let path = options.get("keyTab").map(String::as_str).or(conf.default_keytab());
-    let path = path.unwrap_or("/etc/krb5.keytab");
+    let path = options
+        .get("keyTab")
+        .map(String::as_str)
+        .or(conf.default_keytab())
+        .unwrap_or("/etc/krb5.keytab");
     let is_file = path.get(..5).is_some_and(|kind| kind.eq_ignore_ascii_case("FILE:"));
     path[if is_file { 5 } else { 0 }..].to_owned()
 }

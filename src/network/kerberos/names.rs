@@ -64,8 +64,9 @@ impl ShortNamer {
         let rules = rules
             .split(',')
             .map(str::trim)
-            .filter(|rule| !rule.is_empty() || !rules.trim().is_empty());
-        let rules = rules.map(Rule::parse).collect::<Result<_, _>>()?;
+            .filter(|rule| !rule.is_empty() || !rules.trim().is_empty())
+            .map(Rule::parse)
+            .collect::<Result<_, _>>()?;
         Ok(Self { default_realm: default_realm.to_owned(), rules })
     }
 

@@ -148,9 +148,10 @@ async fn groups(
     static WARNINGS: LogRateLimit = LogRateLimit::new();
     let own = entries.iter().map(|entry| entry.dn.clone()).chain(settings.members.values(name));
     let primary = entries.iter().filter_map(primary_group);
-    let own = own.map(|value| listing(settings, value));
-    let own: Vec<_> =
-        own.chain(primary.map(|sid| LdapFilter::Equality(SID.to_owned(), sid))).collect();
+    let own: Vec<_> = own
+        .map(|value| listing(settings, value))
+        .chain(primary.map(|sid| LdapFilter::Equality(SID.to_owned(), sid)))
+        .collect();
     connection.was_referred = false;
     let (groups, mut gap) = match climb(connection, (settings, search), own.clone(), true).await {
         // The filter may be there because users have too many groups.

@@ -123,14 +123,14 @@ fn address(url: &str, has_tls: bool) -> Option<(Address, String)> {
 impl Settings {
     /// Reads `given`, whose keys lack the prefix `ldap.`. An error never has a secret.
     pub(super) fn read(given: &BTreeMap<String, String>, has_groups: bool) -> Result<Self, String> {
-        let tls = tls::Client::load(&|key: &str| given.get(key).cloned());
-        let tls = tls.map_err(|why| format!("the settings ldap.ssl.*: {why}"))?;
+        let tls = tls::Client::load(&|key: &str| given.get(key).cloned())
+            .map_err(|why| format!("the settings ldap.ssl.*: {why}"))?;
         let mut unread = Unread(given.clone());
         let has_tls =
             unread.one_of("java.naming.security.protocol", &["plaintext", "ssl"])? == "ssl";
         let urls = unread.take(URL).ok_or_else(|| format!("ldap.{URL} is missing"))?;
-        let servers = urls.split_whitespace().map(|url| address(url, has_tls));
-        let servers: Option<Vec<_>> = servers.collect();
+        let servers: Option<Vec<_>> =
+            urls.split_whitespace().map(|url| address(url, has_tls)).collect();
         let servers = servers.ok_or_else(|| {
             format!("ldap.{URL} must have addresses such as ldaps://host:636, separated by spaces")
         })?;

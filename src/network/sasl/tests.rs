@@ -285,8 +285,11 @@ fn the_last_message_of_scram_repeats_the_servers_nonce() {
         let step = exchange.step(format!("n,,{first}").as_bytes(), &Known::new(), NOW);
         let Step::Challenge(challenge) = step else { panic!("{step:?}") };
         let challenge = String::from_utf8(challenge).expect("a challenge is text");
-        let own = challenge.split(',').next().and_then(|part| part.strip_prefix("r="));
-        let own = own.expect("it begins with the nonce");
+        let own = challenge
+            .split(',')
+            .next()
+            .and_then(|part| part.strip_prefix("r="))
+            .expect("it begins with the nonce");
         let signed = format!("c=biws,r={}", nonce(own, &earlier));
         earlier = own.to_owned();
         let signature = scram.hmac(&stored_key, format!("{first},{challenge},{signed}").as_bytes());

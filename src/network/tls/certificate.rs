@@ -178,8 +178,8 @@ impl<'a> Certificate<'a> {
         let mut all = self.extensions.clone();
         let mut seen = BTreeSet::new();
         for element in all.by_ref() {
-            let one = Extension::read(&element).filter(|one| seen.insert(one.id));
-            let one = one.ok_or_else(damaged)?;
+            let one =
+                Extension::read(&element).filter(|one| seen.insert(one.id)).ok_or_else(damaged)?;
             if one.is_critical && !extension::UNDERSTOOD.contains(&one.id) {
                 let id = name::numbers(one.id);
                 return Err(format!("has the unknown critical extension {id:.100}"));

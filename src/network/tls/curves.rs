@@ -85,8 +85,11 @@ impl SignatureVerificationAlgorithm for Ecdsa {
         signature: &[u8],
     ) -> Result<(), InvalidSignature> {
         let Self(curve, hash, _) = self;
-        let numbers = Reader::new(signature).read(der::SEQUENCE).and_then(|both| both.parts());
-        let numbers = numbers.filter(|both| both.len() == 2).ok_or(InvalidSignature)?;
+        let numbers = Reader::new(signature)
+            .read(der::SEQUENCE)
+            .and_then(|both| both.parts())
+            .filter(|both| both.len() == 2)
+            .ok_or(InvalidSignature)?;
         let numbers =
             numbers.iter().map(|one| padded(der::significant(one.content), curve.bytes()));
         let signature = numbers.collect::<Option<Vec<_>>>().ok_or(InvalidSignature)?.concat();

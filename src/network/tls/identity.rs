@@ -81,10 +81,10 @@ impl Identities {
             let read = |identity: &Identity| {
                 let certificate =
                     identity.key.cert.first().and_then(|bytes| Certificate::read(bytes));
-                let names = certificate
+                let names: Vec<String> = certificate
                     .as_ref()
-                    .map(|one| one.alternative_names().map(|name| name.to_string()).collect());
-                let names: Vec<String> = names.unwrap_or_default();
+                    .map(|one| one.alternative_names().map(|name| name.to_string()).collect())
+                    .unwrap_or_default();
                 let subject = certificate.and_then(|one| name::java_text(&one.subject));
                 (subject.unwrap_or_default(), names)
             };
@@ -124,8 +124,11 @@ impl ResolvesClientCert for Identities {
         authorities: &[&[u8]],
         schemes: &[SignatureScheme],
     ) -> Option<Arc<CertifiedKey>> {
-        let known = authorities.iter().filter_map(|name| Reader::new(name).next());
-        let known: Vec<Name> = known.map(|name| Name::of(&name)).collect();
+        let known: Vec<Name> = authorities
+            .iter()
+            .filter_map(|name| Reader::new(name).next())
+            .map(|name| Name::of(&name))
+            .collect();
         let is_known =
             |name: &Element<'_>| authorities.is_empty() || known.contains(&Name::of(name));
         let fits = |key: &&Arc<CertifiedKey>| {

@@ -54,12 +54,15 @@ pub(super) fn sections(text: &str) -> Result<Vec<Section<'_>>, String> {
 pub(super) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let sections = sections(text)?;
     let is_certificate = |section: &&Section<'_>| section.label.ends_with("CERTIFICATE");
-    let certificates = sections.iter().filter(is_certificate).map(|section| {
-        // A `TRUSTED CERTIFICATE` of OpenSSL has more behind the certificate.
-        let certificate = Reader::new(&section.bytes).read(der::SEQUENCE);
-        certificate.map(|certificate| CertificateDer::from(certificate.whole.to_vec()))
-    });
-    let certificates: Option<Vec<_>> = certificates.collect();
+    let certificates: Option<Vec<_>> = sections
+        .iter()
+        .filter(is_certificate)
+        .map(|section| {
+            // A `TRUSTED CERTIFICATE` of OpenSSL has more behind the certificate.
+            let certificate = Reader::new(&section.bytes).read(der::SEQUENCE);
+            certificate.map(|certificate| CertificateDer::from(certificate.whole.to_vec()))
+        })
+        .collect();
     match certificates {
         Some(certificates) if certificates.is_empty() => {
             Err("there is no certificate in it".to_owned())

@@ -181,8 +181,11 @@ impl Bags {
                 || (self.skipped > 0 && attributes.has_key)
                 || !(has_keys || is_marked)
         };
-        let trusted = self.certificates.into_iter().filter(|(attributes, _)| counts(attributes));
-        let trusted = trusted.map(|(_, certificate)| certificate);
+        let trusted = self
+            .certificates
+            .into_iter()
+            .filter(|(attributes, _)| counts(attributes))
+            .map(|(_, certificate)| certificate);
         let keys = self.keys.into_iter().map(|(alias, key)| {
             let key = PrivatePkcs8KeyDer::from(key).into();
             KeyEntry { alias, key, certificates: all.clone() }

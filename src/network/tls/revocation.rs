@@ -153,10 +153,11 @@ impl<'a> Parsed<'a> {
             parts.next();
         }
         let revoked = parts.read(der::SEQUENCE);
-        let serials = revoked.into_iter().flat_map(|list| list.inside());
-        let serials = serials
-            .map(|entry| Some(significant(entry.inside().read(der::INTEGER)?.content).to_vec()));
-        let serials = serials.collect::<Option<_>>()?;
+        let serials = revoked
+            .into_iter()
+            .flat_map(|list| list.inside())
+            .map(|entry| Some(significant(entry.inside().read(der::INTEGER)?.content).to_vec()))
+            .collect::<Option<_>>()?;
         let extensions =
             parts.read(der::field(0)).and_then(|field| field.inside().read(der::SEQUENCE));
         let is_partial = extensions.into_iter().flat_map(|list| list.inside()).any(|extension| {

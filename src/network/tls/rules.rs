@@ -52,8 +52,8 @@ impl Rules {
                     if !behind.is_empty() {
                         return Err(explain(rule, behind));
                     }
-                    let pattern = Pattern::new(expression).map(Box::new);
-                    let pattern = pattern
+                    let pattern = Pattern::new(expression)
+                        .map(Box::new)
                         .ok_or_else(|| format!("`{expression}` is not a regular expression"))?;
                     let expression = expression.to_owned();
                     let replacement = replacement.to_owned();
@@ -77,9 +77,9 @@ impl Rules {
             if !pattern.matches(name).ok_or_else(too_long)? {
                 continue;
             }
-            let user = pattern.replace(name, replacement, true);
-            let user =
-                user.ok_or_else(|| format!("the rule {rule} cannot be applied to {name}"))?;
+            let user = pattern
+                .replace(name, replacement, true)
+                .ok_or_else(|| format!("the rule {rule} cannot be applied to {name}"))?;
             return Ok(match letters {
                 Letters::AsTheyAre => user,
                 Letters::Small => user.to_lowercase(),

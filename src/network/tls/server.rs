@@ -104,11 +104,13 @@ impl Server {
     ) -> Result<Self, String> {
         let settings = Settings::new(settings);
         let rules =
-            Rules::read(settings.filled("ssl.principal.mapping.rules").unwrap_or("DEFAULT"));
-        let rules = rules.map_err(|error| format!("ssl.principal.mapping.rules: {error}"))?;
-        let groups_attribute = settings.filled("ssl.groups.attribute").map(name::attribute);
-        let groups_attribute =
-            groups_attribute.transpose().map_err(|why| format!("ssl.groups.attribute: {why}"))?;
+            Rules::read(settings.filled("ssl.principal.mapping.rules").unwrap_or("DEFAULT"))
+                .map_err(|error| format!("ssl.principal.mapping.rules: {error}"))?;
+        let groups_attribute = settings
+            .filled("ssl.groups.attribute")
+            .map(name::attribute)
+            .transpose()
+            .map_err(|why| format!("ssl.groups.attribute: {why}"))?;
         let loaded = Loaded::read(&settings, &clock, is_for_nodes)?;
         loaded.try_with_itself()?;
         let current = ArcSwap::from_pointee(loaded);
@@ -225,8 +227,9 @@ impl Server {
         let (Some(own), Some(kind)) = (chain.and_then(<[_]>::first), self.groups_attribute) else {
             return Ok(Groups::default());
         };
-        let names = Certificate::read(own).and_then(|own| name::texts(&own.subject, kind));
-        let names = names.ok_or("a group in the client's certificate is not a text")?;
+        let names = Certificate::read(own)
+            .and_then(|own| name::texts(&own.subject, kind))
+            .ok_or("a group in the client's certificate is not a text")?;
         Groups::new(names.iter().map(String::as_str))
     }
 }

@@ -29,8 +29,10 @@ pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::ne
         (*scheme, algorithms.iter().copied().chain(more).collect::<Vec<_>>())
     });
     // ECDSA with P-521 is slow, so it is the last choice.
-    let mapping = mapping.chain([(SignatureScheme::ECDSA_NISTP521_SHA512, with_sha512.to_vec())]);
-    let mapping: Vec<_> = mapping.map(|(scheme, all)| (scheme, &*all.leak())).collect();
+    let mapping: Vec<_> = mapping
+        .chain([(SignatureScheme::ECDSA_NISTP521_SHA512, with_sha512.to_vec())])
+        .map(|(scheme, all)| (scheme, &*all.leak()))
+        .collect();
     let others: [Algorithm; 2] = [&P521_SHA256, &P521_SHA384];
     let all = [of_ring.all, &with_sha512[..], &others[..]].concat();
     WebPkiSupportedAlgorithms { all: all.leak(), mapping: mapping.leak() }

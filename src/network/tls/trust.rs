@@ -88,8 +88,11 @@ impl Trust {
         let mut search =
             Search { trust: self, peer, now, sent: &sent, signatures: 0, refusal: None };
         let is_issuer = |subject: &Name| sent.iter().any(|(issuer, _)| issuer == subject);
-        let issuers = self.authorities.iter().filter(|(subject, _)| is_issuer(subject));
-        let mut issuers = issuers.filter_map(|(_, at)| Certificate::read(&self.certificates[*at]));
+        let mut issuers = self
+            .authorities
+            .iter()
+            .filter(|(subject, _)| is_issuer(subject))
+            .filter_map(|(_, at)| Certificate::read(&self.certificates[*at]));
         if issuers.any(|authority| search.leads_to_peer(&[authority])) {
             return Ok(());
         }

@@ -86,8 +86,11 @@ impl Vault {
         if answer.status == 404 {
             return Err(Failure::Refused(format!("Vault has no secret at {path}")));
         }
-        let values = answer.body()?.pointer("/data/data").and_then(Value::as_object);
-        let values = values.ok_or_else(|| not_kv(&path))?;
+        let values = answer
+            .body()?
+            .pointer("/data/data")
+            .and_then(Value::as_object)
+            .ok_or_else(|| not_kv(&path))?;
         let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let given = values.iter().filter(|(_, value)| !value.is_null());
         Ok(given.map(|(key, value)| (key.clone(), text(value))).collect_map())

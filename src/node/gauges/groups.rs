@@ -210,8 +210,8 @@ mod tests {
             group("b", "Empty", &[]),
             group("c", "Assigning", &[]),
             group("d", "NotReady", &[]),
-        ];
-        let groups = groups.map(|surveyed| Group { surveyed, shared: Some(Vec::new()) });
+        ]
+        .map(|surveyed| Group { surveyed, shared: Some(Vec::new()) });
         // The leader of the first partition does not answer.
         let lag_of = |at: &Position| {
             let lag = Lag { records: 10 - at.offset, ms: Some(1_500 - 150 * at.offset) };

@@ -83,8 +83,8 @@ fn progress(parts: &NodeParts, image: &Image) -> Vec<Family> {
 fn levels(image: &Image) -> [Family; 4] {
     let sample =
         |label: &'static str, name: String, level: i16| Sample::of(label, name, f64::from(level));
-    let finalized = image.features.iter();
-    let finalized = finalized.map(|(name, level)| sample("featureName", camel_case(name), level));
+    let finalized =
+        image.features.iter().map(|(name, level)| sample("featureName", camel_case(name), level));
     let supported = |level: fn(VersionRange) -> i16| -> Vec<Sample> {
         let supported = features::supported();
         supported

@@ -162,11 +162,13 @@ fn coordinators(metrics: &Metrics, parts: &Arc<NodeParts>) {
         let shards = shards.clone();
         Box::pin(async move {
             let answers = shards.ask_all(|| TransactionRequest::Survey).await;
-            let surveyed = answers.into_iter().filter_map(|answer| match answer {
-                Ok(TransactionReply::Survey(counts)) => Some(counts),
-                _ => None,
-            });
-            let surveyed: Vec<_> = surveyed.collect();
+            let surveyed: Vec<_> = answers
+                .into_iter()
+                .filter_map(|answer| match answer {
+                    Ok(TransactionReply::Survey(counts)) => Some(counts),
+                    _ => None,
+                })
+                .collect();
             Box::new(move || transactions::families(&surveyed).into()) as Found
         })
     });

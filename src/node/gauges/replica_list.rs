@@ -81,8 +81,8 @@ impl ReplicaList {
         if self.count == count && self.topics.is_same(topics) {
             return;
         }
-        let sizes = self.known.drain(..).map(|one| (one.id, one.size_at_rest.get()));
-        let sizes: HashMap<_, _> = sizes.collect();
+        let sizes: HashMap<_, _> =
+            self.known.drain(..).map(|one| (one.id, one.size_at_rest.get())).collect();
         for topic in topics.iter() {
             for (partition, state) in topic.partitions.iter() {
                 let id = TopicIdPartition { topic_id: topic.id, partition };

@@ -70,8 +70,11 @@ impl Notifier {
     /// Notifies the service manager that the node is serving.
     pub(super) fn serving(&self, addresses: &[(String, std::net::SocketAddr)]) {
         self.phase.set(Phase::Serving);
-        let addresses = addresses.iter().map(|(name, address)| format!("{name} on {address}"));
-        let addresses = addresses.collect::<Vec<_>>().join(", ");
+        let addresses = addresses
+            .iter()
+            .map(|(name, address)| format!("{name} on {address}"))
+            .collect::<Vec<_>>()
+            .join(", ");
         self.send(&format!("READY=1\nSTATUS=Serves {addresses}"));
     }
 

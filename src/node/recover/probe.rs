@@ -136,8 +136,11 @@ pub(super) async fn find_leader(
     environment: &Environment,
 ) -> Result<(String, String), Error> {
     let answers = ask(config, environment, &others(config)).await?;
-    let led = answers.into_iter().filter_map(|(_, answer)| answer.ok());
-    let led: Vec<_> = led.filter(|answer| answer.report.has_leader).collect();
+    let led: Vec<_> = answers
+        .into_iter()
+        .filter_map(|(_, answer)| answer.ok())
+        .filter(|answer| answer.report.has_leader)
+        .collect();
     let Some(first) = led.first() else {
         return refuse(
             "no other controller in the settings has a leader, so this node's metadata may be the last copy",

@@ -148,8 +148,10 @@ pub(super) fn clear(files: &dyn Files, dir: &Path, kept: &[String]) -> Result<()
     all.sort_by_key(|name| {
         (SnapshotId::parse(name), !name.ends_with(names::LOG), std::cmp::Reverse(name.clone()))
     });
-    let removed = all.iter().try_for_each(|name| files.remove(&dir.join(name)));
-    let removed = removed.and_then(|()| remove_folder(files, &dir.join(STORE_DIR)));
+    let removed = all
+        .iter()
+        .try_for_each(|name| files.remove(&dir.join(name)))
+        .and_then(|()| remove_folder(files, &dir.join(STORE_DIR)));
     removed.and_then(|()| files.fsync_dir(dir)).map_err(Error::io(dir.display()))
 }
 

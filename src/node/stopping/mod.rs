@@ -96,9 +96,10 @@ async fn survey(parts: &NodeParts, controllers: &Arc<Pool>, brokers: &Arc<Pool>)
     let voters = parts.quorum.voters();
     let has_vote = voters.get(me).is_some() && !parts.quorum.is_joining();
     let listener = config.controller_listener_name();
-    let registered = image.cluster.controllers.values().filter(|_| voters.len() <= 2);
-    let registered = registered
-        .filter_map(|one| one.endpoint(&listener).map(|at| (one.id, host_port(&at.host, at.port))));
+    let registered =
+        image.cluster.controllers.values().filter(|_| voters.len() <= 2).filter_map(|one| {
+            one.endpoint(&listener).map(|at| (one.id, host_port(&at.host, at.port)))
+        });
     let voting = voters.iter().filter_map(|voter| {
         voter.at(&listener).map(|at| (voter.key.id, host_port(&at.host, at.port)))
     });
@@ -128,8 +129,10 @@ async fn survey(parts: &NodeParts, controllers: &Arc<Pool>, brokers: &Arc<Pool>)
 
 /// The stages of the nodes of this cluster whose answer `counts`.
 fn peers(parts: &NodeParts, answers: &Answers, counts: fn(&Answer) -> bool) -> Peers {
-    let answers = answers.iter().filter_map(|(id, answer)| Some((*id, answer.as_ref().ok()?)));
-    let answers = answers.filter(|(_, one)| one.cluster_id == parts.cluster_id && counts(one));
+    let answers = answers
+        .iter()
+        .filter_map(|(id, answer)| Some((*id, answer.as_ref().ok()?)))
+        .filter(|(_, one)| one.cluster_id == parts.cluster_id && counts(one));
     answers.map(|(id, answer)| (id, answer.report.stage.clone())).collect_map()
 }
 

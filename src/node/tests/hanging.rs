@@ -197,9 +197,9 @@ fn old_records_on_a_hung_disk_do_not_hold_up_the_rest_of_a_session() {
                 let request = produce("t", partition, batch(std::slice::from_ref(&large), None));
                 assert_eq!(produced(&node.answer(&request, PRODUCE).await).error_code, 0);
             }
-            let cold =
-                (0..2).find(|at| replica(node, "t", *at).is_some_and(|one| one.log_dir() == 1));
-            let cold = cold.expect("each disk has one");
+            let cold = (0..2)
+                .find(|at| replica(node, "t", *at).is_some_and(|one| one.log_dir() == 1))
+                .expect("each disk has one");
             // While a disk fault is injected, no read of that disk is served from the page cache.
             node.set_disk_fault(Path::new("/more"), Fault::Hang);
             request.session_id = session_id;
@@ -207,9 +207,11 @@ fn old_records_on_a_hung_disk_do_not_hold_up_the_rest_of_a_session() {
             request.max_wait_ms = 60_000;
             request.topics.clear();
             let answer = connection.send(&request, FETCH).await.expect("an answer");
-            let with_records = answer.responses.iter().flat_map(|topic| &topic.partitions);
-            let with_records =
-                with_records.filter(|one| one.records.as_ref().is_some_and(|it| !it.is_empty()));
+            let with_records = answer
+                .responses
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+                .filter(|one| one.records.as_ref().is_some_and(|it| !it.is_empty()));
             assert_eq!(with_records.map(|one| one.partition_index).collect::<Vec<_>>(), [1 - cold]);
 
             request.session_epoch = 2;

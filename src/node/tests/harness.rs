@@ -214,8 +214,9 @@ impl Node {
     ) -> Option<R::Response> {
         let frame = exchange::encode(request, version, 7, Some("simulation")).expect("encodes");
         let context = &self.parts.context;
-        let answer = vltava_requests::api::dispatch(context, session, frame, Instant::now());
-        let answer = answer.expect("the request is one").answered(context.metrics.clone());
+        let answer = vltava_requests::api::dispatch(context, session, frame, Instant::now())
+            .expect("the request is one")
+            .answered(context.metrics.clone());
         let Answer::Frame(outgoing) = answer.await else {
             return None;
         };

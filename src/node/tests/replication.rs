@@ -143,8 +143,10 @@ fn followers_have_deleted_records_before_the_client_gets_its_response() {
         for partition_index in 0..PARTITIONS {
             let view =
                 |node: &Node| replica(node, "a", partition_index).and_then(|one| one.open_view());
-            let leader = nodes.iter().find(|node| leads(node, "a", partition_index));
-            let leader = leader.expect("it has taken the records");
+            let leader = nodes
+                .iter()
+                .find(|node| leads(node, "a", partition_index))
+                .expect("it has taken the records");
             until(|| view(leader).is_some_and(|view| view.high_watermark() == 10)).await;
             let answer = leader.answer(&delete_records("a", partition_index, 7), 2).await;
             let deleted = &answer.topics[0].partitions[0];

@@ -62,8 +62,12 @@ fn each_member_is_woken_for_a_record() {
             }
         };
         let all = async { tokio::join!(members, records).0 };
-        let all = tokio::time::timeout(Duration::from_secs(60), all).await;
-        let mut all: Vec<_> = all.expect("nobody waits in vain").into_iter().flatten().collect();
+        let mut all: Vec<_> = tokio::time::timeout(Duration::from_secs(60), all)
+            .await
+            .expect("nobody waits in vain")
+            .into_iter()
+            .flatten()
+            .collect();
         all.sort_unstable();
         assert_eq!(all, (0..MEMBERS).map(|offset| (offset, offset)).collect::<Vec<_>>());
     });

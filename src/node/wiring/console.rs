@@ -45,8 +45,7 @@ impl Console {
             _ => config.of_listener("console", None, key),
         };
         let has_tls = config.console_security_protocol() == "SSL";
-        let tls = has_tls.then(|| tls::Server::load(&setting)).transpose();
-        let tls = tls.map_err(|why| {
+        let tls = has_tls.then(|| tls::Server::load(&setting)).transpose().map_err(|why| {
             Error::Config(format!("cannot set up TLS or logins for the console: {why}"))
         })?;
         Ok(Some((gate, tls)))

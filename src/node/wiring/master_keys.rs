@@ -86,8 +86,11 @@ pub(crate) async fn ask(config: &Config, keys: &MasterKeys, due: &[WrappedKey]) 
 /// The actor's line in `vltava status`.
 fn summary(wrapped: &[WrappedKey]) -> String {
     let held = wrapped.iter().filter(|key| key.is_held).count();
-    let problem = wrapped.iter().find_map(WrappedKey::problem_line);
-    let problem = problem.map(|line| format!("; {line}")).unwrap_or_default();
+    let problem = wrapped
+        .iter()
+        .find_map(WrappedKey::problem_line)
+        .map(|line| format!("; {line}"))
+        .unwrap_or_default();
     match wrapped.len() {
         0 => String::new(),
         all => format!("has {held} of {all} wrapped keys{problem}"),

@@ -113,8 +113,11 @@ pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
 
 /// The listener of `schema.registry.listener`.
 pub(crate) fn listener(parts: &Arc<NodeParts>, name: &str) -> Child {
-    let gateway = parts.features.registry.as_ref();
-    let gateway = gateway.expect("the tree has this child only if the listener is bound");
+    let gateway = parts
+        .features
+        .registry
+        .as_ref()
+        .expect("the tree has this child only if the listener is bound");
     let names = parts.config.schema_registry_host_names().to_vec();
     let spec = gateway.endpoint.spec(parts, gateway.users_of.as_deref(), names);
     Child::new(name, 16, &Handle::default(), move |watch| {

@@ -39,8 +39,8 @@ impl Destination {
             let why = "iceberg.namespace must have only small letters, digits and underscores";
             return Err(Error::Config(why.to_owned()));
         }
-        let named = Lake::open(config.iceberg_location());
-        let named = named.map_err(|why| Error::Config(format!("iceberg.location: {why}")))?;
+        let named = Lake::open(config.iceberg_location())
+            .map_err(|why| Error::Config(format!("iceberg.location: {why}")))?;
         let lake = Lake { store: store.unwrap_or(named.store), url: named.url };
         Ok(Some(Self { lake, remote: Remote::of(config).map_err(Error::Config)?.map(Arc::new) }))
     }

@@ -137,8 +137,8 @@ pub(super) async fn delete_each<'a, F: Future<Output = Result<(), Failure>>>(
 ) -> Result<Vec<(String, Error)>, Failure> {
     let requests: Vec<F> = keys.iter().map(|key| delete(key)).collect();
     let outcomes = together(requests).await;
-    let failures = keys.iter().zip(outcomes).filter_map(|(key, one)| Some((key, one.err()?)));
-    let mut failures: Vec<_> = failures.collect();
+    let mut failures: Vec<_> =
+        keys.iter().zip(outcomes).filter_map(|(key, one)| Some((key, one.err()?))).collect();
     let unavailable = failures.iter().filter(|(_, one)| matches!(one.error, Error::Unavailable(_)));
     if unavailable.count() == keys.len()
         && let Some((_, failure)) = failures.pop()

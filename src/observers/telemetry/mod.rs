@@ -184,8 +184,10 @@ fn judge(
     if push.subscription_id != instance.subscription.id {
         return Err(ErrorCode::UnknownSubscriptionId);
     }
-    let codec = u8::try_from(push.compression).ok().and_then(Codec::from_id);
-    let codec = codec.ok_or(ErrorCode::UnsupportedCompressionType)?;
+    let codec = u8::try_from(push.compression)
+        .ok()
+        .and_then(Codec::from_id)
+        .ok_or(ErrorCode::UnsupportedCompressionType)?;
     if push.metrics.len() > push_bytes_max {
         return Err(ErrorCode::TelemetryTooLarge);
     }

@@ -59,8 +59,10 @@ fn of_request(span: &Span, now: Now, random: &mut Random) -> Vec<Value> {
     let trace = hex(&random.bytes());
     let own = hex(&random.bytes()[..8]);
     // The span starts when the request was ready, before it waited in the queue.
-    let ready = span.began.checked_sub(std::time::Duration::from_micros(took.queued_us));
-    let ready = ready.unwrap_or(span.began);
+    let ready = span
+        .began
+        .checked_sub(std::time::Duration::from_micros(took.queued_us))
+        .unwrap_or(span.began);
     let mut attributes = vec![
         attribute("messaging.system", "kafka"),
         attribute("enduser.id", asked.principal.as_str()),

@@ -49,8 +49,10 @@ impl Exporter {
     /// Starts the thread.
     pub(super) fn start(settings: Settings) -> Result<Self, String> {
         let endpoint = Endpoint::new(settings.url.clone(), &settings.tls)?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| error.to_string())?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map_err(|error| error.to_string())?;
         let (queue, received) = sync_channel(settings.queue_max);
         let share = settings.share;
         let lost = Arc::<AtomicU64>::default();

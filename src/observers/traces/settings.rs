@@ -66,8 +66,7 @@ impl Settings {
                 format!("{}/v1/traces", base.trim_end_matches('/'))
             }
         };
-        let url = Url::parse(&address);
-        let url = url.ok_or_else(|| match address.contains('@') {
+        let url = Url::parse(&address).ok_or_else(|| match address.contains('@') {
             // The URL may contain a password, which the log must not show.
             true => "OTEL_EXPORTER_OTLP_ENDPOINT cannot have a user: credentials go into \
                      OTEL_EXPORTER_OTLP_HEADERS"
@@ -174,8 +173,9 @@ mod tests {
             ("OTEL_TRACES_SAMPLER_ARG", "0.25"),
             ("OTEL_RESOURCE_ATTRIBUTES", "service.name=old,zone=a"),
             ("OTEL_SERVICE_NAME", "orders"),
-        ]);
-        let settings = settings.expect("it is valid").expect("it is asked for");
+        ])
+        .expect("it is valid")
+        .expect("it is asked for");
         assert_eq!(
             (settings.url.to_string(), settings.share),
             ("https://other:443/x".to_owned(), 0.25)

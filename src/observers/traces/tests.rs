@@ -39,8 +39,8 @@ fn collector(answers: &'static [&'static str]) -> (String, std::thread::JoinHand
 fn exporter(address: &str, more: &[(&str, &str)]) -> Exporter {
     let variables =
         [("OTEL_EXPORTER_OTLP_ENDPOINT", address), ("OTEL_BSP_SCHEDULE_DELAY", "60000")];
-    let variables = variables.iter().chain(more);
-    let variables = variables.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+    let variables =
+        variables.iter().chain(more).map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     let settings = Settings::read(&variables.collect()).expect("valid").expect("asked for");
     Exporter::start(settings).expect("it starts")
 }

@@ -123,8 +123,8 @@ impl Sides {
         for place in self.partitions(topics).filter(|(topic, _)| !open.contains(topic)) {
             let end = ours
                 .get(&place)
-                .filter(|end| theirs.get(&place) == Some(end) || is_planted("switch-ignores-ends"));
-            let end = end.ok_or_else(|| TopicPartition::new(place.0.clone(), place.1))?;
+                .filter(|end| theirs.get(&place) == Some(end) || is_planted("switch-ignores-ends"))
+                .ok_or_else(|| TopicPartition::new(place.0.clone(), place.1))?;
             ends.entry(place.0.clone()).or_default().push(*end);
         }
         Ok(ends)

@@ -115,15 +115,14 @@ impl Survey {
     }
 
     fn of_coordinators(&self, lost: &Lost) -> Vec<String> {
-        let forgetful = self.brokers.iter().filter(|(_, it)| it.notes_from > Some(lost.time));
-        let forgetful = forgetful.map(|(id, _)| {
-            format!("groups may lack their offsets: broker {id} could not keep all")
-        });
+        let forgetful =
+            self.brokers.iter().filter(|(_, it)| it.notes_from > Some(lost.time)).map(|(id, _)| {
+                format!("groups may lack their offsets: broker {id} could not keep all")
+            });
         let others = self.others.iter().map(|id| {
             format!("groups may lack their offsets: broker {id} runs Kafka or an earlier release, and keeps none")
         });
-        let unknown = self.transactions(lost).into_iter().filter(|(_, outcome)| outcome.is_none());
-        let unknown = unknown.map(|(id, _)| {
+        let unknown = self.transactions(lost).into_iter().filter(|(_, outcome)| outcome.is_none()).map(|(id, _)| {
             format!("the last transaction of producer {id} will be aborted, and no coordinator knows whether it was committed")
         });
         let mut lines = Vec::from_iter(forgetful.chain(others).chain(unknown));

@@ -88,8 +88,11 @@ impl Survey {
 
     /// A line for each broker whose folders may lack something of the acts up to this offset of the metadata.
     fn late(&self, offset: Offset) -> Vec<String> {
-        let late = self.brokers.iter().filter(|(_, it)| it.is_keeping || it.offset < offset);
-        let late = late.map(|(id, _)| format!("broker {id} has not caught up with the deletions"));
+        let late = self
+            .brokers
+            .iter()
+            .filter(|(_, it)| it.is_keeping || it.offset < offset)
+            .map(|(id, _)| format!("broker {id} has not caught up with the deletions"));
         // Without an answer from each broker, the plan has a warning already.
         let is_complete = self.brokers.len() == self.registered.len();
         let has_none =

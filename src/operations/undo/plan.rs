@@ -132,8 +132,10 @@ impl Plan {
             settings::describe(cluster, *resource_type, resource, Scope::Keys(&keys)).await?;
         let mut back = Vec::new();
         for (key, (before, after)) in values {
-            let present = described.iter().find(|it| it.name == *key && it.config_source == own);
-            let present = present.and_then(|it| it.value.as_ref());
+            let present = described
+                .iter()
+                .find(|it| it.name == *key && it.config_source == own)
+                .and_then(|it| it.value.as_ref());
             if present == after.as_ref() {
                 self.lines.push(format!("Set {key} back to {}.", value(before.as_ref())));
                 self.doubts.extend(deletes_more(cluster, limits, own, key).await);

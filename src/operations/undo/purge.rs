@@ -65,8 +65,8 @@ fn beyond_reach(survey: &Survey, topic: &str) -> Vec<String> {
         _ => None,
     });
     let mut kinds = deleted.chain(survey.topic(topic)).filter_map(|it| it.obstacle.as_ref());
-    let remote = kinds.find(|kind| kind.may_be_remote());
-    let remote = remote
+    let remote = kinds
+        .find(|kind| kind.may_be_remote())
         .map(|kind| format!("{topic} is or was {kind}, and the object store may have its records"))
         .or_else(|| survey.brokers.values().find_map(|it| it.in_store.clone()));
     let others = survey

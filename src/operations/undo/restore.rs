@@ -70,9 +70,12 @@ impl Plan {
                 .then_some((restored, source));
         }
         let usual = if lost.since.is_some() { format!("{old}-restored") } else { old.clone() };
-        let name =
-            earlier.map(|(name, _)| name).or(names.records.as_ref()).or(lost.moves_to.as_ref());
-        let name = name.cloned().unwrap_or(usual);
+        let name = earlier
+            .map(|(name, _)| name)
+            .or(names.records.as_ref())
+            .or(lost.moves_to.as_ref())
+            .cloned()
+            .unwrap_or(usual);
         let groups =
             if lost.since.is_none() { survey.positions(lost, &name) } else { BTreeMap::new() };
         let topic_id = lost.topic.id;
@@ -145,8 +148,10 @@ impl Plan {
         {
             self.doubts.push(format!("a policy may let others read {other} than {}", topic.name));
         }
-        let best = copies.iter().filter_map(|(at, all)| Some((*at, &all.first()?.1.note)));
-        let best = best.filter(|(_, note)| since.is_none() || note.start < note.end);
+        let best = copies
+            .iter()
+            .filter_map(|(at, all)| Some((*at, &all.first()?.1.note)))
+            .filter(|(_, note)| since.is_none() || note.start < note.end);
         restore.ends.extend(best.map(|(at, note)| (TopicPartition::new(name, at), note.end)));
         let records = counted(lost.records(), "record");
         let partitions = counted(restore.ends.len(), "partition");

@@ -84,8 +84,8 @@ impl Answer {
         match self.causes.iter_mut().find(|known| known.what == cause.what) {
             Some(known) => {
                 cause.evidence.into_iter().for_each(|line| known.add_evidence(line));
-                let new = cause.next.into_iter().filter(|step| !known.next.contains(step));
-                let new: Vec<_> = new.collect();
+                let new: Vec<_> =
+                    cause.next.into_iter().filter(|step| !known.next.contains(step)).collect();
                 known.next.extend(new);
             }
             None => self.causes.push(cause),

@@ -89,8 +89,10 @@ async fn producers(
     let leader = cluster.leader(&place.topic, place.partition).unwrap_or(-1);
     let request = producers_request(std::slice::from_ref(place));
     let topics = cluster.node(leader).await?.ask(&request).await?.topics;
-    let found = topics.into_iter().flat_map(|topic| topic.partitions).next();
-    let found = found
+    let found = topics
+        .into_iter()
+        .flat_map(|topic| topic.partitions)
+        .next()
         .ok_or_else(|| ClientError::Protocol("the response lacks the partition".to_owned()))?;
     ClientError::check(found.error_code, found.error_message)?;
     Ok(found.active_producers)

@@ -111,9 +111,10 @@ pub(super) async fn check(
     }
     let of_saved =
         || saved.as_ref().map(|it| it.fingerprints(&|subject| is_needed(&masked, subject)));
-    let needed = manifest.schemas.clone().or_else(of_saved);
-    let needed = needed
-        .ok_or_else(|| refusal(first, "the backup does not say which schemas it had".to_owned()))?;
+    let needed =
+        manifest.schemas.clone().or_else(of_saved).ok_or_else(|| {
+            refusal(first, "the backup does not say which schemas it had".to_owned())
+        })?;
     let state = match saved.filter(|_| topics.iter().any(|topic| topic.name == name)) {
         Some(restored) => restored,
         None => registry(cluster)

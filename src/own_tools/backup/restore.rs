@@ -95,8 +95,11 @@ pub(super) async fn restore(
     }
     let lacks =
         [(refused, "groups have no committed offsets"), (unguarded, "topics lack settings")];
-    let lacks = lacks.iter().filter(|(count, _)| *count > 0);
-    let lacks: Vec<_> = lacks.map(|(count, words)| format!("{count} {words}")).collect();
+    let lacks: Vec<_> = lacks
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, words)| format!("{count} {words}"))
+        .collect();
     match lacks.is_empty() {
         true => Ok(()),
         false => {
@@ -134,10 +137,10 @@ async fn fill(
     tell: &mut impl FnMut(String),
 ) -> Result<Changes, Exception> {
     let name = &topic.name;
-    let present = limits::present(cluster, &TopicPartition::new(name, 0), &Changes::new()).await;
-    let present = present.map_err(|error| {
-        Exception::plain(format!("the settings of {name} cannot be read: {error}"))
-    })?;
+    let present =
+        limits::present(cluster, &TopicPartition::new(name, 0), &Changes::new()).await.map_err(
+            |error| Exception::plain(format!("the settings of {name} cannot be read: {error}")),
+        )?;
     let limits = Limits::new(topic, present, wanted.keeps_retention);
     let mut writer = Writer { cluster, place, topic, wanted, limits };
     let mut records = 0;
@@ -210,8 +213,8 @@ pub(super) async fn create(
             let mut request = admin::topics::create_request(topics.collect(), TIMEOUT_MS);
             request.validate_only = validate_only;
             for topic in cluster.ask(&request).await?.topics {
-                let made = ClientError::check(topic.error_code, topic.error_message);
-                let made = made.map_err(|error| not_created(&topic.name, &error.to_string()));
+                let made = ClientError::check(topic.error_code, topic.error_message)
+                    .map_err(|error| not_created(&topic.name, &error.to_string()));
                 if validate_only { made? } else { made.map_err(unfinished)? }
             }
         }

@@ -272,9 +272,13 @@ impl Saver<'_> {
             true => Err(no_leader().into()),
             false => self.topic(name, topic).await,
         };
-        let present = self.cluster.metadata(Some(&[name.to_owned()]), false).await?.topics.pop();
-        let present =
-            present.filter(|it| it.error_code != ErrorCode::UnknownTopicOrPartition.code());
+        let present = self
+            .cluster
+            .metadata(Some(&[name.to_owned()]), false)
+            .await?
+            .topics
+            .pop()
+            .filter(|it| it.error_code != ErrorCode::UnknownTopicOrPartition.code());
         let saved = match (read, present) {
             // The topic was recreated. Requests use its name, so the files may mix records of the old and the new
             // topic.

@@ -151,8 +151,10 @@ impl Writer<'_> {
 
 /// The batches in a file of the backup.
 pub(super) async fn load(place: &Place, file: &File, wanted: &Wanted) -> Result<Bytes, Exception> {
-    let bytes = place.get(&file.name).await?;
-    let bytes = bytes.ok_or_else(|| Exception::plain(format!("{} is missing", file.name)))?;
+    let bytes = place
+        .get(&file.name)
+        .await?
+        .ok_or_else(|| Exception::plain(format!("{} is missing", file.name)))?;
     if bytes.len() as u64 != file.bytes || checksum(&bytes) != file.crc {
         return Err(Exception::plain(format!("{} is damaged: its checksum is wrong", file.name)));
     }

@@ -130,8 +130,11 @@ pub(crate) fn layout_of(seen: &Seen) -> Layout {
         })
     });
     let silent = seen.silent_voters();
-    let voters = seen.quorum.iter().flat_map(|quorum| &quorum.current_voters);
-    let voters = voters.map(|voter| (voter.replica_id, !silent.contains(&voter.replica_id)));
+    let voters = seen
+        .quorum
+        .iter()
+        .flat_map(|quorum| &quorum.current_voters)
+        .map(|voter| (voter.replica_id, !silent.contains(&voter.replica_id)));
     Layout {
         brokers: brokers.collect_map(),
         partitions: partitions.collect_map(),

@@ -203,8 +203,9 @@ pub(crate) async fn follow(cluster: &mut Cluster) -> Result<(), Failure> {
         {
             let left = remaining(&ongoing, &sizes);
             let copied = first.get_or_insert(left).saturating_sub(left);
-            let time = eta_ms(began.elapsed(), copied, left);
-            let time = time.map(|ms| format!(", about {}", units::span(ms))).unwrap_or_default();
+            let time = eta_ms(began.elapsed(), copied, left)
+                .map(|ms| format!(", about {}", units::span(ms)))
+                .unwrap_or_default();
             let count = counted(ongoing.len(), "partition");
             complain(&format!("{count} to move, {} to copy{time}\n", units::size(left)));
             reported = Some(Instant::now());

@@ -86,9 +86,9 @@ pub(super) struct Link {
 
 /// The documents of a file. The error has the line, but not its text, which may hold a secret.
 pub(super) fn parse(path: &str, bytes: &[u8]) -> Result<Vec<File>, String> {
-    let text = encoding::decode(bytes).filter(|text| !text.contains('\0'));
-    let text =
-        text.ok_or_else(|| format!("{path} is neither UTF-8, nor UTF-16 with a byte order mark"))?;
+    let text = encoding::decode(bytes)
+        .filter(|text| !text.contains('\0'))
+        .ok_or_else(|| format!("{path} is neither UTF-8, nor UTF-16 with a byte order mark"))?;
     let mut options = Options::default();
     options.with_snippet = false;
     options.strict_booleans = true;

@@ -85,13 +85,16 @@ pub(super) async fn replace_all(job: &Job, cluster: &mut Cluster) -> Result<(), 
     loop {
         let mut pods = due(job).await?;
         pods.retain(|pod| members.contains_key(name(pod)));
-        let nodes = pods.iter().filter_map(|pod| members.get(name(pod))).map(|node| Member {
-            id: node.id,
-            host: String::new(),
-            controller: None,
-            votes: node.identity.controller,
-        });
-        let nodes: Vec<_> = nodes.collect();
+        let nodes: Vec<_> = pods
+            .iter()
+            .filter_map(|pod| members.get(name(pod)))
+            .map(|node| Member {
+                id: node.id,
+                host: String::new(),
+                controller: None,
+                votes: node.identity.controller,
+            })
+            .collect();
         if nodes.is_empty() {
             return Ok(());
         }

@@ -43,9 +43,10 @@ impl Factors {
         };
         let mut topics = BTreeMap::new();
         if let Some(known) = Known::of_brokers(plan) {
-            let schemas = known.config.schema_registry_listener();
-            let schemas =
-                schemas.map(|_| (known.config.schema_registry_topic(), "schema.registry.topic"));
+            let schemas = known
+                .config
+                .schema_registry_listener()
+                .map(|_| (known.config.schema_registry_topic(), "schema.registry.topic"));
             topics.extend(
                 schemas
                     .into_iter()

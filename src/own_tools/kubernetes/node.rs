@@ -24,8 +24,9 @@ const ADDRESS_MAX: Duration = Duration::from_secs(900);
 pub(super) async fn start(parsed: &Parsed) -> Result<(), Failure> {
     let pod = parsed.value("pod").unwrap_or_default();
     let first = command::id(parsed.value("first-id").unwrap_or("0"))?;
-    let id = plan::index(pod).and_then(|index| first.checked_add(index));
-    let id = id.ok_or_else(|| Failure::misread("--pod needs a name that ends with an index"))?;
+    let id = plan::index(pod)
+        .and_then(|index| first.checked_add(index))
+        .ok_or_else(|| Failure::misread("--pod needs a name that ends with an index"))?;
     let pattern = std::env::var(ADVERTISED).unwrap_or_default();
     let mut advertised = pattern.replace("{pod}", pod).replace("{id}", &id.to_string());
     if advertised.contains("{address}") || advertised.contains("{port}") {

@@ -65,8 +65,10 @@ pub(super) async fn state(job: &Job, found: &Found, leaving: &Members) -> Result
     let Some(pool) = connections(job).ok().filter(|_| !found.members.is_empty()) else {
         return Ok(State::Unknown);
     };
-    let others = leaving.iter().filter(|(_, member)| member.identity.controller);
-    let others = others.map(|(pod, _)| format!("{pod}{}:9090", job.plan.domain));
+    let others = leaving
+        .iter()
+        .filter(|(_, member)| member.identity.controller)
+        .map(|(pod, _)| format!("{pod}{}:9090", job.plan.domain));
     let mut empty = Ids::new();
     let mut refusal = None;
     for address in job.plan.controllers.split(',').map(str::to_owned).chain(others) {

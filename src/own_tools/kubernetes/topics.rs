@@ -45,13 +45,14 @@ impl Present {
                 .sizes
                 .insert(topic.name.unwrap_or_default(), (topic.partitions.len(), replicas));
         }
-        let named = job
+        let named: BTreeSet<_> = job
             .plan
             .topics
             .iter()
             .map(|topic| topic.name.clone())
-            .chain(job.record().topics.into_keys());
-        let named: BTreeSet<_> = named.filter(|name| present.sizes.contains_key(name)).collect();
+            .chain(job.record().topics.into_keys())
+            .filter(|name| present.sizes.contains_key(name))
+            .collect();
         present.own = own_settings(cluster, &Vec::from_iter(named)).await?;
         Ok(present)
     }

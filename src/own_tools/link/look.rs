@@ -177,11 +177,11 @@ async fn acls(cluster: &mut Cluster) -> Result<Option<BTreeSet<Acl>>, ClientErro
 async fn quotas(cluster: &mut Cluster) -> Result<Names, ClientError> {
     let mut names = Names::new();
     for quota in admin::quotas::describe(cluster, &Default::default()).await? {
-        let parts = quota
+        let mut parts: Vec<_> = quota
             .entity
             .iter()
-            .map(|(kind, name)| format!("{kind} {}", name.as_deref().unwrap_or("(default)")));
-        let mut parts: Vec<_> = parts.collect();
+            .map(|(kind, name)| format!("{kind} {}", name.as_deref().unwrap_or("(default)")))
+            .collect();
         parts.sort_unstable();
         let who = parts.join(" ");
         names.extend(quota.values.iter().map(|(key, value)| format!("{who} {key}={value}")));

@@ -25,8 +25,9 @@ fn side() -> Side {
         ("retention.ms", "-1"),
         ("max.message.bytes", "1000"),
         ("cleanup.policy", "compact,delete"),
-    ];
-    let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+    ]
+    .map(|(key, value)| (key.to_owned(), value.to_owned()))
+    .into();
     let one = || Names::from(["one".to_owned()]);
     let mut side = Side {
         topics: [(

@@ -236,9 +236,10 @@ pub(super) fn masked_line(Described { topic, partitions, .. }: &Described) -> Op
 pub(super) fn json(topics: &[Described]) -> Value {
     let topic = |topic: &Described| {
         let partitions = stops(topic).map(|(partition, stop)| {
-            let aborted = stop.aborted.iter();
-            let aborted =
-                aborted.map(|(id, first)| json!({"producer_id": id, "first_offset": first}));
+            let aborted = stop
+                .aborted
+                .iter()
+                .map(|(id, first)| json!({"producer_id": id, "first_offset": first}));
             json!({
                 "partition": partition,
                 "stopped_at": stop.at.offset,

@@ -171,8 +171,12 @@ fn print(parsed: &Parsed, json: &Value, text: &str) {
 /// The properties of the file that an option names; none without the option.
 pub(super) fn properties(parsed: &Parsed, option: &str) -> Result<Properties, Failure> {
     let Some(path) = parsed.value(option) else {
-        let profile = parsed.value("source-profile").filter(|_| option == "source-config");
-        let profile = profile.map(Profile::load).transpose().map_err(Failure::misread)?;
+        let profile = parsed
+            .value("source-profile")
+            .filter(|_| option == "source-config")
+            .map(Profile::load)
+            .transpose()
+            .map_err(Failure::misread)?;
         return Ok(profile.map(|it| it.properties).unwrap_or_default());
     };
     tool::properties_of(path).map_err(|thrown| {
@@ -232,8 +236,8 @@ pub(super) fn source(parsed: &Parsed, link: &Link) -> Result<Cluster, Failure> {
         )));
     }
     let server = server.or(link.get(BOOTSTRAP)).unwrap_or_default();
-    let cluster = tool::cluster(server, &properties, "adminclient-2");
-    let cluster = cluster.map_err(|thrown| Failure::misread(Failure::from(thrown).why))?;
+    let cluster = tool::cluster(server, &properties, "adminclient-2")
+        .map_err(|thrown| Failure::misread(Failure::from(thrown).why))?;
     Ok(cluster.within(SOURCE_TIMEOUT))
 }
 

@@ -105,8 +105,7 @@ impl Run<'_> {
             live.iter().map(|one| (plain(&one["subject"]), one["version"].as_i64())).collect();
         let mut versions = BTreeMap::new();
         for described in all {
-            let version = serde_json::from_value::<Version>(described);
-            let mut version = version.map_err(|error| {
+            let mut version = serde_json::from_value::<Version>(described).map_err(|error| {
                 Failure::new(format!("the registry's list of schemas is invalid: {error}"))
             })?;
             version.deleted = !live.contains(&(version.subject.clone(), Some(version.version)));
@@ -188,11 +187,12 @@ impl Run<'_> {
                 )));
             }
         }
-        let hidden = missing
+        let hidden: Vec<_> = missing
             .iter()
             .rev()
-            .filter(|one| one.deleted && !there.get(&one.key()).is_some_and(|it| it.deleted));
-        let hidden: Vec<_> = hidden.copied().collect();
+            .filter(|one| one.deleted && !there.get(&one.key()).is_some_and(|it| it.deleted))
+            .copied()
+            .collect();
         // If the same id has a different text, let the registry decide whether it is the same schema.
         missing
             .retain(|one| there.get(&one.key()).is_none_or(|other| other.content != one.content));

@@ -49,8 +49,11 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     let (commands, time_limit) = (Commands::of(parsed, target)?, rolling::time_limit(parsed)?);
     command::ids(parsed, "nodes")?;
     let client = |file| tool::cluster_of(parsed, Some(file));
-    let controllers = parsed.value("controller-config").map(client).transpose();
-    let controllers = controllers.map_err(|thrown| Failure::misread(Failure::from(thrown).why))?;
+    let controllers = parsed
+        .value("controller-config")
+        .map(client)
+        .transpose()
+        .map_err(|thrown| Failure::misread(Failure::from(thrown).why))?;
     let seen = look::before_stop(cluster).await?;
     if seen.active().is_none() && target == Software::Vltava {
         return Err(Failure::new("no controller is active, and nothing was stopped"));

@@ -324,8 +324,12 @@ impl Stored {
         put(&mut text, "masked.from", self.masked_from);
         put(&mut text, "failure", self.failure.as_deref().map(plain_reason));
         if let Some(stop) = &self.stop {
-            let listed = stop.aborted.iter().take(ABORTED_LISTED_MAX);
-            let listed: Vec<_> = listed.map(|(id, first)| format!("{id}@{first}")).collect();
+            let listed: Vec<_> = stop
+                .aborted
+                .iter()
+                .take(ABORTED_LISTED_MAX)
+                .map(|(id, first)| format!("{id}@{first}"))
+                .collect();
             put(&mut text, "stop", Some(stop.at.text()));
             put(&mut text, "own.epoch", Some(stop.own_epoch));
             put(&mut text, "stop.source.end", stop.source_end);

@@ -130,8 +130,8 @@ impl QuorumActor {
         };
         let answer = self.spec.peers.versions(&(at.host.clone(), at.port), request);
         ctx.spawn(answer.into_actor(self).map(move |answered, actor: &mut Self, ctx| {
-            let versions = answered.map_err(ErrorCode::from);
-            let versions = versions.and_then(|response| versions_of(&response));
+            let versions =
+                answered.map_err(ErrorCode::from).and_then(|response| versions_of(&response));
             actor.step(Event::VersionsOf { ticket, versions }, ctx);
         }));
     }

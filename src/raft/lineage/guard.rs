@@ -217,8 +217,13 @@ impl Handler<Met> for QuorumActor {
 impl QuorumActor {
     /// The addresses of controllers in this node's settings.
     pub(crate) fn configured(&self) -> Vec<Address> {
-        let fixed = self.spec.fixed_voters.iter().flat_map(|voters| voters.iter());
-        let fixed = fixed.flat_map(|voter| &voter.endpoints).map(|at| (at.host.clone(), at.port));
+        let fixed = self
+            .spec
+            .fixed_voters
+            .iter()
+            .flat_map(|voters| voters.iter())
+            .flat_map(|voter| &voter.endpoints)
+            .map(|at| (at.host.clone(), at.port));
         fixed.chain(self.spec.bootstrap_servers.iter().cloned()).collect()
     }
 
@@ -259,8 +264,11 @@ impl QuorumActor {
             // Unchanged settings may name an alias, or controllers that have all been replaced since.
             None => !earlier.is_empty() && !earlier.iter().any(|one| configured.contains(one)),
         };
-        let all = voters.iter().filter_map(|voter| voter.at(listener));
-        let all: Vec<_> = all.map(|at| host_port(&at.host, at.port)).collect();
+        let all: Vec<_> = voters
+            .iter()
+            .filter_map(|voter| voter.at(listener))
+            .map(|at| host_port(&at.host, at.port))
+            .collect();
         let probe = own.map(|at| ((at.host.clone(), at.port), self.spec.seed.to_be_bytes()));
         has_moved.then(|| Displaced { voters: all.join(", "), probe })
     }

@@ -152,8 +152,8 @@ impl Machine {
                 }
             },
             VoterChange::Update { voter, .. } => {
-                let updated = voters.updated(voter.clone(), false);
-                let updated = updated.ok_or(ErrorCode::VoterNotFound)?;
+                let updated =
+                    voters.updated(voter.clone(), false).ok_or(ErrorCode::VoterNotFound)?;
                 Ok((updated != **voters).then_some(Stage::Due(updated)))
             }
         }

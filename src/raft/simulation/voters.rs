@@ -55,8 +55,8 @@ impl World {
             let leads = |node: &Node| {
                 matches!(node.machine.as_ref().map(Machine::role), Some(Role::Leader(_)))
             };
-            let leaders = self.nodes.iter().filter(|(_, node)| leads(node)).map(|(id, _)| *id);
-            let leaders: Vec<_> = leaders.collect();
+            let leaders: Vec<_> =
+                self.nodes.iter().filter(|(_, node)| leads(node)).map(|(id, _)| *id).collect();
             let ids: Vec<_> = self.nodes.keys().copied().collect();
             for leader in leaders {
                 let id = *self.random.one(&ids);

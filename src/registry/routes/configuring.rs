@@ -37,8 +37,11 @@ pub(super) fn route(call: &mut Call<'_>, kind: &str, name: &str) -> Result<Value
 
 /// The settings stored for this subject or context itself, plus the effective compatibility level.
 fn own_settings(call: &Call<'_>, owner: &str) -> Option<Value> {
-    let own = call.state.own_settings(owner).cloned();
-    let own = own.or_else(|| matches!(owner, "" | GLOBAL).then(Settings::default))?;
+    let own = call
+        .state
+        .own_settings(owner)
+        .cloned()
+        .or_else(|| matches!(owner, "" | GLOBAL).then(Settings::default))?;
     Some(json!(own.or_level(call.settings(owner).level()).fields()))
 }
 

@@ -133,9 +133,12 @@ pub(super) fn list(call: &Call<'_>) -> Value {
         (names::TAGS, bare) => call.rights.sees(bare),
         _ => call.rights.sees(subject),
     };
-    let versions = call.state.subjects().filter(|it| is_seen(it.0)).flat_map(|it| it.1);
-    let versions =
-        versions.map(|it| (Key::Schema(it.subject.clone(), it.number), version_value(it)));
+    let versions = call
+        .state
+        .subjects()
+        .filter(|it| is_seen(it.0))
+        .flat_map(|it| it.1)
+        .map(|it| (Key::Schema(it.subject.clone(), it.number), version_value(it)));
     let aliases =
         call.state.aliases().filter(|(name, to)| is_seen(name) && is_seen(to)).map(|(name, to)| {
             let (context, bare) = names::split(&to);

@@ -51,8 +51,9 @@ pub(super) fn version(call: &mut Call<'_>, name: &str, number: &str) -> Result<V
     let subject = call.subject(name, Need::Delete)?;
     let number = version_number(number)?;
     let is_permanent = call.target.flag("permanent");
-    let version = state.version(&subject, number, true);
-    let version = version.ok_or_else(|| call.missing(&subject, true, Fault::no_version(number)))?;
+    let version = state
+        .version(&subject, number, true)
+        .ok_or_else(|| call.missing(&subject, true, Fault::no_version(number)))?;
     let named = format!("Subject '{subject}' Version {}", version.number);
     if !is_permanent && version.is_deleted {
         let why = format!("{named} was soft deleted. Set permanent=true to delete it for good");

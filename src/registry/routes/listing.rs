@@ -42,9 +42,11 @@ pub(super) fn versions(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
     if !call.state.has_subject(&subject, as_negative || is_wanted(call, true)) {
         return Err(Fault::no_subject(&subject));
     }
-    let found = call.state.versions(&subject).iter();
-    let found =
-        found.filter(|one| one.is_deleted && as_negative || is_wanted(call, one.is_deleted));
+    let found = call
+        .state
+        .versions(&subject)
+        .iter()
+        .filter(|one| one.is_deleted && as_negative || is_wanted(call, one.is_deleted));
     let sign = |version: &Version| if version.is_deleted && as_negative { -1 } else { 1 };
     Ok(call.target.page(found, ALL)?.map(|one| i64::from(one.number) * sign(one)).collect())
 }
@@ -62,16 +64,18 @@ pub(super) fn schemas(call: &Call<'_>) -> Result<String, Fault> {
     let subjects = call.state.subjects().filter(|(name, _)| {
         (names::has_prefix(name, &prefix) || aliases.contains_key(*name)) && call.rights.sees(name)
     });
-    let found = subjects.flat_map(|(_, versions)| {
-        let wanted: Vec<_> =
-            versions.iter().filter(|one| is_wanted(call, one.is_deleted)).collect();
-        let older = if is_latest_only { wanted.len().saturating_sub(1) } else { 0 };
-        wanted.into_iter().skip(older)
-    });
-    let found = found.filter(|version| {
-        rule_type
-            .is_none_or(|kind| version.content.rules.as_ref().is_some_and(|it| it.has_type(kind)))
-    });
+    let found = subjects
+        .flat_map(|(_, versions)| {
+            let wanted: Vec<_> =
+                versions.iter().filter(|one| is_wanted(call, one.is_deleted)).collect();
+            let older = if is_latest_only { wanted.len().saturating_sub(1) } else { 0 };
+            wanted.into_iter().skip(older)
+        })
+        .filter(|version| {
+            rule_type.is_none_or(|kind| {
+                version.content.rules.as_ref().is_some_and(|it| it.has_type(kind))
+            })
+        });
     // Built as text: a JSON tree of all schemas would take many times the memory.
     let mut shown = String::from("[");
     for (count, version) in call.target.page(found, SCHEMAS_MAX)?.enumerate() {
@@ -122,9 +126,12 @@ pub(super) fn ids_of_guid(call: &Call<'_>, guid: &str) -> Value {
 /// The ids of the schemas that refer to a version.
 pub(super) fn referrers(call: &Call<'_>, name: &str, number: &str) -> Result<Value, Fault> {
     let version = reading::find_version(call, (name, number), true)?;
-    let found = call.state.referrers(&version.subject).into_iter();
-    let found = found.filter(|(one, to)| *to == version.number && is_wanted(call, one.is_deleted));
-    let found = found.filter(|(referrer, _)| call.rights.sees(&referrer.subject));
+    let found = call
+        .state
+        .referrers(&version.subject)
+        .into_iter()
+        .filter(|(one, to)| *to == version.number && is_wanted(call, one.is_deleted))
+        .filter(|(referrer, _)| call.rights.sees(&referrer.subject));
     let ids: BTreeSet<_> = found.map(|(referrer, _)| referrer.id).collect();
     Ok(call.target.page(ids.into_iter(), ALL)?.collect())
 }

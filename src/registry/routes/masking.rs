@@ -111,8 +111,11 @@ fn subjects(side: &Side<'_>) -> BTreeSet<String> {
     let state = side.state;
     let own = side.own_subject();
     let prefix = side.prefix();
-    let all = state.subjects().map(|it| it.0).chain(state.aliases().map(|it| it.0));
-    let all = all.filter(|name| names::context_of(name) == names::DEFAULT);
+    let all = state
+        .subjects()
+        .map(|it| it.0)
+        .chain(state.aliases().map(|it| it.0))
+        .filter(|name| names::context_of(name) == names::DEFAULT);
     let named =
         all.filter(|name| prefix.as_ref().map_or(*name == own, |it| names_record(name, it)));
     named.map(|name| state.unaliased(name.to_owned())).collect()
@@ -185,8 +188,10 @@ impl Report {
                 family.versions().map(|it| vltava_schemas::weight(&it.content.text)).sum(),
             )?;
             let seen = family.versions().filter(|it| call.rights.sees(&it.subject));
-            let paths = seen.flat_map(|it| &it.content.metadata).flat_map(|it| &it.tags);
-            let paths = paths.filter(|(_, tags)| tags.iter().any(|tag| Hidden(hidden).has(tag)));
+            let paths = seen
+                .flat_map(|it| &it.content.metadata)
+                .flat_map(|it| &it.tags)
+                .filter(|(_, tags)| tags.iter().any(|tag| Hidden(hidden).has(tag)));
             self.paths.extend(paths.map(|(path, _)| path.clone()));
         }
         let place = format!("Version {} of '{}'", version.number, version.subject);

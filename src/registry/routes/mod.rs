@@ -265,9 +265,13 @@ impl Call<'_> {
     /// `subject`, followed (unless it names a context) by the visible subjects of the same name in other contexts.
     fn in_all_contexts(&self, subject: &str) -> Vec<String> {
         let is_open = names::context_of(subject) == names::DEFAULT;
-        let others = self.state.contexts().skip(1).filter(|_| is_open);
-        let others = others.map(|context| names::join(context, subject));
-        let others = others.filter(|it| self.state.has_subject(it, true) && self.rights.sees(it));
+        let others = self
+            .state
+            .contexts()
+            .skip(1)
+            .filter(|_| is_open)
+            .map(|context| names::join(context, subject))
+            .filter(|it| self.state.has_subject(it, true) && self.rights.sees(it));
         [subject.to_owned()].into_iter().chain(others).collect()
     }
 

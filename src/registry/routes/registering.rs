@@ -112,8 +112,12 @@ fn look_up_in<'a>(
     let state = call.state;
     let settings = call.settings(subject);
     let mut draft = Draft::new(call.scope, subject, content, lenient(call, &settings))?;
-    let versions = state.versions(subject).iter().rev();
-    let versions: Vec<_> = versions.filter(|one| with_deleted || !one.is_deleted).collect();
+    let versions: Vec<_> = state
+        .versions(subject)
+        .iter()
+        .rev()
+        .filter(|one| with_deleted || !one.is_deleted)
+        .collect();
     let find = |draft: &Draft| {
         draft.find(call.scope, &versions).or_else(|| draft.find_normalized(call.scope, &versions))
     };

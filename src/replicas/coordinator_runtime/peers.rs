@@ -86,8 +86,8 @@ impl Peers {
     fn address(&self, node: NodeId) -> Option<String> {
         let image = self.image.load();
         let listener = self.config.load().inter_broker_listener_name();
-        let endpoint = image.cluster.endpoint(node, &listener);
-        let endpoint = endpoint.filter(|_| image.cluster.is_alive(node))?;
+        let endpoint =
+            image.cluster.endpoint(node, &listener).filter(|_| image.cluster.is_alive(node))?;
         Some(host_port(&endpoint.host, endpoint.port))
     }
 }

@@ -308,8 +308,9 @@ impl Diskless {
         range: Range<u64>,
     ) -> Result<Vec<u8>, archive::Error> {
         let len = (range.end - range.start) as usize;
-        let read = spawn_blocking(move || references.around(range)).await;
-        let read = read.map_err(|error| archive::Error::Unavailable(error.to_string()))?;
+        let read = spawn_blocking(move || references.around(range))
+            .await
+            .map_err(|error| archive::Error::Unavailable(error.to_string()))?;
         let (stored, skipped) = read.map_err(unreadable)?;
         let mut batches = Vec::new();
         for next in parse(&stored) {

@@ -320,8 +320,11 @@ impl Machine {
         if progress.leader_epoch != self.leader_epoch {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        let follower = self.followers.iter_mut().find(|known| known.id == progress.follower);
-        let follower = follower.ok_or(ErrorCode::UnknownLeaderEpoch)?;
+        let follower = self
+            .followers
+            .iter_mut()
+            .find(|known| known.id == progress.follower)
+            .ok_or(ErrorCode::UnknownLeaderEpoch)?;
         if progress.broker_epoch != i64::from(NONE) && progress.broker_epoch < follower.broker_epoch
         {
             return Err(ErrorCode::NotLeaderOrFollower);

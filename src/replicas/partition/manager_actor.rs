@@ -292,8 +292,12 @@ impl PartitionManager {
         let moves = self.spec.table.moves();
         let moving: HashSet<_> = moves.iter().map(|one| &one.replica.name).collect();
         let is_over = |name: &TopicPartition| !moving.contains(name);
-        let over = self.places.take_copies().filter(|(name, _)| is_over(name));
-        let over = over.map(|(_, path)| path).collect();
+        let over = self
+            .places
+            .take_copies()
+            .filter(|(name, _)| is_over(name))
+            .map(|(_, path)| path)
+            .collect();
         self.remove_dirs(over);
         // Holds each name until its directory is renamed, because the topic may be created again.
         let strays =
@@ -396,8 +400,10 @@ impl PartitionManager {
         let id = replica.id;
         let wants_stray = self.wants_stray(replica, image, registration);
         replica.takes_stray.store(wants_stray, Ordering::Release);
-        let stray = wants_stray.then(|| self.spec.logs.stray_of(name, id.topic_id)).flatten();
-        let stray = stray.or_else(|| wants_stray.then(|| self.undo().whole_for(replica)).flatten());
+        let stray = wants_stray
+            .then(|| self.spec.logs.stray_of(name, id.topic_id))
+            .flatten()
+            .or_else(|| wants_stray.then(|| self.undo().whole_for(replica)).flatten());
         let home = match stray.filter(|_| !self.has_found(name, id)) {
             Some(stray) => {
                 self.places.disown(name, stray.log_dir);

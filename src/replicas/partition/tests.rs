@@ -100,8 +100,8 @@ impl Fixture {
     }
 
     fn directories(&self) -> Vec<(usize, Directory)> {
-        let found = self.logs.discover().unwrap();
-        let mut found: Vec<_> = found.into_iter().map(|one| (one.log_dir, one.kind)).collect();
+        let mut found: Vec<_> =
+            self.logs.discover().unwrap().into_iter().map(|one| (one.log_dir, one.kind)).collect();
         found.sort_by_key(|(dir, _)| *dir);
         found
     }

@@ -137,9 +137,9 @@ impl Remote {
         let Span { position, lowest, wanted: (first, first_size) } =
             self.locate(piece, from).await?;
         let skipped = usize::try_from(first - position).unwrap_or(usize::MAX);
-        let len = skipped.saturating_add(max_bytes.max(first_size) + BatchHeader::SIZE);
-        let len =
-            len.min(usize::try_from(piece.size.saturating_sub(position)).unwrap_or(usize::MAX));
+        let len = skipped
+            .saturating_add(max_bytes.max(first_size) + BatchHeader::SIZE)
+            .min(usize::try_from(piece.size.saturating_sub(position)).unwrap_or(usize::MAX));
         let parts =
             self.tier.storage.read_parts(&piece.key, position, len).await.map_err(store_error)?;
         if parts.iter().map(Bytes::len).sum::<usize>() != len {

@@ -224,8 +224,9 @@ impl Cluster {
         let end = log.log_end_offset();
         let read = log.view().read(log.log_start_offset(), 1 << 20, true, end).unwrap();
         let bytes: Bytes = read.to_vec().unwrap().into();
-        let batches = split(&bytes).map(|batch| *batch.unwrap().header());
-        let batches = batches.map(|one| (one.base_offset, one.partition_leader_epoch));
+        let batches = split(&bytes)
+            .map(|batch| *batch.unwrap().header())
+            .map(|one| (one.base_offset, one.partition_leader_epoch));
         format!("{:?} {:?} {:?}", position(log), log.view().epochs(), batches.collect::<Vec<_>>())
     }
 

@@ -143,8 +143,8 @@ fn end_in(
     let topics = response.as_ref().map_err(|code| *code)?.topics.iter();
     let mut ends =
         topics.filter(|one| *one.topic == *followed.topic).flat_map(|one| &one.partitions);
-    let end = ends.find(|one| one.partition == id.partition);
-    let end = end.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let end =
+        ends.find(|one| one.partition == id.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     match end.error_code {
         0 => Ok((end.leader_epoch, end.end_offset)),
         code => Err(ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)),

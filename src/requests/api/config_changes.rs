@@ -245,8 +245,11 @@ pub(super) fn validate_broker_changes(
     if !name.is_empty() {
         check_node(config, name)?;
     }
-    let current = image.configs.get(ResourceType::BROKER, name);
-    let current = current.map(|settings| (**settings).clone()).unwrap_or_default();
+    let current = image
+        .configs
+        .get(ResourceType::BROKER, name)
+        .map(|settings| (**settings).clone())
+        .unwrap_or_default();
     let mut after = dynamic::still_valid(current, !name.is_empty());
     for change in changes {
         let key = change.name;

@@ -103,8 +103,10 @@ async fn defaults<'a>(
     };
     let asker = context.own_request(PROBE.0, PROBE.1.into());
     let response = context.controller.send_with(request, asker).await;
-    let told = response.ok().and_then(|mut response| response.topics.pop());
-    let told = told.filter(|topic| topic.num_partitions > 0 && topic.replication_factor > 0);
+    let told = response
+        .ok()
+        .and_then(|mut response| response.topics.pop())
+        .filter(|topic| topic.num_partitions > 0 && topic.replication_factor > 0);
     told.map_or(own, |topic| (topic.num_partitions, topic.replication_factor.into()))
 }
 

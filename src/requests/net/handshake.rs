@@ -63,8 +63,11 @@ pub(super) async fn greet(
     let metrics = &spec.context.metrics.authentication;
     if let Some(tls) = &security.tls {
         let deadline = Instant::now() + HANDSHAKE_MAX.min(spec.idle_max);
-        let first = timeout_at(deadline, first_bytes(&stream)).await;
-        let first = first.ok().flatten().ok_or(Ungreeted::Gone)?;
+        let first = timeout_at(deadline, first_bytes(&stream))
+            .await
+            .ok()
+            .flatten()
+            .ok_or(Ungreeted::Gone)?;
         stream = protect(stream, tls, deadline).await.map_err(|error| {
             let cause = tls::cause(&error);
             if cause == tls::Cause::Closed {

@@ -98,8 +98,12 @@ impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut rows = Vec::new();
         self.rows("", "", &mut rows);
-        let width = rows.iter().map(|(name, _)| name.chars().count()).max().unwrap_or(0);
-        let width = width.min(NAME_CHARS_MAX);
+        let width = rows
+            .iter()
+            .map(|(name, _)| name.chars().count())
+            .max()
+            .unwrap_or(0)
+            .min(NAME_CHARS_MAX);
         rows.iter().try_for_each(|(name, rest)| writeln!(f, "{name:<width$}  {rest}"))
     }
 }

@@ -153,10 +153,12 @@ impl Logical {
                 "a decimal of more than {NUMBER_DIGITS_MAX} digits may have been rounded: put it in quotes"
             ));
         }
-        let number = decimal.unscaled(scale).filter(|number| has_room(*number, precision));
-        let number = number.ok_or_else(|| {
-            format!("the decimal may have {precision} digits, {scale} of them after the point")
-        })?;
+        let number = decimal
+            .unscaled(scale)
+            .filter(|number| has_room(*number, precision))
+            .ok_or_else(|| {
+                format!("the decimal may have {precision} digits, {scale} of them after the point")
+            })?;
         let repeated = if number < 0 { number.leading_ones() } else { number.leading_zeros() };
         let length = size.unwrap_or(16 - (repeated as usize - 1) / 8);
         let mut bytes = vec![if number < 0 { 0xff } else { 0 }; length.saturating_sub(16)];

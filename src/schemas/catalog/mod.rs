@@ -170,8 +170,8 @@ impl Texts {
     }
 
     fn parse(&self) -> Result<Schema, SchemaError> {
-        let references = self.references.iter().map(|(name, text)| Reference { name, text });
-        let references: Vec<_> = references.collect();
+        let references: Vec<_> =
+            self.references.iter().map(|(name, text)| Reference { name, text }).collect();
         Schema::parse(self.format, &self.text, &references, Strictness::Lenient)
     }
 }

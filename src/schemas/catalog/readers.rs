@@ -77,8 +77,10 @@ impl Readers {
     pub fn is_full(&self) -> bool {
         let all = || self.0.values().flat_map(HashMap::values);
         let mut seen = HashSet::new();
-        let schemas = all().flatten().map(|reader| &reader.schema);
-        let schemas = schemas.filter(|schema| seen.insert(Arc::as_ptr(schema)));
+        let schemas = all()
+            .flatten()
+            .map(|reader| &reader.schema)
+            .filter(|schema| seen.insert(Arc::as_ptr(schema)));
         let bytes: usize = schemas.map(|schema| schema.parsed_bytes() + schema.grown_bytes()).sum();
         all().count() >= 2 && bytes >= HELD_BYTES_MAX
     }

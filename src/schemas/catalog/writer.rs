@@ -71,9 +71,8 @@ impl Writer {
 
     /// Encodes a key or a value that is given as JSON, prefixed with the schema id.
     pub fn encode(&self, json: &[u8]) -> Result<Vec<u8>, Refusal> {
-        let value = serde_json::from_slice(json);
-        let value =
-            value.map_err(|error| Refusal::invalid(format!("this is not JSON: {error}")))?;
+        let value = serde_json::from_slice(json)
+            .map_err(|error| Refusal::invalid(format!("this is not JSON: {error}")))?;
         let mut bytes = Vec::new();
         write_prefix(SchemaId::Id(self.id), self.format(), &self.indexes, &mut bytes);
         self.schema.encode_text(&self.indexes, &value, json, &mut bytes)?;

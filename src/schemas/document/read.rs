@@ -164,8 +164,10 @@ impl Reader<'_> {
                 self.unicode_escapes(&mut text)?;
             } else if self.take("\\") {
                 let letters = ["\"", "\\", "/", "b", "f", "n", "r", "t"];
-                let found = letters.iter().position(|letter| self.take(letter));
-                let found = found.ok_or_else(|| self.expected("an escape such as \\n or \\\\"))?;
+                let found = letters
+                    .iter()
+                    .position(|letter| self.take(letter))
+                    .ok_or_else(|| self.expected("an escape such as \\n or \\\\"))?;
                 text.push(['"', '\\', '/', '\u{8}', '\u{c}', '\n', '\r', '\t'][found]);
             } else {
                 return Err(self.expected("the closing quote"));

@@ -82,8 +82,7 @@ impl Walk<'_> {
             self.found.tagged.insert(format!("{path}.(names that match a pattern)"));
         }
         self.value(&(state.items, key.1.clone()), &format!("{path}[]"), false)?;
-        let named = state.properties.iter();
-        let named = named.filter_map(|it| {
+        let named = state.properties.iter().filter_map(|it| {
             Some((str::from_utf8(&it.name).ok()?, it.state?, Some(it.is_required)))
         });
         let others = self.guesses.iter().copied().chain(["*"]).take_while(|_| is_open);

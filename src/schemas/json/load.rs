@@ -292,8 +292,10 @@ impl<'a> Loader<'a> {
         }
         let is_modern = self.draft == Draft::Modern;
         for (name, keywords, modern) in &TYPES {
-            let keywords = keywords.iter().filter(|key| !(is_modern && **key == "format"));
-            let mut keywords = keywords.chain(modern.iter().filter(|_| is_modern));
+            let mut keywords = keywords
+                .iter()
+                .filter(|key| !(is_modern && **key == "format"))
+                .chain(modern.iter().filter(|_| is_modern));
             let is_done = names.contains(name) || (*name == "number" && names.contains(&"integer"));
             if !is_done && keywords.any(|key| json.get(key).is_some()) {
                 parts.push(self.typed(json, name, false)?);
@@ -359,9 +361,9 @@ impl<'a> Loader<'a> {
                     .as_number()
                     .filter(|n| !is_count || n.as_f64().is_some_and(|n| n.fract() == 0.0))
             };
-            let value =
-                self.get(json, key, if is_count { "an integer" } else { "a number" }, read)?;
-            let value = value.or((key == "minContains").then(|| 1.into()));
+            let value = self
+                .get(json, key, if is_count { "an integer" } else { "a number" }, read)?
+                .or((key == "minContains").then(|| 1.into()));
             limits.extend(value.map(|value| Limit { bound, value, is_exclusive }));
         }
         Ok(limits)

@@ -292,8 +292,9 @@ impl<'a> Run<'a, '_> {
             paths.advance(&mut open[outer..], name)
         };
         self.outcome.has_hidden |= is_on_path;
-        let found = plan.find(owner, name, &mut self.steps_left)?;
-        let found = found.map(|(id, is_required)| (id, &plan.states[id], is_required));
+        let found = plan
+            .find(owner, name, &mut self.steps_left)?
+            .map(|(id, is_required)| (id, &plan.states[id], is_required));
         let hidden = found.filter(|(_, state, _)| is_on_path || state.is_hidden);
         let pseudonym = hidden.and_then(|(_, state, _)| self.pseudonym(state, is_on_path));
         match found {

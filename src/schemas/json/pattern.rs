@@ -77,8 +77,9 @@ impl Patterns {
     ) -> Result<bool, String> {
         let (source, compiled) = &self.all[id];
         let failed = |reason| format!("the pattern {} {reason}", short(source));
-        let compiled = compiled.get_or_init(|| self.compile(source)).as_ref();
         let compiled = compiled
+            .get_or_init(|| self.compile(source))
+            .as_ref()
             .ok_or_else(|| failed("is too large, or has a syntax that is not supported"))?;
         let is_allowed = spend(compiled.work_for(text.len()));
         let found = is_allowed.then(|| compiled.regex.is_match(text).ok()).flatten();

@@ -148,11 +148,14 @@ impl Graph {
     ) -> Result<(), SchemaError> {
         let read = |text| read_schema(text, Comments::Refused);
         let root = read(source.text)?;
-        let references = source.references.iter().map(|it| Ok((it.name, read(it.text)?)));
-        let references: Vec<_> = references.collect::<Result<_, SchemaError>>()?;
+        let references: Vec<_> = source
+            .references
+            .iter()
+            .map(|it| Ok((it.name, read(it.text)?)))
+            .collect::<Result<_, SchemaError>>()?;
         let mut index = Index::new((&root, Draft::of(&root, Draft::Seven)), &references);
-        let documents = references.iter().map(|(_, json)| json);
-        let documents = documents.zip(source.reference_subjects.iter().copied());
+        let documents =
+            references.iter().map(|(_, json)| json).zip(source.reference_subjects.iter().copied());
         let mut origins = Origins::default();
         documents.for_each(|(json, subject)| origins.add(json, subject));
         let referenced = origins.named.len();
@@ -363,8 +366,11 @@ impl Graph {
         approval: &Approval,
         work: &mut Work,
     ) -> Result<JsonPlan, SchemaError> {
-        let own = self.versions.get(&version).cloned();
-        let own = own.ok_or_else(|| SchemaError::invalid("the schema cannot be read"))?;
+        let own = self
+            .versions
+            .get(&version)
+            .cloned()
+            .ok_or_else(|| SchemaError::invalid("the schema cannot be read"))?;
         let root = own.start;
         let mut compiler =
             Compiler { graph: self, own, work, without, states: Numbered::new(Vec::new()) };
@@ -447,8 +453,8 @@ impl<'a> Compiler<'a> {
             return Ok(state);
         }
         // All other properties share one state. A pattern with a hidden tag counts only for the names that it finds.
-        let rest = nodes().flat_map(|(_, it)| it.additional.into_iter().chain(it.unevaluated));
-        let mut rest: Vec<_> = rest.collect();
+        let mut rest: Vec<_> =
+            nodes().flat_map(|(_, it)| it.additional.into_iter().chain(it.unevaluated)).collect();
         state.names_all = self.has_own(&rest);
         for (owner, node) in nodes() {
             for &(pattern, id) in &node.patterns {

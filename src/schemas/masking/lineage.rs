@@ -250,8 +250,8 @@ pub(super) fn trace(
     let mut tagged_types = HashSet::new();
     let mut ids = 0..;
     for outline in outlines {
-        let own = ids.by_ref().take(outline.0.len()).map(|id| lineage.records.find(id));
-        let own: Vec<_> = own.collect();
+        let own: Vec<_> =
+            ids.by_ref().take(outline.0.len()).map(|id| lineage.records.find(id)).collect();
         tagged_types.extend(outline.0.iter().zip(&own).filter(|it| it.0.is_tagged).map(|it| *it.1));
         classes.push(own);
     }

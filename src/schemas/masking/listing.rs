@@ -36,9 +36,9 @@ impl Tagging {
             names.map_or("(the whole value)".to_owned(), |(owner, name)| format!("{owner}.{name}"))
         };
         let mut fields = outline.reachable();
-        let clear = fields.extract_if(.., |(place, ..)| !self.traced.places[index].contains(place));
-        let clear =
-            clear.filter(|(_, record, field)| !record.names.is_empty() && !field.names.is_empty());
+        let clear = fields
+            .extract_if(.., |(place, ..)| !self.traced.places[index].contains(place))
+            .filter(|(_, record, field)| !record.names.is_empty() && !field.names.is_empty());
         listing.clear.extend(clear.map(|(place, ..)| name(&place)));
         listing.tagged.extend(fields.iter().map(|(place, ..)| name(place)));
         let parts = self.paths.iter().flat_map(|(_, path)| path.split('.'));

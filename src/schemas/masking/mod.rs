@@ -174,9 +174,10 @@ impl Tagging {
         if !graph.is_empty() {
             graph.finish(Paths::new(&by_name)?, &mut work)?;
         }
-        let files = sources.iter().enumerate();
-        let files =
-            files.filter(|(at, it)| it.format == Format::Protobuf && !outlines[*at].0.is_empty());
+        let files = sources
+            .iter()
+            .enumerate()
+            .filter(|(at, it)| it.format == Format::Protobuf && !outlines[*at].0.is_empty());
         Ok(Self {
             catalog: Catalog::new(&outlines, &traced),
             files: files.map(|(at, source)| (at, source.subject.is_empty())).collect(),

@@ -134,8 +134,13 @@ fn message(
 /// indexes, so it moves only if no message that a record could name follows it. Other groups get the option that
 /// editions have for them.
 fn restore_groups(message: &mut Message, scope: &str, is_group: &[bool]) {
-    let groups = message.fields.iter_mut().zip(is_group).filter(|(_, is_group)| **is_group);
-    let mut groups: Vec<&mut Field> = groups.map(|(field, _)| field).collect();
+    let mut groups: Vec<&mut Field> = message
+        .fields
+        .iter_mut()
+        .zip(is_group)
+        .filter(|(_, is_group)| **is_group)
+        .map(|(field, _)| field)
+        .collect();
     let places: HashMap<String, usize> =
         groups.iter().enumerate().map(|(at, field)| (field.kind.text(), at)).collect();
     let mut entries = Vec::new();

@@ -53,8 +53,11 @@ fn spelled(file: &File, extensions: Extensions, spelling: Spelling) -> String {
     if !file.package.is_empty() {
         printer.put(&format!("package {};\n", file.package));
     }
-    let imports = file.imports.iter().map(|path| ("", path));
-    let imports = imports.chain(file.public_imports.iter().map(|path| ("public ", path)));
+    let imports = file
+        .imports
+        .iter()
+        .map(|path| ("", path))
+        .chain(file.public_imports.iter().map(|path| ("public ", path)));
     printer.section(0, imports, |printer, (kind, path)| {
         printer.put(&format!("import {kind}{};\n", quoted(path)));
     });
@@ -152,8 +155,11 @@ impl Printer {
         self.section(1, &message.reserved, |printer, reserved| printer.reserved(reserved));
         self.section(1, self.shown(&message.options), Self::option);
         self.section(1, outside(false), Self::field);
-        let oneofs = message.oneofs.iter().zip(message.oneof_members());
-        let oneofs = oneofs.filter(|(_, members)| !members.is_empty());
+        let oneofs = message
+            .oneofs
+            .iter()
+            .zip(message.oneof_members())
+            .filter(|(_, members)| !members.is_empty());
         self.section(1, oneofs, |printer, (oneof, members)| {
             let (groups, fields): (Vec<&Field>, Vec<&Field>) =
                 members.into_iter().partition(|field| field.group().is_some());

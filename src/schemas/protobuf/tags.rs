@@ -189,13 +189,20 @@ impl ProtobufSchema {
             (0..messages.len()).map(|at| (at, Classes::new(), Approval::All)).collect(),
         );
         let mut suspects = HashMap::<usize, BTreeSet<i32>>::new();
-        let positions = readings.positions(work)?.into_iter().enumerate().map(|(at, it)| {
-            let layout =
-                if at == 0 { 0 } else { states.number((it.message, it.rivals, approval.clone())) };
-            suspects.entry(layout).or_default().extend(it.suspects);
-            (layout, it.nested)
-        });
-        let positions: Vec<_> = positions.collect();
+        let positions: Vec<_> = readings
+            .positions(work)?
+            .into_iter()
+            .enumerate()
+            .map(|(at, it)| {
+                let layout = if at == 0 {
+                    0
+                } else {
+                    states.number((it.message, it.rivals, approval.clone()))
+                };
+                suspects.entry(layout).or_default().extend(it.suspects);
+                (layout, it.nested)
+            })
+            .collect();
         let mut layouts = Vec::new();
         let mut ambiguous = BTreeSet::new();
         let mut bytes = 48 * positions.len();

@@ -67,8 +67,11 @@ pub(super) fn file(schema: &ProtobufSchema) -> Vec<u8> {
         out.text(2, &file.package);
     }
     // Omits imports without a reference: a client would fail on them, and they can only have declared options.
-    let imports = file.imports.iter().map(|path| (path, false));
-    let imports = imports.chain(file.public_imports.iter().map(|path| (path, true)));
+    let imports = file
+        .imports
+        .iter()
+        .map(|path| (path, false))
+        .chain(file.public_imports.iter().map(|path| (path, true)));
     let mut seen = HashSet::new();
     let imports = imports.filter(|(path, _)| schema.imported(path).is_some() && seen.insert(*path));
     for (index, (path, is_public)) in (0..).zip(imports) {
@@ -112,9 +115,13 @@ impl Writer {
             own.options(2, Owner::Oneof, scope, &oneof.options);
             oneofs.push(own);
         }
-        let names = message.fields.iter().map(|field| &field.name);
-        let names = names.chain(message.oneofs.iter().map(|oneof| &oneof.name));
-        let mut names: HashSet<String> = names.cloned().collect();
+        let mut names: HashSet<String> = message
+            .fields
+            .iter()
+            .map(|field| &field.name)
+            .chain(message.oneofs.iter().map(|oneof| &oneof.name))
+            .cloned()
+            .collect();
         for field in &message.fields {
             let mut oneof = field.oneof;
             if self.is_optional(field) {

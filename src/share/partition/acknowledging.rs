@@ -68,8 +68,11 @@ impl Machine {
         let words: Vec<AckType> =
             batch.types.iter().map(|code| AckType::of(*code)).collect::<Result<_, _>>()?;
         let records = Span::new(batch.first, batch.last);
-        let len = batch.last.checked_sub(batch.first).and_then(|len| usize::try_from(len).ok());
-        let len = len.ok_or(ErrorCode::InvalidRequest)?;
+        let len = batch
+            .last
+            .checked_sub(batch.first)
+            .and_then(|len| usize::try_from(len).ok())
+            .ok_or(ErrorCode::InvalidRequest)?;
         if words.is_empty() || words.len() > 1 && words.len() - 1 != len {
             return Err(ErrorCode::InvalidRequest);
         }

@@ -53,8 +53,10 @@ impl Choice {
         }
         candidates.sort_unstable();
         let highest = candidates.first().map(|(priority, _)| *priority);
-        let chosen = candidates.into_iter().take(wanted);
-        let chosen = chosen.take_while(|(priority, _)| Some(*priority) == highest);
+        let chosen = candidates
+            .into_iter()
+            .take(wanted)
+            .take_while(|(priority, _)| Some(*priority) == highest);
         verdicts.extend(chosen.map(|(_, offset)| (offset, Verdict::Deliver)));
         verdicts.sort_unstable_by_key(|(offset, _)| *offset);
         Self { verdicts }
@@ -67,9 +69,9 @@ impl Rule for Choice {
         let rest = &self.verdicts[at..];
         match rest.first() {
             Some(&(first, verdict)) if first == records.first => {
-                let same = (first..).zip(rest);
-                let same =
-                    same.take_while(|(next, (offset, other))| next == offset && *other == verdict);
+                let same = (first..)
+                    .zip(rest)
+                    .take_while(|(next, (offset, other))| next == offset && *other == verdict);
                 let last = same.last().map_or(first, |(offset, _)| offset);
                 (last.min(records.last), verdict)
             }

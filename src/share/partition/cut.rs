@@ -70,13 +70,16 @@ pub(super) async fn cut(
     let response = node.persister.initialize(request).await;
     let result = response.results.first().and_then(|topic| topic.partitions.first());
     result_for_members(result.map_or(ErrorCode::UnknownServerError.code(), |one| one.error_code))?;
-    let again = stored.state_batches.iter().map(|batch| StateBatch {
-        first_offset: batch.first_offset,
-        last_offset: batch.last_offset,
-        delivery_state: batch.delivery_state,
-        delivery_count: batch.delivery_count,
-        ..Default::default()
-    });
-    let again = again.collect();
+    let again = stored
+        .state_batches
+        .iter()
+        .map(|batch| StateBatch {
+            first_offset: batch.first_offset,
+            last_offset: batch.last_offset,
+            delivery_state: batch.delivery_state,
+            delivery_count: batch.delivery_count,
+            ..Default::default()
+        })
+        .collect();
     Ok((stored, again))
 }

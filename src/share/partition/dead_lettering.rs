@@ -28,8 +28,8 @@ impl SharePartition {
             }
             let (mut state, _, settings) = self.begin();
             let before = state.machine.next_fetch_offset(&settings);
-            let archived = letters.iter().flat_map(|letter| state.machine.archive(letter.records));
-            let archived = archived.collect();
+            let archived =
+                letters.iter().flat_map(|letter| state.machine.archive(letter.records)).collect();
             self.write(&mut state, Write::of_past(archived));
             self.announce(before, &state, &settings);
         }

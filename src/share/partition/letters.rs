@@ -73,9 +73,10 @@ impl DeadLetters {
                 key: name.as_bytes(),
                 value: Some(text.as_bytes()),
             });
-            let kept = original.into_iter().flat_map(|original| &original.headers);
-            let kept =
-                kept.map(|(name, it)| RecordHeader { key: name.as_bytes(), value: Some(it) });
+            let kept = original
+                .into_iter()
+                .flat_map(|original| &original.headers)
+                .map(|(name, it)| RecordHeader { key: name.as_bytes(), value: Some(it) });
             batch.append_with_headers(
                 now,
                 key,

@@ -171,8 +171,8 @@ impl Machine {
         let mut letters = Vec::new();
         for change in changes {
             let records = Span::new(change.first_offset, change.last_offset);
-            let parts = self.runs.overlapping(records);
-            let parts: Vec<_> = parts.map(|(part, run)| (part, run.clone())).collect();
+            let parts: Vec<_> =
+                self.runs.overlapping(records).map(|(part, run)| (part, run.clone())).collect();
             for (part, run) in parts {
                 let State::Settling(lock, outcome) = run.state else { continue };
                 if is_stored {
@@ -189,9 +189,12 @@ impl Machine {
 
     /// Archives records whose dead letter was written, or could not be written. Returns the changes to store.
     pub(super) fn archive(&mut self, records: Span) -> Vec<StateBatch> {
-        let parts = self.runs.overlapping(records);
-        let parts = parts.filter(|(_, run)| run.state == State::Archiving);
-        let parts: Vec<_> = parts.map(|(part, run)| (part, run.deliveries)).collect();
+        let parts: Vec<_> = self
+            .runs
+            .overlapping(records)
+            .filter(|(_, run)| run.state == State::Archiving)
+            .map(|(part, run)| (part, run.deliveries))
+            .collect();
         for (part, deliveries) in &parts {
             self.runs.set(*part, State::Archived, *deliveries);
         }

@@ -183,8 +183,12 @@ async fn look(
         ..Default::default()
     };
     let response = node.persister.summary(request).await;
-    let found = response.results.into_iter().flat_map(|topic| topic.partitions).next();
-    let found = found.ok_or(ErrorCode::UnknownServerError)?;
+    let found = response
+        .results
+        .into_iter()
+        .flat_map(|topic| topic.partitions)
+        .next()
+        .ok_or(ErrorCode::UnknownServerError)?;
     result_for_members(found.error_code)?;
     Ok(found)
 }
@@ -255,8 +259,12 @@ async fn read(
         ..Default::default()
     };
     let response = node.persister.read(request).await;
-    let found = response.results.into_iter().flat_map(|topic| topic.partitions).next();
-    let found = found.ok_or(ErrorCode::UnknownServerError)?;
+    let found = response
+        .results
+        .into_iter()
+        .flat_map(|topic| topic.partitions)
+        .next()
+        .ok_or(ErrorCode::UnknownServerError)?;
     result_for_members(found.error_code)?;
     // The leadership may have moved during the read, without the share coordinator knowing it yet.
     if replica.check_reader(NONE, false) != Ok(leader_epoch) {

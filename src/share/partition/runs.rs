@@ -201,8 +201,13 @@ impl Runs {
 
     /// The records that `member` holds.
     pub(super) fn held_by(&self, member: &str) -> Vec<(Span, Run)> {
-        let runs = self.held.get(member).into_iter().flatten();
-        let runs = runs.filter_map(|first| self.runs.get_key_value(first)).map(with_span);
+        let runs = self
+            .held
+            .get(member)
+            .into_iter()
+            .flatten()
+            .filter_map(|first| self.runs.get_key_value(first))
+            .map(with_span);
         runs.map(|(span, run)| (span, run.clone())).collect()
     }
 

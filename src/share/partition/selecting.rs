@@ -49,9 +49,12 @@ impl Machine {
         let is_available = |change: &&StateBatch| change.delivery_state == AVAILABLE;
         for change in changes.iter().filter(is_available).filter(|_| settings.retry_ms > 0) {
             let records = Span::new(change.first_offset, change.last_offset);
-            let parts = self.runs.overlapping(records);
-            let parts = parts.filter(|(_, run)| run.state == State::Available);
-            let parts: Vec<_> = parts.map(|(part, run)| (part, run.deliveries)).collect();
+            let parts: Vec<_> = self
+                .runs
+                .overlapping(records)
+                .filter(|(_, run)| run.state == State::Available)
+                .map(|(part, run)| (part, run.deliveries))
+                .collect();
             for (part, deliveries) in parts {
                 let until = pause_end(now.saturating_add(settings.pause(deliveries)));
                 self.runs.set(part, State::Delayed(until), deliveries);

@@ -99,9 +99,11 @@ impl Selection {
             let found = record.headers.filter(|header| header.key == name.as_bytes()).last()?;
             Some(found.value.unwrap_or_default().to_vec())
         };
-        let priority = self.priority_header.as_deref().and_then(header);
-        let priority =
-            priority.and_then(|value| std::str::from_utf8(&value).ok()?.trim().parse().ok());
+        let priority = self
+            .priority_header
+            .as_deref()
+            .and_then(header)
+            .and_then(|value| std::str::from_utf8(&value).ok()?.trim().parse().ok());
         let due = record.timestamp.saturating_add(self.delay_ms).saturating_add(shift);
         Fact {
             offset: record.offset,

@@ -87,12 +87,13 @@ impl SharePartition {
         state: &mut SharedState,
         changes: Vec<StateBatch>,
     ) -> impl Future<Output = Result<(), ErrorCode>> + use<> {
-        let result = (!changes.is_empty()).then(|| {
-            let (reply, result) = oneshot::channel();
-            self.write(state, Write { changes, reply: Some(reply) });
-            result
-        });
-        let result = result.filter(|_| !faults::is_planted("accepted-before-stored"));
+        let result = (!changes.is_empty())
+            .then(|| {
+                let (reply, result) = oneshot::channel();
+                self.write(state, Write { changes, reply: Some(reply) });
+                result
+            })
+            .filter(|_| !faults::is_planted("accepted-before-stored"));
         async move {
             let Some(result) = result else { return Ok(()) };
             // The reply channel closes without a result when the share partition ends.
@@ -178,8 +179,10 @@ impl SharePartition {
         if writes.is_empty() {
             return None;
         }
-        let missed = std::mem::take(&mut all.missed).into_iter();
-        let missed = missed.filter(|change| change.last_offset >= machine.start).collect();
+        let missed = std::mem::take(&mut all.missed)
+            .into_iter()
+            .filter(|change| change.last_offset >= machine.start)
+            .collect();
         writes.insert(0, Write::of_past(missed));
         let partition = PartitionData {
             partition: self.replica.id.partition,

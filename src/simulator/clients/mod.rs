@@ -365,8 +365,11 @@ pub(super) fn start(random: &mut Random, shared: &Shared) -> Running {
         first.push(task::spawn(bookkeeper::run(client("bookkeeper-2"))));
         first.push(task::spawn(reader::run(client("reader-4"), first_of(LEDGER), true)));
     }
-    let workers = ["worker-1", "worker-2"].into_iter().filter(|_| features.share_group);
-    let workers = workers.map(|name| task::spawn(worker::run(client(name)))).collect();
+    let workers = ["worker-1", "worker-2"]
+        .into_iter()
+        .filter(|_| features.share_group)
+        .map(|name| task::spawn(worker::run(client(name))))
+        .collect();
     let copier = task::spawn(copier::run(client(copier::ID)));
     let members = if features.groups { consumer::start(random, shared) } else { Vec::new() };
     Running { first, copier, members, workers }

@@ -40,8 +40,12 @@ pub(crate) fn read(
     partition: &PartitionData,
     from: Offset,
 ) -> Result<(Vec<(Offset, String)>, Offset), String> {
-    let aborted = partition.aborted_transactions.iter().flatten();
-    let aborted = aborted.map(|one| (one.first_offset, one.producer_id)).collect();
+    let aborted = partition
+        .aborted_transactions
+        .iter()
+        .flatten()
+        .map(|one| (one.first_offset, one.producer_id))
+        .collect();
     parse(partition.records.as_deref().unwrap_or_default(), aborted, from)
 }
 

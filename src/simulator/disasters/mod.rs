@@ -146,11 +146,14 @@ impl Disaster {
             self.world.set_up().await?;
             applications = Some(clients::start(&mut self.world.random, &self.world.shared));
         }
-        let writers = WRITERS.into_iter().zip(places()).map(|(name, place)| {
-            let client = Client::new(name, self.world.random.next_u64(), &self.world.shared);
-            task::spawn(pipeliner::run(client, place, self.receipts.clone()))
-        });
-        let writers = writers.collect();
+        let writers = WRITERS
+            .into_iter()
+            .zip(places())
+            .map(|(name, place)| {
+                let client = Client::new(name, self.world.random.next_u64(), &self.world.shared);
+                task::spawn(pipeliner::run(client, place, self.receipts.clone()))
+            })
+            .collect();
         self.create_topic().await?;
         let (outcome, event) = match self.kind {
             Kind::Blackout => (self.black_out().await, Event::Blackout),

@@ -16,8 +16,10 @@ impl Disaster {
         self.world.pass(Duration::from_secs(1)).await;
         let world = &self.world;
         let mut client = Client::aside("judge", &self.world.shared);
-        let problems = problems::of_brokers(&mut client.cluster, Vec::new()).await;
-        let problems = problems.map_err(|error| world.event_log.find(error)).ok()?;
+        let problems = problems::of_brokers(&mut client.cluster, Vec::new())
+            .await
+            .map_err(|error| world.event_log.find(error))
+            .ok()?;
         problems.iter().for_each(|it| self.note(format!("node {} reports: {}", it.node, it.text)));
         if let Some(problem) = problems.first().filter(|_| self.kind == Kind::Refusals) {
             world.event_log.find(format!("a false alarm: {}", problem.text));

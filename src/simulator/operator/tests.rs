@@ -23,8 +23,8 @@ fn reach(features: Features, aims: &'static [(Step, Event)], besides: &[Event]) 
         // A step that has missed its condition needs some time before the next attempt.
         Some(if turn % 4 == 3 { Step::Wait } else { *step })
     });
-    let counts = follow(plan(number("SEED").unwrap_or(0), None), Course { features, steps });
-    let counts = counts.unwrap_or_else(|finding| panic!("{}", text(&finding)));
+    let counts = follow(plan(number("SEED").unwrap_or(0), None), Course { features, steps })
+        .unwrap_or_else(|finding| panic!("{}", text(&finding)));
     for event in aims.iter().map(|(_, event)| event).chain(besides) {
         assert!(counts.of(*event) > 0, "no {event:?}:\n{counts}");
     }

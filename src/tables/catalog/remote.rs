@@ -57,8 +57,9 @@ impl Remote {
             return Ok(None);
         }
         let trusted = config.iceberg_catalog_truststore_location();
-        let options = [("ssl.truststore.location", trusted), ("ssl.truststore.type", "PEM")];
-        let options = options.into_iter().filter(|_| !trusted.is_empty());
+        let options = [("ssl.truststore.location", trusted), ("ssl.truststore.type", "PEM")]
+            .into_iter()
+            .filter(|_| !trusted.is_empty());
         let options = BTreeMap::from_iter(options.map(|(key, it)| (key.to_owned(), it.to_owned())));
         let endpoint = |key: &str, uri: &str| {
             let url = Url::parse(uri)

@@ -128,8 +128,12 @@ impl Reader<'_> {
                 Some(entry) if self.sees(&entry).await? => entry,
                 _ => return Err(error(404, "NoSuchTableException", why)),
             };
-            let lake = context.tables.lake.get().cloned();
-            let lake = lake.ok_or_else(|| unavailable("This broker has no iceberg.location"))?;
+            let lake = context
+                .tables
+                .lake
+                .get()
+                .cloned()
+                .ok_or_else(|| unavailable("This broker has no iceberg.location"))?;
             let url = entry.metadata.as_deref().unwrap_or_default();
             let head = format!(r#"{{"metadata-location":{},"config":{{}},"metadata":"#, json!(url));
             match (Folder { lake, url: entry.folder.clone() }).find(url).await {

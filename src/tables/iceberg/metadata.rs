@@ -164,9 +164,10 @@ impl Metadata {
 
     /// The metadata file of a table that only the writer changes: it has one branch, and one spec.
     pub(crate) fn file(&self) -> Value {
-        let log = self.snapshots.iter();
-        let log =
-            log.map(|it| json!({"snapshot-id": it.snapshot_id, "timestamp-ms": it.timestamp_ms}));
+        let log = self
+            .snapshots
+            .iter()
+            .map(|it| json!({"snapshot-id": it.snapshot_id, "timestamp-ms": it.timestamp_ms}));
         let main = |id| json!({MAIN: {"snapshot-id": id, "type": "branch"}});
         json!({
             "format-version": self.format_version,

@@ -43,8 +43,9 @@ pub(crate) struct Plan {
 /// Decides which of a partition's remote segments expire.
 pub(crate) fn plan(copies: &RemoteSegments, leader: &Leader, now: Millis) -> Plan {
     let chain = copies.chain(leader.log_start, &leader.epochs);
-    let links = chain.take_while(|(_, offsets)| offsets.end <= leader.copied).enumerate();
-    let links: Vec<_> = links
+    let links: Vec<_> = chain
+        .take_while(|(_, offsets)| offsets.end <= leader.copied)
+        .enumerate()
         .map(|(at, (copy, offsets))| {
             // The first segment counts in full, like a local segment in which the log starts.
             let from = if at == 0 { copy.start_offset } else { offsets.start };

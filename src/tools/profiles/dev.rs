@@ -103,8 +103,12 @@ fn offer_to_earlier_tools(path: &Path, text: &str) -> Option<()> {
 fn all() -> Vec<Dev> {
     // The results of unit tests must not depend on what their user runs beside them.
     let Some(entries) = entries().filter(|_| !cfg!(test)) else { return Vec::new() };
-    let files = std::fs::read_dir(&entries).into_iter().flatten().flatten().map(|it| it.path());
-    let files = files.filter(|path| path.extension().is_some_and(|it| it == "properties"));
+    let files = std::fs::read_dir(&entries)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|it| it.path())
+        .filter(|path| path.extension().is_some_and(|it| it == "properties"));
     // A cluster of 0.3.0 has only the file beside the folder.
     let earlier = Dev::read(entries.with_extension("properties")).filter(|it| it.folder.is_none());
     let mut all = Vec::from_iter(files.filter_map(Dev::read).chain(earlier));

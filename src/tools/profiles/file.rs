@@ -82,8 +82,10 @@ impl Profile {
             // The message begins with the setting to blame, or speaks of JAAS.
             let text =
                 format!("{why} {}", if why.contains("JAAS") { "sasl.jaas.config" } else { "" });
-            let named = all.iter().enumerate();
-            let named = named.filter_map(|(at, (name, _))| Some((text.find(name.as_str())?, at)));
+            let named = all
+                .iter()
+                .enumerate()
+                .filter_map(|(at, (name, _))| Some((text.find(name.as_str())?, at)));
             (named.min().map(|(_, at)| at), why)
         })
     }
@@ -111,9 +113,9 @@ pub fn in_use() -> Option<String> {
 /// The names of all profiles, sorted.
 pub fn names() -> Vec<String> {
     let files = folder().into_iter().flat_map(std::fs::read_dir).flatten().flatten();
-    let names =
-        files.filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(ENDING)?.to_owned()));
-    let mut names: Vec<_> = names.collect();
+    let mut names: Vec<_> = files
+        .filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(ENDING)?.to_owned()))
+        .collect();
     names.sort_unstable();
     names
 }

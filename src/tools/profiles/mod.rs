@@ -161,8 +161,8 @@ fn complete_with_dev(
     let Some(dev) = dev::meant()? else { return Ok(None) };
     let profile = Profile::read(&dev.profile)?;
     complain(&format!("Using the cluster of 'vltava dev': {}\n", dev.name()));
-    let address = property(&profile.properties, key);
-    let address = address.ok_or("it offers no schema registry: name one with --registry")?;
+    let address = property(&profile.properties, key)
+        .ok_or("it offers no schema registry: name one with --registry")?;
     line.add(option.name(), address.to_owned());
     if files(program, line).next().is_none() {
         line.add("command-config", profile.path.clone());

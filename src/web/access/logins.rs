@@ -51,8 +51,10 @@ pub fn is_secured(config: &Config) -> bool {
 
 /// The mechanisms of a listener by which clients of HTTP can log in.
 pub(crate) fn mechanisms(config: &Config, listener: &Listener) -> Vec<Mechanism> {
-    let enabled = config.of_listener(&listener.name, None, "sasl.enabled.mechanisms");
-    let enabled = enabled.filter(|_| listener.security_protocol.has_sasl()).unwrap_or_default();
+    let enabled = config
+        .of_listener(&listener.name, None, "sasl.enabled.mechanisms")
+        .filter(|_| listener.security_protocol.has_sasl())
+        .unwrap_or_default();
     let enabled = list_items(&enabled).filter_map(Mechanism::from_name);
     enabled.filter(|one| *one != Mechanism::Gssapi).collect()
 }

@@ -31,8 +31,9 @@ pub(super) async fn describe(cluster: &mut Cluster, node: &Node) -> Result<Value
     });
     let brokers: Vec<_> = brokers.collect();
     // Tolerate an error: not every user may describe the quorum, and the broker list is useful without it.
-    let quorum = quorum::describe(cluster).await;
-    let quorum = quorum.map_or_else(|error| Fault::from(error).to_json(), |found| found.json(2));
+    let quorum = quorum::describe(cluster)
+        .await
+        .map_or_else(|error| Fault::from(error).to_json(), |found| found.json(2));
     Ok(json!({
         "id": described.cluster_id,
         "controller": described.controller_id,

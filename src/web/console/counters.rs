@@ -149,9 +149,10 @@ mod tests {
                 .map(|(topic, n, offset)| (TopicPartition::new(*topic, *n), *offset))
                 .collect()
         };
-        let ends = offsets(&[("a", 0, 10), ("a", 1, 5), ("b", 0, 7)]);
-        let ends: BTreeMap<_, _> =
-            ends.into_iter().map(|(place, end)| (place, Some(end))).collect();
+        let ends: BTreeMap<_, _> = offsets(&[("a", 0, 10), ("a", 1, 5), ("b", 0, 7)])
+            .into_iter()
+            .map(|(place, end)| (place, Some(end)))
+            .collect();
         // A committed offset may be newer than the end that was read before it, and its topic may be gone.
         let group = offsets(&[("a", 0, 4), ("a", 1, 5), ("b", 0, 9), ("gone", 0, 1)]);
         let summed = summed(&ends, &BTreeMap::from([("g".to_owned(), group)]));

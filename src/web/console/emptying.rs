@@ -66,8 +66,11 @@ async fn delete(
         Ok(response) => response.topics,
         Err(error) => return vec![Err(error.into()); ends.len()],
     };
-    let results = topics.iter().flat_map(|topic| &topic.partitions);
-    let results = results.map(|one| (one.partition_index, one)).collect_map();
+    let results = topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .map(|one| (one.partition_index, one))
+        .collect_map();
     let outcome = |(place, end): &(TopicPartition, Offset)| {
         let result = results.get(&place.partition);
         result.map_or(Ok(()), |result| check(result.error_code, None))?;

@@ -125,11 +125,13 @@ pub(super) async fn encode(
     };
     let naming = Naming::Subject(subject.clone());
     let choice = Choice::Version(version);
-    let writer = schemas.writer((topic, part), &naming, &choice, message.as_deref()).await;
-    let writer = writer.map_err(|refusal| {
-        let message = format!("The {name} cannot be encoded by {subject}: {refusal}");
-        Fault { message, ..refusal.into() }
-    })?;
+    let writer = schemas
+        .writer((topic, part), &naming, &choice, message.as_deref())
+        .await
+        .map_err(|refusal| {
+            let message = format!("The {name} cannot be encoded by {subject}: {refusal}");
+            Fault { message, ..refusal.into() }
+        })?;
     if values_in(text.as_bytes()) > VALUES_MAX {
         return Err(Fault::too_large(format!("The {name} has more than {VALUES_MAX} values.")));
     }

@@ -71,10 +71,10 @@ pub fn listener(config: &Config) -> Result<&Listener, String> {
     let first = |fits: fn(&Gate) -> bool| all.iter().find(|one| fits(&Gate::new(config, one)));
     let named = config.console_broker_listener();
     if !named.is_empty() {
-        let found = all.iter().find(|one| one.name.eq_ignore_ascii_case(named)).copied();
-        let found = found.ok_or_else(|| {
-            format!("console.broker.listener={named} is not a listener of this broker")
-        })?;
+        let found =
+            all.iter().find(|one| one.name.eq_ignore_ascii_case(named)).copied().ok_or_else(
+                || format!("console.broker.listener={named} is not a listener of this broker"),
+            )?;
         return match Gate::new(config, found).needs_login() || !asks(config, found) {
             true => Ok(found),
             false => Err(format!(

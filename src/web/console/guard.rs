@@ -38,8 +38,10 @@ pub(super) fn check_origin(request: &Head, names: &[String]) -> Result<(), Fault
 
 /// The value of a cookie. A proxy that speaks HTTP/2 to the browser may pass each on in a header of its own.
 pub(super) fn cookie<'a>(request: &'a Head, name: &str) -> Option<&'a str> {
-    let all = request.headers("Cookie").flat_map(|line| line.split(';'));
-    let mut all = all.filter_map(|one| one.split_once('='));
+    let mut all = request
+        .headers("Cookie")
+        .flat_map(|line| line.split(';'))
+        .filter_map(|one| one.split_once('='));
     all.find(|(known, _)| known.trim() == name).map(|(_, value)| value.trim())
 }
 

@@ -92,10 +92,13 @@ impl History {
         };
         let parts: Vec<_> = self.series.iter().filter(|(name, _)| is_part(name)).collect();
         let point = |(at, has_lags): &(Millis, bool)| {
-            let values = parts.iter().filter_map(|(_, changes)| {
-                changes[..changes.partition_point(|(since, _)| since <= at)].last()
-            });
-            let mut values = values.map(|(_, value)| *value).peekable();
+            let mut values = parts
+                .iter()
+                .filter_map(|(_, changes)| {
+                    changes[..changes.partition_point(|(since, _)| since <= at)].last()
+                })
+                .map(|(_, value)| *value)
+                .peekable();
             // The plot of one topic or group begins when that does.
             if only.is_some() && values.peek().is_none() {
                 return None;

@@ -163,11 +163,13 @@ pub(super) async fn search(
     let mut records = Vec::new();
     let mut budget = BYTES_MAX;
     while records.len() < limit && budget > 0 {
-        let stretches = edges.iter().filter_map(|(partition, edge)| {
-            let stretch = direction.next(*edge, *bounds.get(partition)?, span);
-            (!stretch.is_empty()).then(|| Stretch::new(*partition, stretch, direction, each))
-        });
-        let mut stretches: Vec<_> = stretches.collect();
+        let mut stretches: Vec<_> = edges
+            .iter()
+            .filter_map(|(partition, edge)| {
+                let stretch = direction.next(*edge, *bounds.get(partition)?, span);
+                (!stretch.is_empty()).then(|| Stretch::new(*partition, stretch, direction, each))
+            })
+            .collect();
         if stretches.is_empty() {
             break;
         }

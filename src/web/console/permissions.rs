@@ -92,8 +92,10 @@ pub(super) async fn describe(
             })
             .collect(),
     };
-    let roles = membership.iter().flat_map(|it| it.roles());
-    let roles = roles.map(|(role, holder)| json!({"role": role, "through": holder}));
+    let roles = membership
+        .iter()
+        .flat_map(|it| it.roles())
+        .map(|(role, holder)| json!({"role": role, "through": holder}));
     let hosts: BTreeSet<_> = judge.acls().map(|acl| acl.host.as_str()).collect();
     let hosts = hosts.into_iter().filter(|one| *one != WILDCARD).take(RESOURCES_MAX);
     let anything = judge.decide(ResourceType::Any, "", Operation::All);

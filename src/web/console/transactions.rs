@@ -120,9 +120,9 @@ pub(super) async fn end(cluster: &mut Cluster, asked: &Open, now: Millis) -> Res
         row["isLong"] == true && Open::deserialize(*row).is_ok_and(|one| one.is(asked))
     };
     let row = listed["open"].as_array().and_then(|open| open.iter().find(is_it));
-    let id = row.and_then(|row| row["transactionalId"].as_str());
-    let id =
-        id.ok_or_else(|| Fault::wrong("This transaction has ended, or has only just begun."))?;
+    let id = row
+        .and_then(|row| row["transactionalId"].as_str())
+        .ok_or_else(|| Fault::wrong("This transaction has ended, or has only just begun."))?;
     let request = InitProducerIdRequest {
         transactional_id: Some(id.to_owned()),
         // No transaction follows, and every broker accepts this timeout.

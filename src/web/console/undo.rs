@@ -23,8 +23,11 @@ pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
 
 pub(super) async fn undo(cluster: &mut Cluster, asked: &Asked) -> Result<Value, Fault> {
     let survey = Survey::take(cluster, None).await?;
-    let entry = survey.entries().into_iter().find(|entry| entry.id == asked.id);
-    let entry = entry.ok_or_else(|| Fault::unknown("The act is no longer in the list."))?;
+    let entry = survey
+        .entries()
+        .into_iter()
+        .find(|entry| entry.id == asked.id)
+        .ok_or_else(|| Fault::unknown("The act is no longer in the list."))?;
     let names = Names { records: asked.name.clone(), namesake: None };
     let plan = Plan::of(cluster, &survey, &entry, &names).await?;
     let mut steps =

@@ -72,8 +72,11 @@ impl Clients {
 
     pub(super) async fn lease(&self, caller: &Caller) -> Result<Lease, Failure> {
         let user = self.user(caller);
-        let place = timeout(PLACE_WAIT, user.places.clone().acquire_owned()).await;
-        let place = place.ok().and_then(Result::ok).ok_or_else(Failure::busy)?;
+        let place = timeout(PLACE_WAIT, user.places.clone().acquire_owned())
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .ok_or_else(Failure::busy)?;
         let known = user.idle.borrow_mut().pop();
         let new = || (self.registry.cluster(caller, CLIENT_ID.to_owned()), Producer::new());
         Ok(Lease { client: Some(known.unwrap_or_else(new)), user, _place: place })

@@ -229,9 +229,10 @@ impl Instance {
         &mut self,
         offsets: Option<Vec<(TopicPartition, Offset, String)>>,
     ) -> Result<Answer, Failure> {
-        let committer =
-            self.consumer.as_ref().map_or(Some(Committer::default()), Consumer::committer);
-        let committer = committer
+        let committer = self
+            .consumer
+            .as_ref()
+            .map_or(Some(Committer::default()), Consumer::committer)
             .ok_or_else(|| illegal("The instance is not a member of its group at the moment."))?;
         match (offsets, &mut self.consumer) {
             (Some(offsets), _) => {
@@ -283,11 +284,10 @@ impl Instance {
             }
             if !chunks.is_empty() {
                 let making = handout::make(&self.schemas, chunks.clone(), self.form, bytes_max);
-                let made = consumer.run_while_heartbeating(making).await;
-                let made = made.unwrap_or_else(|failure| handout::Handout {
-                    stop: Some(failure),
-                    ..Default::default()
-                });
+                let made =
+                    consumer.run_while_heartbeating(making).await.unwrap_or_else(|failure| {
+                        handout::Handout { stop: Some(failure), ..Default::default() }
+                    });
                 if !made.records.is_empty() {
                     let has_left = consumer
                         .run_while_heartbeating(deliver(made.records, self.form, reply))

@@ -295,8 +295,11 @@ async fn round(
             Ok(answer) => (answer.responses, "the response lacks the partition".to_owned()),
             Err(error) => (Vec::new(), error.to_string()),
         };
-        let answers = answer.into_iter().flat_map(|topic| topic.partition_responses);
-        let mut answers: HashMap<_, _> = answers.map(|one| (one.index, one)).collect();
+        let mut answers: HashMap<_, _> = answer
+            .into_iter()
+            .flat_map(|topic| topic.partition_responses)
+            .map(|one| (one.index, one))
+            .collect();
         let lost = || ClientError::api(ErrorCode::NetworkException.code(), Some(why.clone()));
         responses
             .extend(partitions.into_iter().map(|one| (one, answers.remove(&one).ok_or_else(lost))));
@@ -309,8 +312,7 @@ impl Lane {
         let (numbers, Sequence { id, epoch, next }) = (self.batches.front()?, self.sequence?);
         let mut batch = BatchBuilder::new().producer(id, epoch, next);
         for record in numbers.iter().map(|number| &records[*number]) {
-            let headers = record.headers.iter();
-            let headers = headers.map(|(name, value)| RecordHeader {
+            let headers = record.headers.iter().map(|(name, value)| RecordHeader {
                 key: name.as_bytes(),
                 value: value.as_deref(),
             });

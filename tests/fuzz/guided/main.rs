@@ -34,8 +34,9 @@ fn begin() {
             std::fs::write(folder.join(format!("sample-{number}")), sample).expect("there is room");
         }
     }
-    let seconds = std::env::var("FUZZ_SECONDS").map_or(Ok(u64::MAX), |text| text.parse());
-    let seconds = seconds.expect("FUZZ_SECONDS is a number");
+    let seconds = std::env::var("FUZZ_SECONDS")
+        .map_or(Ok(u64::MAX), |text| text.parse())
+        .expect("FUZZ_SECONDS is a number");
     std::thread::spawn(move || watch(seconds));
 }
 

@@ -29,8 +29,9 @@ const BODIES: u8 = 1;
 const ALONE: u8 = 2;
 
 fn open(files: &MemoryFiles, is_alone: bool) -> Option<(LogManager, Log)> {
-    let logs = LogManager::open(Arc::new(files.clone()), &["/logs".into()], Limits::default());
-    let logs = logs.ok()?.with_journals(8_192);
+    let logs = LogManager::open(Arc::new(files.clone()), &["/logs".into()], Limits::default())
+        .ok()?
+        .with_journals(8_192);
     let view = PartitionView::new(TopicPartition::new("t", 0));
     let settings = Arc::new(LogSettings { flush_messages: 1, ..LogSettings::default() });
     let owner = Owner { topic_id: Some(Uuid::ONE), is_alone, ..Owner::default() };

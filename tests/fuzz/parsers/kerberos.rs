@@ -35,8 +35,9 @@ static REALM: LazyLock<Realm> = LazyLock::new(|| {
         ("keyTab", &path),
         ("principal", "kafka/localhost@TEST.VLTAVA"),
         ("serviceName", "kafka"),
-    ];
-    let options = options.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    ]
+    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+    .into();
     let settings = |key: &str| key.starts_with("java.security.krb5.").then(String::new);
     Realm {
         acceptor: Acceptor::load(&options, &settings).expect("the keytab is right"),

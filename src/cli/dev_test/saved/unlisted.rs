@@ -40,8 +40,10 @@ pub(super) fn check(root: &Path, dir: &Path, files: &Files) -> Result<(), Error>
             Some((format!("{topic}-{index}"), offset.parse::<Offset>().ok()?))
         }
         _ => None,
-    });
-    let flushed = flushed.unwrap_or_default().into_iter().filter(|(_, offset)| *offset > 0);
+    })
+    .unwrap_or_default()
+    .into_iter()
+    .filter(|(_, offset)| *offset > 0);
     for (name, offset) in flushed.chain([(format!("{METADATA_TOPIC}-0"), 1)]) {
         let log = dir.join(name);
         require(&log.join("partition.metadata"))?;

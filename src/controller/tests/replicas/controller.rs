@@ -83,8 +83,11 @@ impl Controller {
             .brokers()
             .map(|it| (it.incarnation_id, it.fenced, it.in_controlled_shutdown))
             .collect();
-        let active = machine.brokers().filter(|it| it.is_active());
-        let active = active.map(|it| (it.id, incarnation(&cluster, it.id).into())).collect();
+        let active = machine
+            .brokers()
+            .filter(|it| it.is_active())
+            .map(|it| (it.id, incarnation(&cluster, it.id).into()))
+            .collect();
         let candidates = machine.candidates(id, &partition).unwrap_or_default();
         let ends: Vec<_> = candidates.iter().map(|it| it.holding.and_then(Holding::end)).collect();
         let hash = fingerprint(&(

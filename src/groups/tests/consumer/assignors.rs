@@ -69,8 +69,10 @@ fn assignments_are_kafkas() {
         let at = VECTORS.find(head.trim_start_matches("uniform ")).unwrap();
         let is_range = VECTORS[..at].ends_with("range ");
         let assignor = if is_range { Assignor::Range } else { Assignor::Uniform };
-        let topics = head.split_whitespace().filter_map(|word| word.split_once('='));
-        let topics = topics.map(|(id, count)| (id.parse().unwrap(), count.parse().unwrap()));
+        let topics = head
+            .split_whitespace()
+            .filter_map(|word| word.split_once('='))
+            .map(|(id, count)| (id.parse().unwrap(), count.parse().unwrap()));
         let mut group =
             Group { topics: topics.collect(), lines: Vec::new(), current: HashMap::new() };
         for step in case.split("\n step ").skip(1) {

@@ -94,8 +94,11 @@ fn owners(group: &ConsumerGroup, image: &Image) {
             assert!(held.insert(partition), "{partition:?} has two owners");
         }
     }
-    let all = group.subscribed().into_iter().filter_map(|name| image.topics.by_name(name));
-    let all = all.flat_map(|topic| topic.partitions.iter().map(|(id, _)| (topic.id, id)));
+    let all = group
+        .subscribed()
+        .into_iter()
+        .filter_map(|name| image.topics.by_name(name))
+        .flat_map(|topic| topic.partitions.iter().map(|(id, _)| (topic.id, id)));
     for (topic, partition) in all.chain(held.clone()) {
         let is_held = held.contains(&(topic, partition));
         assert_eq!(group.is_owned(topic, partition), is_held, "{topic:?}-{partition}");

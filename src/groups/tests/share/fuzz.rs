@@ -237,8 +237,11 @@ impl World {
         let held = self.held();
         for client in &self.clients {
             let member = &group.members[client.id.as_str()];
-            let known = member.current.assigned.iter();
-            let known = known.flat_map(|(topic, ids)| ids.iter().map(|id| (*topic, *id)));
+            let known = member
+                .current
+                .assigned
+                .iter()
+                .flat_map(|(topic, ids)| ids.iter().map(|id| (*topic, *id)));
             assert_eq!(client.assigned, known.collect(), "{}", client.id);
         }
         for topic in group.own.topics.keys().filter_map(|name| image.topics.by_name(name)) {

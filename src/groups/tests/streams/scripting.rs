@@ -150,14 +150,19 @@ pub(in crate::tests) fn show_answer(answer: &StreamsAnswer) -> String {
     if reply.error_code != 0 {
         return show_error("streams", reply.error_code, &reply.error_message);
     }
-    let active = reply.active_tasks.as_ref();
-    let active = active.map(|tasks| format!(" has={}", listed(sent(tasks)))).unwrap_or_default();
+    let active = reply
+        .active_tasks
+        .as_ref()
+        .map(|tasks| format!(" has={}", listed(sent(tasks))))
+        .unwrap_or_default();
     let copies = role("standby", sent(reply.standby_tasks.as_deref().unwrap_or_default()))
         + &role("warmup", sent(reply.warmup_tasks.as_deref().unwrap_or_default()));
     let status = reply.status.iter().flatten();
     let status = status.map(|one| format!("\n  status {}: {}", one.status_code, one.status_detail));
-    let missing = answer.missing.iter();
-    let missing = missing.map(|topic| format!("\n  needs {}={}", topic.name, topic.num_partitions));
+    let missing = answer
+        .missing
+        .iter()
+        .map(|topic| format!("\n  needs {}={}", topic.name, topic.num_partitions));
     let endpoints = reply.partitions_by_user_endpoint.iter().flatten().map(|one| {
         let partitions =
             |all: &[vltava_protocol::wire::messages::streams_group_heartbeat::TopicPartition]| {
@@ -203,17 +208,20 @@ pub(in crate::tests) fn show_described(groups: &[describe::DescribedGroup]) -> S
         )
     };
     let group = |group: &describe::DescribedGroup| {
-        let topics = group.topology.iter().flat_map(|one| one.subtopologies.iter().flatten());
-        let topics = topics.map(|one| {
-            let internal = one.repartition_source_topics.iter().chain(&one.state_changelog_topics);
-            let internal = internal.map(|topic| format!(" {}={}", topic.name, topic.partitions));
-            let internal = internal.collect::<String>();
-            format!(
-                "\n  subtopology {} {}{internal}",
-                one.subtopology_id,
-                one.source_topics.join(",")
-            )
-        });
+        let topics =
+            group.topology.iter().flat_map(|one| one.subtopologies.iter().flatten()).map(|one| {
+                let internal = one
+                    .repartition_source_topics
+                    .iter()
+                    .chain(&one.state_changelog_topics)
+                    .map(|topic| format!(" {}={}", topic.name, topic.partitions))
+                    .collect::<String>();
+                format!(
+                    "\n  subtopology {} {}{internal}",
+                    one.subtopology_id,
+                    one.source_topics.join(",")
+                )
+            });
         let error = group.error_message.as_ref().map(|text| format!(" {text:?}"));
         format!(
             "describe {} {} {} epoch={} assigned={}{}{}{}",
@@ -256,8 +264,11 @@ fn show_value(value: Option<&GroupValue>) -> String {
     match value {
         None => " gone".into(),
         Some(GroupValue::StreamsGroupMetadata(value)) => {
-            let configs = value.last_assignment_configs.iter().flatten();
-            let configs = configs.map(|one| format!(" {}={}", one.key, one.value));
+            let configs = value
+                .last_assignment_configs
+                .iter()
+                .flatten()
+                .map(|one| format!(" {}={}", one.key, one.value));
             let validated = value.validated_topology_epoch;
             format!(" {} topology={validated}{}", value.epoch, configs.collect::<String>())
         }
@@ -291,12 +302,14 @@ fn show_value(value: Option<&GroupValue>) -> String {
 
 fn show_current(value: &StreamsGroupCurrentMemberAssignmentValue) -> String {
     let active = |tasks: &[StoredTaskIds], name: &str| {
-        let all = tasks.iter().flat_map(|ids| {
-            let epochs = ids.assignment_epochs.iter().flatten();
-            let of_task = |(id, epoch)| format!("{}_{id}@{epoch}", ids.subtopology_id);
-            ids.partitions.iter().zip(epochs).map(of_task).collect::<Vec<_>>()
-        });
-        let all: Vec<String> = all.collect();
+        let all: Vec<String> = tasks
+            .iter()
+            .flat_map(|ids| {
+                let epochs = ids.assignment_epochs.iter().flatten();
+                let of_task = |(id, epoch)| format!("{}_{id}@{epoch}", ids.subtopology_id);
+                ids.partitions.iter().zip(epochs).map(of_task).collect::<Vec<_>>()
+            })
+            .collect();
         if all.is_empty() { String::new() } else { format!(" {name}={}", all.join(",")) }
     };
     let copies = |tasks: &[StoredTaskIds], name: &str| {

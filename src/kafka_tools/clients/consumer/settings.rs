@@ -176,9 +176,11 @@ mod tests {
     use super::*;
 
     fn settings(text: &str) -> Result<Settings, Exception> {
-        let pairs = text.split_whitespace().chain(["bootstrap.servers=127.0.0.1:1"]);
-        let pairs = pairs.filter_map(|pair| pair.split_once('='));
-        let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let pairs = text
+            .split_whitespace()
+            .chain(["bootstrap.servers=127.0.0.1:1"])
+            .filter_map(|pair| pair.split_once('='))
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
         Settings::new(Subject::Topic("t".to_owned()), &pairs.collect())
     }
 

@@ -120,8 +120,8 @@ impl State {
             }
             ApiKey::SyncGroup => {
                 let assignments = asked.read::<SyncGroupRequest>().assignments;
-                let assignment = assignments.first().map(|mine| mine.assignment.clone());
-                let assignment = assignment.unwrap_or_default();
+                let assignment =
+                    assignments.first().map(|mine| mine.assignment.clone()).unwrap_or_default();
                 let answer = SyncGroupResponse { assignment, ..Default::default() };
                 asked.answer::<SyncGroupRequest>(&answer)
             }

@@ -283,8 +283,11 @@ impl ShareConsumer {
         node: NodeId,
         places: &BTreeSet<TopicIdPartition>,
     ) -> Result<(), ClientError> {
-        let connection = self.cluster.node(node).await;
-        let connection = connection.inspect_err(|error| self.fail(node, Sent::new(), error))?;
+        let connection = self
+            .cluster
+            .node(node)
+            .await
+            .inspect_err(|error| self.fail(node, Sent::new(), error))?;
         let version = connection.version_of::<ShareFetchRequest>()?;
         let session = self.sessions.entry(node).or_default();
         let (request, sent) = session.fetch(places, &self.member.id, &self.settings);
@@ -375,13 +378,18 @@ impl ShareConsumer {
         if !self.sessions.get(&node).is_some_and(Session::is_open) {
             return Ok(());
         }
-        let connection = self.cluster.node(node).await;
-        let connection = connection.inspect_err(|error| self.fail(node, Sent::new(), error))?;
+        let connection = self
+            .cluster
+            .node(node)
+            .await
+            .inspect_err(|error| self.fail(node, Sent::new(), error))?;
         let version = connection.version_of::<ShareAcknowledgeRequest>()?;
         let session = self.sessions.entry(node).or_default();
         let (request, sent) = session.acknowledgements(&self.member.id, &self.settings.group, ends);
-        let answer = connection.send(&request, version).await;
-        let answer = answer.inspect_err(|error| self.fail(node, sent.clone(), error))?;
+        let answer = connection
+            .send(&request, version)
+            .await
+            .inspect_err(|error| self.fail(node, sent.clone(), error))?;
         let mut sent = self.settle(node, answer.error_code, answer.error_message, sent)?;
         for topic in answer.responses {
             for partition in topic.partitions {

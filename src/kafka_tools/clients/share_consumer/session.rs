@@ -244,14 +244,17 @@ mod tests {
         session: &mut Session,
         partitions: &[PartitionId],
     ) -> (i32, Vec<(i32, usize)>, Vec<i32>) {
-        let pairs = [("bootstrap.servers", "127.0.0.1:1"), ("group.id", "g")];
-        let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let pairs = [("bootstrap.servers", "127.0.0.1:1"), ("group.id", "g")]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
         let settings = Settings::new("t", &pairs.to_vec()).expect("they make sense");
         let wanted = partitions.iter().map(|partition| place(*partition)).collect();
         let (request, _) = session.fetch(&wanted, "m", &settings);
         session.answered(ErrorCode::None);
-        let named = request.topics.iter().flat_map(|topic| &topic.partitions);
-        let named = named.map(|p| (p.partition_index, p.acknowledgement_batches.len()));
+        let named = request
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .map(|p| (p.partition_index, p.acknowledgement_batches.len()));
         let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| &topic.partitions);
         (request.share_session_epoch, named.collect(), forgotten.copied().collect())
     }

@@ -34,9 +34,8 @@ pub(crate) struct Settings {
 impl Settings {
     /// The settings in `properties`, and the consumer's defaults for all others.
     pub(crate) fn new(topic: &str, properties: &Properties) -> Result<Self, Exception> {
-        let unsupported =
-            UNSUPPORTED.into_iter().filter(|name| property(properties, name).is_some());
-        let unsupported: Vec<_> = unsupported.collect();
+        let unsupported: Vec<_> =
+            UNSUPPORTED.into_iter().filter(|name| property(properties, name).is_some()).collect();
         if !unsupported.is_empty() {
             let names = unsupported.join(", ");
             return Err(config_exception(format!(
@@ -77,9 +76,11 @@ mod tests {
     use super::*;
 
     fn settings(text: &str) -> Result<Settings, Exception> {
-        let pairs = text.split_whitespace().chain(["bootstrap.servers=127.0.0.1:1"]);
-        let pairs = pairs.filter_map(|pair| pair.split_once('='));
-        let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let pairs = text
+            .split_whitespace()
+            .chain(["bootstrap.servers=127.0.0.1:1"])
+            .filter_map(|pair| pair.split_once('='))
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
         Settings::new("t", &pairs.collect())
     }
 

@@ -165,8 +165,8 @@ async fn start() -> (ShareConsumer, Arc<Mutex<State>>) {
     let state = Arc::new(Mutex::new(State { id: 1, ..Default::default() }));
     let shared = Arc::clone(&state);
     let address = testing::serve(&VERSIONS, move |asked| shared.lock().answer(asked)).await;
-    let properties = [("bootstrap.servers", address.as_str()), ("group.id", "g")];
-    let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let properties = [("bootstrap.servers", address.as_str()), ("group.id", "g")]
+        .map(|(name, value)| (name.to_owned(), value.to_owned()));
     let settings = Settings::new("t", &properties.to_vec()).expect("they make sense");
     (ShareConsumer::new(settings), state)
 }

@@ -52,8 +52,10 @@ fn login(folder: &tempfile::TempDir, recording: &Recording, port: u16) -> Arc<Lo
          [realms]\nTEST.VLTAVA = {{\nkdc = 127.0.0.1:{port}\n}}\n"
     );
     std::fs::write(path("krb5.conf"), conf).expect("there is room");
-    let options = [("useKeyTab", "true"), ("keyTab", &path("keytab")), ("principal", "alice")];
-    let options: Options = options.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    let options: Options =
+        [("useKeyTab", "true"), ("keyTab", &path("keytab")), ("principal", "alice")]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into();
     let settings = |key: &str| match key {
         "java.security.krb5.conf" => Some(path("krb5.conf")),
         "sasl.kerberos.service.name" => Some("kafka".to_owned()),

@@ -111,15 +111,16 @@ async fn gets_ticket(host: &str, lines: &str, known: &[&str]) -> bool {
         std::fs::write(path(name), bytes).expect("there is room");
     }
     // The cache has no ticket, so the keytab is used.
-    let options = [
+    let options: Options = [
         ("useTicketCache", "true".to_owned()),
         ("ticketCache", path("cache")),
         ("useKeyTab", "true".to_owned()),
         ("keyTab", path("keytab")),
         ("principal", "ann@A".to_owned()),
         ("serviceName", "kafka".to_owned()),
-    ];
-    let options: Options = options.map(|(name, value)| (name.to_owned(), value)).into();
+    ]
+    .map(|(name, value)| (name.to_owned(), value))
+    .into();
     let settings = |key: &str| (key == "java.security.krb5.conf").then(|| path("conf"));
     let mut login = Login::load(&options, &settings).expect("the files are right");
     login.full_name = |_| Some("One.B.test".to_owned());

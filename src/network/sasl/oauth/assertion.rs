@@ -75,17 +75,16 @@ impl Assertions {
         let key = Watched::open(&key_file, move |text| {
             Key::read(text, algorithm, passphrase.as_deref())
         })?;
-        let template = setting(settings, TEMPLATE).map(|_| allowed_file(settings, TEMPLATE));
-        let template = template.transpose()?;
+        let template =
+            setting(settings, TEMPLATE).map(|_| allowed_file(settings, TEMPLATE)).transpose()?;
         let open = |path: &Path| Watched::open(path, Template::read);
         let claims = [
             ("aud", "sasl.oauthbearer.assertion.claim.aud"),
             ("iss", ISSUER),
             ("sub", "sasl.oauthbearer.assertion.claim.sub"),
-        ];
-        let claims = claims
-            .into_iter()
-            .filter_map(|(claim, key)| Some((claim.to_owned(), setting(settings, key)?.into())));
+        ]
+        .into_iter()
+        .filter_map(|(claim, key)| Some((claim.to_owned(), setting(settings, key)?.into())));
         let seconds = |key: &str, default: u64| {
             number(settings, key, default).map(|seconds| i64::try_from(seconds).unwrap_or(i64::MAX))
         };

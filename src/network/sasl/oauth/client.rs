@@ -127,12 +127,12 @@ impl Tokens {
                 ));
             }
         };
-        let extensions = module
+        let extensions: Vec<(String, String)> = module
             .options
             .iter()
-            .filter_map(|(key, value)| Some((key.strip_prefix(prefix)?, value)));
-        let extensions: Vec<(String, String)> =
-            extensions.map(|(key, value)| (key.to_owned(), value.clone())).collect();
+            .filter_map(|(key, value)| Some((key.strip_prefix(prefix)?, value)))
+            .map(|(key, value)| (key.to_owned(), value.clone()))
+            .collect();
         if let Some((key, _)) =
             extensions.iter().find(|(key, value)| key == "auth" || !is_extension(key, value))
         {

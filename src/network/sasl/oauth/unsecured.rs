@@ -39,10 +39,10 @@ impl Validator {
             return Err(format!("Invalid scope value: {wrong}"));
         }
         let skew_ms = option("AllowableClockSkewMs")
-            .map_or(Ok(0), |text| text.parse::<i32>().map_err(|_| text));
-        let skew_ms = skew_ms.map_err(|text| {
-            format!("unsecuredValidatorAllowableClockSkewMs is not a number: {text}")
-        })?;
+            .map_or(Ok(0), |text| text.parse::<i32>().map_err(|_| text))
+            .map_err(|text| {
+                format!("unsecuredValidatorAllowableClockSkewMs is not a number: {text}")
+            })?;
         if skew_ms < 0 {
             return Err(format!("The allowed clock skew of {skew_ms} ms is negative"));
         }

@@ -161,8 +161,11 @@ impl Lags {
         memory.begin_scrape(began);
         let lag_of = |position: &Position| -> Result<Lag, NoLag> {
             let (id, state) = locate(&image, position)?;
-            let own = parts.table.get(&id).filter(|replica| replica.leads());
-            let own = own.and_then(|replica| super::committed_end(&replica, &parts.logs));
+            let own = parts
+                .table
+                .get(&id)
+                .filter(|replica| replica.leads())
+                .and_then(|replica| super::committed_end(&replica, &parts.logs));
             let end = own.or_else(|| memory.end(&id)).ok_or(NoLag::UnknownEnd)?;
             let records = end.saturating_sub(position.offset).saturating_sub(position.finished);
             if records <= 0 {
@@ -191,8 +194,11 @@ fn locate<'a>(
     image: &'a Image,
     position: &Position,
 ) -> Result<(TopicIdPartition, &'a PartitionRegistration), NoLag> {
-    let topic = image.topics.by_name(&position.topic).filter(|_| position.offset >= 0);
-    let topic = topic.ok_or(NoLag::NoRecord)?;
+    let topic = image
+        .topics
+        .by_name(&position.topic)
+        .filter(|_| position.offset >= 0)
+        .ok_or(NoLag::NoRecord)?;
     let state = topic.partition(position.partition).ok_or(NoLag::NoRecord)?;
     Ok((TopicIdPartition { topic_id: topic.id, partition: position.partition }, state))
 }

@@ -80,12 +80,13 @@ async fn positions(context: &Context, group_id: &str) -> Option<Vec<Position>> {
     let image = context.image.load_full();
     let mut positions = Vec::new();
     let partition = |partition| PartitionData { partition, leader_epoch: -1, ..Default::default() };
-    let topics = topics.into_iter().filter(|(id, _)| image.topics.by_id(*id).is_some());
-    let topics = topics.map(|(topic_id, partitions)| ReadStateSummaryData {
-        topic_id,
-        partitions: partitions.into_iter().map(partition).collect(),
-        ..Default::default()
-    });
+    let topics = topics.into_iter().filter(|(id, _)| image.topics.by_id(*id).is_some()).map(
+        |(topic_id, partitions)| ReadStateSummaryData {
+            topic_id,
+            partitions: partitions.into_iter().map(partition).collect(),
+            ..Default::default()
+        },
+    );
     let group_id = group_id.to_owned();
     let topics: Vec<_> = topics.collect();
     if topics.is_empty() {

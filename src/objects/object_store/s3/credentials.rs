@@ -185,8 +185,9 @@ impl Source {
 
 fn in_variables(account: &Account) -> Result<Option<Keys>, String> {
     let Some(id) = account.variable("AWS_ACCESS_KEY_ID") else { return Ok(None) };
-    let secret = account.variable("AWS_SECRET_ACCESS_KEY");
-    let secret = secret.ok_or("the environment variable AWS_SECRET_ACCESS_KEY is needed for S3")?;
+    let secret = account
+        .variable("AWS_SECRET_ACCESS_KEY")
+        .ok_or("the environment variable AWS_SECRET_ACCESS_KEY is needed for S3")?;
     Ok(Some(Keys { id, secret, token: account.variable("AWS_SESSION_TOKEN") }))
 }
 

@@ -33,9 +33,8 @@ impl Identity {
         if let Some(known) = self.0.get() {
             return Ok((known, region));
         }
-        let found = Credentials::new(&Source::First(Chain::new(origins)), variables, &region);
-        let found =
-            found.map_err(|why| format!("A login by IAM takes the credentials for S3. {why}"))?;
+        let found = Credentials::new(&Source::First(Chain::new(origins)), variables, &region)
+            .map_err(|why| format!("A login by IAM takes the credentials for S3. {why}"))?;
         Ok((self.0.get_or_init(|| found), region))
     }
 

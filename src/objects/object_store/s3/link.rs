@@ -163,8 +163,8 @@ impl Link {
         let or_else = |own: &Option<String>, names: &[&str], key: &str| {
             own.clone().or_else(|| account.setting(names, key))
         };
-        let region = or_else(&settings.region, &["AWS_REGION", "AWS_DEFAULT_REGION"], "region");
-        let region = region.unwrap_or_else(|| "us-east-1".to_owned());
+        let region = or_else(&settings.region, &["AWS_REGION", "AWS_DEFAULT_REGION"], "region")
+            .unwrap_or_else(|| "us-east-1".to_owned());
         let credentials = Credentials::new(&settings.keys, &variables, &region)?;
         let (bucket, prefix) = http::split_place(&settings.place);
         let style = account.setting(&[], "s3.addressing_style");

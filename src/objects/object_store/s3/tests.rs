@@ -59,8 +59,10 @@ async fn with_server(
             Some((lines, rest)) => (lines, rest.into()),
             None => ("ETag: \"t\"", body),
         };
-        let headers = lines.lines().filter_map(|line| line.split_once(": "));
-        let headers = headers.map(|(name, value)| (&*name.to_owned().leak(), value.to_owned()));
+        let headers = lines
+            .lines()
+            .filter_map(|line| line.split_once(": "))
+            .map(|(name, value)| (&*name.to_owned().leak(), value.to_owned()));
         let body = Body::whole(body);
         let deadline = Instant::now() + LONG;
         Reply { status, headers: headers.collect(), body, deadline, time_limit: LONG }

@@ -30,8 +30,9 @@ impl Role {
     pub(super) fn read(account: &Account, region: &str) -> Result<Option<Self>, String> {
         let file = account.setting(&["AWS_WEB_IDENTITY_TOKEN_FILE"], "web_identity_token_file");
         let Some(file) = file else { return Ok(None) };
-        let name = account.setting(&["AWS_ROLE_ARN"], "role_arn");
-        let name = name.ok_or("a web identity needs the environment variable AWS_ROLE_ARN")?;
+        let name = account
+            .setting(&["AWS_ROLE_ARN"], "role_arn")
+            .ok_or("a web identity needs the environment variable AWS_ROLE_ARN")?;
         let bytes =
             std::fs::read(&file).map_err(|error| format!("{file} cannot be read: {error}"))?;
         let token = encoding::decode(&bytes).ok_or_else(|| format!("{file} is not a text file"))?;
@@ -41,8 +42,8 @@ impl Role {
         // A private network may reach only the service of its own region, which need not be the bucket's.
         let own = account.variable("AWS_REGION");
         let region = own.as_deref().unwrap_or(region);
-        let url = Url::parse(&address.unwrap_or_else(|| amazon("sts", region)));
-        let url = url.ok_or("AWS_ENDPOINT_URL_STS is not http(s)://HOST[:PORT]")?;
+        let url = Url::parse(&address.unwrap_or_else(|| amazon("sts", region)))
+            .ok_or("AWS_ENDPOINT_URL_STS is not http(s)://HOST[:PORT]")?;
         let authorities = account.setting(&["AWS_CA_BUNDLE"], "ca_bundle");
         Ok(Some(Self {
             name,
@@ -78,8 +79,11 @@ impl Role {
             self.name,
             self.service.url.origin()
         );
-        let answer = self.service.call(&message, TIMES).await;
-        let answer = answer.map_err(|why| (Setback::Away, format!("{about}: {why}")))?;
+        let answer = self
+            .service
+            .call(&message, TIMES)
+            .await
+            .map_err(|why| (Setback::Away, format!("{about}: {why}")))?;
         let text = String::from_utf8_lossy(&answer.body);
         let part = |name| xml::text(&text, name).map(|part| part.trim().to_owned());
         let (200, Some(id), Some(secret)) =

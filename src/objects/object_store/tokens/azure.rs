@@ -152,8 +152,11 @@ impl AzureIdentity {
         let (Proof::Secret(chosen) | Proof::Assertion(chosen)) = &proof;
         let lacks = |names: &str| format!("{} needs {names} as well", chosen.name);
         let client = client.ok_or_else(|| lacks("storage.azure.client.id or AZURE_CLIENT_ID"))?;
-        let tenant = self.tenant.clone().or_else(|| variable("AZURE_TENANT_ID"));
-        let tenant = tenant.ok_or_else(|| lacks("storage.azure.tenant.id or AZURE_TENANT_ID"))?;
+        let tenant = self
+            .tenant
+            .clone()
+            .or_else(|| variable("AZURE_TENANT_ID"))
+            .ok_or_else(|| lacks("storage.azure.tenant.id or AZURE_TENANT_ID"))?;
         let authority = self.authority.clone().or_else(|| variable("AZURE_AUTHORITY_HOST"));
         Ok(Source::Application { server: token_endpoint(authority, &tenant)?, client, proof })
     }

@@ -85,8 +85,8 @@ impl Server {
     ) -> Asked<Vec<u8>> {
         let body = body.map(Bytes::from);
         let message = Message { method, path, headers, body, answer_max: ANSWER_MAX };
-        let answer = self.endpoint.call(&message, TIMES).await;
-        let answer = answer.map_err(|it| self.unavailable(&it.why))?;
+        let answer =
+            self.endpoint.call(&message, TIMES).await.map_err(|it| self.unavailable(&it.why))?;
         let why = match answer.status {
             200 => return Ok(answer.body),
             300..400 => "a redirection, which is not followed".to_owned(),

@@ -239,10 +239,13 @@ impl Writer {
     /// Aborts the open transactions by markers below `limit`. Their real markers may be among the missing records, and
     /// without any, read_committed consumers would wait forever or get aborted records.
     fn abort_transactions(&mut self, limit: Offset, tell: Tell<'_>) -> Result<(), Failure> {
-        let open = self.log.active_producers().filter_map(|(id, entry)| {
-            Some((entry.txn_first_offset?, id, entry.epoch, entry.last_timestamp))
-        });
-        let mut open: Vec<_> = open.collect();
+        let mut open: Vec<_> = self
+            .log
+            .active_producers()
+            .filter_map(|(id, entry)| {
+                Some((entry.txn_first_offset?, id, entry.epoch, entry.last_timestamp))
+            })
+            .collect();
         open.sort_unstable();
         for (first, id, epoch, time) in open {
             let offset = self.log.log_end_offset();

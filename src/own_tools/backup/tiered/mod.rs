@@ -276,9 +276,10 @@ async fn make(
     tags: Option<&str>,
 ) -> Result<(), Failure> {
     // Turn retention off: the old settings are not in the bucket, and the defaults might delete the records.
-    let configs = [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
-    let configs = configs.into_iter().chain(key.map(|name| ("encryption.key", name)));
-    let configs = configs.chain(tags.map(|tags| (MASKED_TAGS, tags)));
+    let configs = [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")]
+        .into_iter()
+        .chain(key.map(|name| ("encryption.key", name)))
+        .chain(tags.map(|tags| (MASKED_TAGS, tags)));
     let topic = |(name, (_, partitions)): (&String, &(TopicId, BTreeSet<PartitionId>))| Topic {
         name: name.clone(),
         // A second replica would be empty, and if it became leader the filled one would be truncated.
@@ -334,8 +335,10 @@ async fn fill_node(
         Some(name) => Some((Arc::<str>::from(name), master_keys(settings)?)),
         None => None,
     };
-    let dirs = settings.get("log.dirs").or_else(|| settings.get("log.dir"));
-    let dirs = dirs.ok_or_else(|| Failure::new("the settings lack log.dirs"))?;
+    let dirs = settings
+        .get("log.dirs")
+        .or_else(|| settings.get("log.dir"))
+        .ok_or_else(|| Failure::new("the settings lack log.dirs"))?;
     let dirs: Vec<_> = parse_list(dirs).into_iter().map(PathBuf::from).collect();
     if let Some(missing) = dirs.iter().find(|dir| !dir.is_dir()) {
         return Err(Failure::new(format!("{} of log.dirs is not a directory", missing.display())));

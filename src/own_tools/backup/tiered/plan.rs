@@ -95,10 +95,8 @@ impl Plan {
 
     /// The range of a remote segment to restore from `offset`, or after a gap there; the one that reaches furthest.
     pub(super) fn part_at(&self, offset: Offset) -> Option<Part> {
-        let parts = self.copies.iter().zip(&self.ends).enumerate();
-        let parts = parts.map(|(copy, (facts, end))| Part {
-            copy,
-            offsets: facts.offsets.start.max(offset)..*end,
+        let parts = self.copies.iter().zip(&self.ends).enumerate().map(|(copy, (facts, end))| {
+            Part { copy, offsets: facts.offsets.start.max(offset)..*end }
         });
         parts
             .filter(|part| !part.offsets.is_empty())

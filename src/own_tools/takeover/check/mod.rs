@@ -91,8 +91,11 @@ pub(super) async fn obstacles_of_cluster(
     let line =
         |found: &report::Finding| format!("{}: {}. Next: {}", found.place, found.cause, found.next);
     // Without the settings of topics, tiered and encrypted topics would go unnoticed.
-    let unseen = facts.unknown.iter().filter(|(part, _)| part == TOPIC_SETTINGS);
-    let unseen = unseen.map(|(part, why)| format!("{part} are unknown: {why}"));
+    let unseen = facts
+        .unknown
+        .iter()
+        .filter(|(part, _)| part == TOPIC_SETTINGS)
+        .map(|(part, why)| format!("{part} are unknown: {why}"));
     Ok(findings.of(Level::Obstacle).map(line).chain(unseen).collect())
 }
 
@@ -227,7 +230,7 @@ fn named_cluster(parsed: &Parsed) -> Result<Option<Cluster>, Failure> {
             false => Ok(None),
         };
     }
-    let cluster = tool::cluster_of(parsed, parsed.value("command-config"));
-    let cluster = cluster.map_err(|thrown| Failure::misread(Failure::from(thrown).why))?;
+    let cluster = tool::cluster_of(parsed, parsed.value("command-config"))
+        .map_err(|thrown| Failure::misread(Failure::from(thrown).why))?;
     Ok(Some(cluster.within(TIME_LIMIT)))
 }

@@ -316,8 +316,11 @@ fn anchor_paths(
         let paths = parse_list(value);
         let is_path = DIRECTORIES.contains(&name.as_str()) || name.ends_with(".location");
         if is_path && paths.iter().any(|path| Path::new(path).is_relative()) {
-            let whole = paths.iter().map(|path| theirs.join(path).display().to_string());
-            let whole = whole.collect::<Vec<_>>().join(",");
+            let whole = paths
+                .iter()
+                .map(|path| theirs.join(path).display().to_string())
+                .collect::<Vec<_>>()
+                .join(",");
             let cause =
                 format!("{value} depends on the directory in which {} starts", way.successor());
             findings.obstacle("path", name, cause, format!("write {name}={whole}"));

@@ -28,8 +28,12 @@ pub(in crate::why) async fn acl(
     let operation = Operation::from_name(operation)
         .filter(|operation| resource_type.operations().contains(operation))
         .ok_or_else(|| {
-            let known = resource_type.operations().iter().map(|operation| operation.spelled());
-            let known = known.collect::<Vec<_>>().join(", ");
+            let known = resource_type
+                .operations()
+                .iter()
+                .map(|operation| operation.spelled())
+                .collect::<Vec<_>>()
+                .join(", ");
             Failure::misread(format!(
                 "'{operation}' is not one of the operations of a {}: {known}",
                 resource_type.spelled()

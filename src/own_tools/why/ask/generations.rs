@@ -83,8 +83,10 @@ pub(super) async fn fetch(
     let wanted = cluster.target(place).read_from(from, bytes_max);
     let request = FetchRequest { max_wait_ms: 500, ..fetch::request([wanted]) };
     let leader = cluster.leader(&place.topic, place.partition).unwrap_or(-1);
-    let found = fetch::send(&*cluster.node(leader).await?, &request).await?.pop();
-    let found = found.ok_or_else(|| ClientError::Protocol("the response is empty".to_owned()))?;
+    let found = fetch::send(&*cluster.node(leader).await?, &request)
+        .await?
+        .pop()
+        .ok_or_else(|| ClientError::Protocol("the response is empty".to_owned()))?;
     ClientError::check(found.error_code, None)?;
     Ok(found.records.unwrap_or_default())
 }

@@ -60,11 +60,13 @@ fn concerns(event: &Event, place: &TopicPartition) -> bool {
 
 /// Parses a partition given as `TOPIC-P`.
 fn place(text: &str) -> Result<TopicPartition, Failure> {
-    let parts = text.rsplit_once('-').and_then(|(topic, number)| {
-        let number = number.parse().ok().filter(|number| *number >= 0)?;
-        Some(TopicPartition::new(topic, number))
-    });
-    let parts = parts.filter(|place| !place.topic.is_empty());
+    let parts = text
+        .rsplit_once('-')
+        .and_then(|(topic, number)| {
+            let number = number.parse().ok().filter(|number| *number >= 0)?;
+            Some(TopicPartition::new(topic, number))
+        })
+        .filter(|place| !place.topic.is_empty());
     parts.ok_or_else(|| Failure::misread(format!("'{text}' is not a partition, such as orders-3")))
 }
 

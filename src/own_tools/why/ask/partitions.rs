@@ -221,11 +221,16 @@ pub(in crate::why) async fn leader(
     let problems = problems_of(cluster, &[(&place, partition)]).await?;
     let events = history(cluster, &[(&place, partition)]).await;
     let described = describe(cluster, &place).await?;
-    let eligible = described.as_ref().and_then(|one| one.eligible_leader_replicas.as_deref());
-    let eligible = eligible.unwrap_or_default();
-    let asked =
-        partition.replicas.iter().filter(|id| partition.leader.is_none() && layout.serves(**id));
-    let asked: BTreeSet<_> = asked.copied().collect();
+    let eligible = described
+        .as_ref()
+        .and_then(|one| one.eligible_leader_replicas.as_deref())
+        .unwrap_or_default();
+    let asked: BTreeSet<_> = partition
+        .replicas
+        .iter()
+        .filter(|id| partition.leader.is_none() && layout.serves(**id))
+        .copied()
+        .collect();
     let holdings = holdings(cluster, &asked, &place).await;
     let ends = ends(cluster, &asked, &BTreeSet::from([place.clone()])).await;
     let replica = |id: &NodeId| Replica {

@@ -263,8 +263,10 @@ impl Undo {
             listed => listed.map(|_| false),
         };
         if replica.takes_stray.load(Ordering::Acquire) && is_missing()? {
-            let living = self.table.find(&TopicPartition::new(&source.topic, name.partition));
-            let living = living.filter(|it| leads && it.id.topic_id == source.topic_id);
+            let living = self
+                .table
+                .find(&TopicPartition::new(&source.topic, name.partition))
+                .filter(|it| leads && it.id.topic_id == source.topic_id);
             if let Some(kept) = self.whole_for(replica).filter(|kept| kept.log_dir == log_dir) {
                 logs.restore_whole(&kept, name, id, leads)?;
             } else if let Some((since, from)) = source.since.zip(living) {

@@ -38,8 +38,10 @@ pub(super) fn find(
         let is_short = replicas < *factors.entry(topic.id).or_insert_with(|| factor(topic));
         let dir = logs.path_of(replica.log_dir(), name);
         let noted = dir.and_then(|dir| noted_from(&**logs.files(), &dir)).ok();
-        let before = noted.filter(|_| !is_short && !replica.is_offline()).unwrap_or(Millis::MAX);
-        let before = before.max(undo_from);
+        let before = noted
+            .filter(|_| !is_short && !replica.is_offline())
+            .unwrap_or(Millis::MAX)
+            .max(undo_from);
         let topic = name.topic.clone();
         (before > since).then_some(Unnoted { topic, partition: name.partition, before, replicas })
     };

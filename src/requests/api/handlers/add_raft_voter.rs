@@ -35,12 +35,15 @@ async fn asked(call: &Call, request: &AddRaftVoterRequest) -> Result<VoterChange
         return invalid("The new voter needs a node id and a directory id".to_owned());
     }
     let listener = call.context.config.load().controller_listener_name();
-    let endpoints = request.listeners.iter().map(|listener| Endpoint {
-        name: listener.name.clone(),
-        host: listener.host.clone(),
-        port: listener.port,
-    });
-    let mut endpoints: Vec<_> = endpoints.collect();
+    let mut endpoints: Vec<_> = request
+        .listeners
+        .iter()
+        .map(|listener| Endpoint {
+            name: listener.name.clone(),
+            host: listener.host.clone(),
+            port: listener.port,
+        })
+        .collect();
     let Some(default) = endpoints.iter().position(|at| at.name.eq_ignore_ascii_case(&listener))
     else {
         return invalid(format!(

@@ -39,8 +39,11 @@ pub(crate) async fn handle(call: Call, request: AlterConfigsRequest) -> AlterCon
         topic_rules::refuse_settings(&call.context, resources, judged, check_replacement_rules)
             .await;
     let protect = |(resource, judgement): (&AlterConfigsResource, Result<(), ApiError>)| {
-        let policy = resource.configs.iter().find(|change| change.name == "cleanup.policy");
-        let policy = policy.and_then(|change| change.value.as_deref());
+        let policy = resource
+            .configs
+            .iter()
+            .find(|change| change.name == "cleanup.policy")
+            .and_then(|change| change.value.as_deref());
         judgement?;
         guards::check_controller(&call, &named(resource))?;
         check_policy(&call.context, id(resource), policy).map(|()| None)

@@ -54,8 +54,11 @@ async fn take_denied(
     for topic in &request.topics {
         *named.entry(topic.name.clone()).or_default() += 1;
     }
-    let names = request.topics.iter().map(|topic| topic.name.as_str());
-    let names = names.filter(|name| named.get(*name) == Some(&1));
+    let names = request
+        .topics
+        .iter()
+        .map(|topic| topic.name.as_str())
+        .filter(|name| named.get(*name) == Some(&1));
     let denied = call.denied(&permissions::CREATE_PARTITIONS, names).await;
     let is_denied = |topic: &mut CreatePartitionsTopic| denied.contains(&topic.name);
     let denied = request.topics.extract_if(.., is_denied);

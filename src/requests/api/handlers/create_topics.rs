@@ -73,8 +73,11 @@ async fn granted(
     for topic in &request.topics {
         *times.entry(topic.name.clone()).or_default() += 1;
     }
-    let names = request.topics.iter().map(|topic| topic.name.as_str());
-    let names = names.filter(|name| *name != METADATA_TOPIC && times.get(*name) == Some(&1));
+    let names = request
+        .topics
+        .iter()
+        .map(|topic| topic.name.as_str())
+        .filter(|name| *name != METADATA_TOPIC && times.get(*name) == Some(&1));
     let denied = call.denied(&permissions::CREATE_TOPICS, names).await;
     let is_denied = |topic: &mut CreatableTopic| denied.contains(&topic.name);
     let denied = request.topics.extract_if(.., is_denied).map(|topic| topic.name).collect();

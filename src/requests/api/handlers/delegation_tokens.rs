@@ -128,8 +128,13 @@ pub(crate) async fn describe(
     request: DescribeDelegationTokenRequest,
 ) -> Result<DescribeDelegationTokenResponse, ErrorCode> {
     check_client(&call)?;
-    let key = call.context.config.load().delegation_token_secret_key().map(str::to_owned);
-    let key = key.ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
+    let key = call
+        .context
+        .config
+        .load()
+        .delegation_token_secret_key()
+        .map(str::to_owned)
+        .ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
     let owners = request.owners.map(|owners| {
         let names =
             owners.iter().map(|owner| Principal::new(&owner.principal_type, &owner.principal_name));

@@ -107,12 +107,14 @@ fn membership(call: &Call) -> Report {
     let quorum = &call.context.quorum;
     let voters = quorum.voters();
     // Clients of a broker's listener need no permission here, and learn nothing about the controllers.
-    let voters = voters.iter().filter(|_| call.session.kind == ListenerKind::Controller);
-    let voters = voters.filter_map(|voter| {
-        let key = voter.key;
-        let at = voter.at(quorum.listener())?;
-        Some(format!("{}@{}:{}", key.id, host_port(&at.host, at.port), key.directory_id))
-    });
+    let voters = voters
+        .iter()
+        .filter(|_| call.session.kind == ListenerKind::Controller)
+        .filter_map(|voter| {
+            let key = voter.key;
+            let at = voter.at(quorum.listener())?;
+            Some(format!("{}@{}:{}", key.id, host_port(&at.host, at.port), key.directory_id))
+        });
     Report {
         stage: call.context.stage.lock().clone(),
         has_leader: quorum.hears_leader(),

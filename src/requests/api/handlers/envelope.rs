@@ -81,9 +81,10 @@ pub(in crate::api) fn session(
 ) -> Result<Session, ErrorCode> {
     let ip = address(&request.client_host_address).ok_or(ErrorCode::InvalidRequest)?;
     let principal = request.request_principal.clone().unwrap_or_default();
-    let principal = DefaultPrincipalData::decode_versioned(principal).ok();
-    let principal = principal.and_then(|(data, _)| Principal::from_wire(&data));
-    let principal = principal.ok_or(ErrorCode::PrincipalDeserializationFailure)?;
+    let principal = DefaultPrincipalData::decode_versioned(principal)
+        .ok()
+        .and_then(|(data, _)| Principal::from_wire(&data))
+        .ok_or(ErrorCode::PrincipalDeserializationFailure)?;
     Ok(Session {
         listener: call.session.listener.clone(),
         kind: call.session.kind,

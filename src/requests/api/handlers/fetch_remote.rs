@@ -146,8 +146,8 @@ impl RemoteReads {
                 }
             };
         }
-        let max_bytes = usize::try_from(wanted.max_bytes).unwrap_or(0).min(limits.max_bytes);
-        let max_bytes = max_bytes.min(BYTES_MAX / 2);
+        let max_bytes =
+            usize::try_from(wanted.max_bytes).unwrap_or(0).min(limits.max_bytes).min(BYTES_MAX / 2);
         let read_committed = limits.read_committed;
         let order = Order { from, up_to, max_bytes, read_committed };
         match remote {

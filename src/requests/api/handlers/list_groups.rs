@@ -27,8 +27,11 @@ pub(crate) async fn handle(call: Call, request: ListGroupsRequest) -> ListGroups
         };
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {
-                let names = response.groups.iter().filter(|_| !sees_all);
-                let names = names.map(|group| group.group_id.as_str());
+                let names = response
+                    .groups
+                    .iter()
+                    .filter(|_| !sees_all)
+                    .map(|group| group.group_id.as_str());
                 let hidden = call.denied(&permissions::LIST_GROUPS, names).await;
                 let shown = |group: &ListedGroup| !hidden.contains(&group.group_id);
                 all.groups.extend(response.groups.into_iter().filter(shown));

@@ -147,8 +147,10 @@ async fn some_topics(
     topics: &[MetadataRequestTopic],
     may_create: bool,
 ) -> Vec<MetadataResponseTopic> {
-    let names = topics.iter().filter(|topic| topic.topic_id.is_zero());
-    let names = names.filter_map(|topic| Some((topic.name.as_deref()?, 1)));
+    let names = topics
+        .iter()
+        .filter(|topic| topic.topic_id.is_zero())
+        .filter_map(|topic| Some((topic.name.as_deref()?, 1)));
     call.look_ahead(&permissions::METADATA, names).await;
     let mut image = call.context.image();
     let mut seen = HashSet::new();

@@ -104,9 +104,13 @@ fn body(call: &Call, basis: Basis) -> Result<Body, EncodeError> {
     let surplus = kept.len().saturating_sub(KEPT_MAX - 1);
     kept.drain(..surplus);
     let image = &basis.image;
-    let topics = image.topics.iter().enumerate();
-    let topics = topics.filter(|(at, _)| basis.visible.get(*at).is_none_or(|is| *is));
-    let topics = topics.map(|(_, topic)| metadata::describe(call, image, topic)).collect();
+    let topics = image
+        .topics
+        .iter()
+        .enumerate()
+        .filter(|(at, _)| basis.visible.get(*at).is_none_or(|is| *is))
+        .map(|(_, topic)| metadata::describe(call, image, topic))
+        .collect();
     let mut writer = Writer::with_capacity(256);
     metadata::response(call, image, topics).encode(&mut writer, call.version)?;
     let errors = writer.take_errors();

@@ -164,8 +164,11 @@ async fn apply_one(
     if named.batches.is_empty() {
         return Ok(());
     }
-    let share = call.context.share_partitions.get(&member.group, named.id);
-    let share = share.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let share = call
+        .context
+        .share_partitions
+        .get(&member.group, named.id)
+        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
     share.acknowledge(&member.id, &named.batches).await
 }
 

@@ -111,8 +111,12 @@ pub(in crate::api) async fn select(
         fetched.push(FetchedBatch { base, last, is_aborted: withheld.has(&batch.header) });
         all.push(batch);
     }
-    let unknown = all.iter().zip(share.unknown(&fetched)).filter(|(_, is_unknown)| *is_unknown);
-    let unknown: Vec<PlacedBatch> = unknown.map(|(batch, _)| *batch).collect();
+    let unknown: Vec<PlacedBatch> = all
+        .iter()
+        .zip(share.unknown(&fetched))
+        .filter(|(_, is_unknown)| *is_unknown)
+        .map(|(batch, _)| *batch)
+        .collect();
     let bytes: usize = unknown.iter().map(|batch| batch.header.size_in_bytes()).sum();
     let slices = read.slices().to_vec();
     let clock = share.clock().clone();

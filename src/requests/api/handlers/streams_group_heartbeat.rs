@@ -119,8 +119,9 @@ async fn create(call: &Call, mut topics: Vec<CreatableTopic>) -> Result<(), Stri
     let breaking = topic_rules::refuse_topics(&call.context, &mut request).await;
     let own = call.context.own_request(CREATE_VERSION, CREATE_TIMEOUT_MS.into());
     let asker = RequestContext { mutations: call.mutations(0), ..own };
-    let response = forward::ask_for_client(call, request, asker).await;
-    let response = response.map_err(|code| format!("Creation failed: {}.", code.message()))?;
+    let response = forward::ask_for_client(call, request, asker)
+        .await
+        .map_err(|code| format!("Creation failed: {}.", code.message()))?;
     let failed = response.topics.iter().chain(&breaking).filter_map(|topic| {
         match ErrorCode::from_code(topic.error_code) {
             // If the topic already exists, another member's heartbeat has created it first.

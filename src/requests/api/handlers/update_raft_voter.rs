@@ -41,12 +41,15 @@ async fn asked(call: &Call, request: &UpdateRaftVoterRequest) -> Result<VoterCha
     check_sender(call, &permissions::UPDATE_RAFT_VOTER).await?;
     check_cluster(&call.context, request.cluster_id.as_deref())?;
     let listener = call.context.config.load().controller_listener_name();
-    let endpoints = request.listeners.iter().map(|listener| Endpoint {
-        name: listener.name.clone(),
-        host: listener.host.clone(),
-        port: listener.port,
-    });
-    let mut endpoints: Vec<_> = endpoints.collect();
+    let mut endpoints: Vec<_> = request
+        .listeners
+        .iter()
+        .map(|listener| Endpoint {
+            name: listener.name.clone(),
+            host: listener.host.clone(),
+            port: listener.port,
+        })
+        .collect();
     let default = endpoints.iter().position(|at| at.name.eq_ignore_ascii_case(&listener));
     let versions = &request.kraft_version_feature;
     let min = versions.min_supported_version;

@@ -99,8 +99,10 @@ pub(super) fn names_target(subject: &Subject, rule: &Rule) -> bool {
 
 /// Answers the request with `code`: for the topic or partition of `rule`, or as a whole.
 pub(super) fn refuse(subject: Subject, rule: &Rule, code: ErrorCode) -> Result<Pending, Refusal> {
-    let api = SUPPORTED.iter().find(|api| api.key == subject.row.key);
-    let api = api.expect("rules with an error are parsed only for these APIs");
+    let api = SUPPORTED
+        .iter()
+        .find(|api| api.key == subject.row.key)
+        .expect("rules with an error are parsed only for these APIs");
     (api.refuse)(subject, rule, code)
 }
 

@@ -72,8 +72,12 @@ impl Call {
         let controllers = is_forwarded.then(|| config.controller_listener_name());
         let listener = self.shown_listener(controllers.as_deref());
         let protocol = config.security_protocol(listener).filter(|_| !session.is_on_behalf);
-        let own = config.listeners().iter().find(|one| *one.name == *session.listener);
-        let own = own.map(|one| host_port(&one.host, one.port)).unwrap_or_default();
+        let own = config
+            .listeners()
+            .iter()
+            .find(|one| *one.name == *session.listener)
+            .map(|one| host_port(&one.host, one.port))
+            .unwrap_or_default();
         // An envelope does not carry the client's software.
         let is_direct = controllers.is_none() && session.misdirected.is_none();
         let software = session.software.get().filter(|_| is_direct);

@@ -54,8 +54,8 @@ pub(in crate::api) fn check(
     let mut values = validator(false, wanted[1]);
     let mut has_refused = false;
     let mut judge = |record: &Record<'_>| {
-        let judged = check_side(&mut keys, record, record.key);
-        let judged = judged.and_then(|()| check_side(&mut values, record, record.value));
+        let judged = check_side(&mut keys, record, record.key)
+            .and_then(|()| check_side(&mut values, record, record.value));
         has_refused |= judged.is_err();
         judged
     };

@@ -414,8 +414,8 @@ impl Session {
         let mut full = Vec::new();
         for mut known in partitions {
             let place = places.get(&known.id).copied();
-            let outcome = place.and_then(|place| outcomes.get(place)).copied();
-            let outcome = outcome.unwrap_or(Outcome::Nothing);
+            let outcome =
+                place.and_then(|place| outcomes.get(place)).copied().unwrap_or(Outcome::Nothing);
             if let Some(included) = place.and_then(|place| included.get_mut(place)) {
                 *included = known.is_due || outcome != Outcome::Nothing;
             }

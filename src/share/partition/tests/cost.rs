@@ -21,13 +21,10 @@ fn records_that_are_done_cost_nothing() {
         let rule = Committed(&fetched);
         let acquired = machine.acquire(&member, &fetched, &order, &rule, round, &settings);
         assert_eq!(acquired.len(), 1, "a batch is one range");
-        let accepted = (from..from + BATCH).step_by(KEPT as usize);
-        let accepted = accepted.map(|first| AcknowledgementBatch {
-            first,
-            last: first + KEPT - 2,
-            types: vec![1],
-        });
-        let accepted: Vec<_> = accepted.collect();
+        let accepted: Vec<_> = (from..from + BATCH)
+            .step_by(KEPT as usize)
+            .map(|first| AcknowledgementBatch { first, last: first + KEPT - 2, types: vec![1] })
+            .collect();
         let changes = machine.acknowledge(&member, &accepted, round, &settings);
         machine.stored(&changes.expect("the member holds them"), true);
     }

@@ -182,8 +182,12 @@ impl World {
 
     /// A member acknowledges some of its records.
     fn acknowledge(&mut self, member: &'static str, behaves: bool) {
-        let mine = self.held.iter().filter(|(_, (holder, _))| *holder == member);
-        let mine: Vec<Offset> = mine.map(|(offset, _)| *offset).collect();
+        let mine: Vec<Offset> = self
+            .held
+            .iter()
+            .filter(|(_, (holder, _))| *holder == member)
+            .map(|(offset, _)| *offset)
+            .collect();
         let mut batches = Vec::new();
         for offset in mine {
             if behaves || self.dice.below(3) > 0 {
@@ -304,8 +308,11 @@ impl World {
             self.machine.assert_invariants();
         }
         assert_eq!(self.machine.start, end + 1, "the group comes to the end of the log");
-        let records = self.log.iter().filter(|batch| !batch.is_aborted);
-        let records = records.flat_map(|batch| batch.base..=batch.last);
+        let records = self
+            .log
+            .iter()
+            .filter(|batch| !batch.is_aborted)
+            .flat_map(|batch| batch.base..=batch.last);
         for offset in records.filter(|offset| *offset >= self.log_start) {
             let is_done = self.accepted.contains(&offset)
                 || self.given_up.contains(&offset)

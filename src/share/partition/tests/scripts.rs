@@ -141,8 +141,13 @@ impl Script {
         };
         let start = self.machine.start;
         let complete = self.machine.runs.complete();
-        let runs = self.machine.runs.iter().map(|(span, run)| show_run(span, run));
-        let runs: String = runs.map(|run| format!("  {run}\n")).collect();
+        let runs: String = self
+            .machine
+            .runs
+            .iter()
+            .map(|(span, run)| show_run(span, run))
+            .map(|run| format!("  {run}\n"))
+            .collect();
         format!("{start}..{} {next}, {complete} complete\n{runs}", self.machine.next)
     }
 }

@@ -155,12 +155,13 @@ impl Member {
         for (turn, member) in (joined.generation_id.unsigned_abs() as usize..).zip(&joined.members)
         {
             let dealt = places.iter().skip(turn % count).step_by(count);
-            let topics = by_topic(dealt.map(|place| (place, place.partition))).into_iter();
-            let topics = topics.map(|(topic, partitions)| consumer_protocol::TopicPartition {
-                topic: topic.to_owned(),
-                partitions,
-                ..Default::default()
-            });
+            let topics = by_topic(dealt.map(|place| (place, place.partition))).into_iter().map(
+                |(topic, partitions)| consumer_protocol::TopicPartition {
+                    topic: topic.to_owned(),
+                    partitions,
+                    ..Default::default()
+                },
+            );
             let assignment = ConsumerProtocolAssignment {
                 assigned_partitions: topics.collect(),
                 ..Default::default()

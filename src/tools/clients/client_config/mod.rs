@@ -157,8 +157,7 @@ impl ClientConfig {
                 config.set(key, key.default_value());
                 continue;
             };
-            let value = key.parse(text);
-            let value = value.map_err(config_exception)?;
+            let value = key.parse(text).map_err(config_exception)?;
             if !key.is_default(&value) {
                 match key.effect {
                     Effect::Used | Effect::SetByTool => {}

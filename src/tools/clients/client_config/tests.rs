@@ -3,8 +3,10 @@
 use super::*;
 
 fn config(client: Client, text: &str) -> Result<ClientConfig, Exception> {
-    let pairs = text.split(';').chain(["bootstrap.servers=127.0.0.1:1"]);
-    let pairs = pairs.filter_map(|pair| pair.split_once('='));
+    let pairs = text
+        .split(';')
+        .chain(["bootstrap.servers=127.0.0.1:1"])
+        .filter_map(|pair| pair.split_once('='));
     let properties = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     ClientConfig::new(client, &properties)
 }

@@ -192,8 +192,9 @@ pub(super) async fn create(call: &Call<'_>, group: &str) -> Result<Answer, Failu
         .map_or(Ok(Embedded::Binary), Embedded::named)
         .map_err(|it| invalid(it.message))?;
     let settings = asked.settings(group)?;
-    let wait_ms = setting::<i64>("consumer.request.timeout.ms", asked.wait_ms)?;
-    let wait_ms = wait_ms.and_then(|ms| u64::try_from(ms).ok()).unwrap_or(WAIT_MS);
+    let wait_ms = setting::<i64>("consumer.request.timeout.ms", asked.wait_ms)?
+        .and_then(|ms| u64::try_from(ms).ok())
+        .unwrap_or(WAIT_MS);
     let name =
         asked.name.or(asked.id).unwrap_or_else(|| format!("rest-consumer-{}", Uuid::random()));
     if [group, &name].iter().any(|name| name.is_empty() || name.len() > NAME_BYTES_MAX) {
@@ -359,8 +360,9 @@ async fn records(call: &Call<'_>, handle: &Handle) -> Result<Answer, Failure> {
     let wait = Duration::from_millis(wait_ms.min(WAIT_MS_MAX));
     let bytes_max = parameter("max_bytes")?
         .and_then(|bytes| usize::try_from(bytes).ok())
-        .filter(|bytes| *bytes > 0);
-    let bytes_max = bytes_max.unwrap_or(usize::MAX).min(ANSWER_BYTES_MAX);
+        .filter(|bytes| *bytes > 0)
+        .unwrap_or(usize::MAX)
+        .min(ANSWER_BYTES_MAX);
     let answer = handle.send(Order::Read { end: Instant::now() + wait, bytes_max })?;
     // Release the request's concurrency slot: the consumer instance's mailbox already limits waiting reads.
     call.ticket.leave_place();

@@ -21,9 +21,11 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Answer, Failure> {
 pub(super) async fn describe(call: &Call<'_>, name: &str) -> Result<Answer, Failure> {
     let mut client = call.client().await?;
     let topic = found(client.cluster(), name).await?;
-    let configs = configs::describe(client.cluster(), Owner::Topic(name)).await?;
-    let configs: Map<_, _> =
-        configs.into_iter().map(|config| (config.name, config.value.into())).collect();
+    let configs: Map<_, _> = configs::describe(client.cluster(), Owner::Topic(name))
+        .await?
+        .into_iter()
+        .map(|config| (config.name, config.value.into()))
+        .collect();
     Ok(json!({"name": name, "configs": configs, "partitions": all_shown(&topic)}).into())
 }
 

@@ -84,9 +84,11 @@ pub(super) async fn route(
             return list.with(all.iter().map(|config| shown(&links, owner, config)));
         }
         ("GET", Some("s"), [name]) => {
-            let found =
-                describe(cluster, owner).await?.into_iter().find(|config| config.name == *name);
-            let found = found.ok_or_else(|| Failure::missing(format!("The setting {name}")))?;
+            let found = describe(cluster, owner)
+                .await?
+                .into_iter()
+                .find(|config| config.name == *name)
+                .ok_or_else(|| Failure::missing(format!("The setting {name}")))?;
             return Ok(shown(&links, owner, &found).into());
         }
         ("PUT", Some("s"), [name]) => single(name, Some(call.read::<NewValue>()?.value), "SET"),

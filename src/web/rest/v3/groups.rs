@@ -138,8 +138,11 @@ impl Group {
     }
 
     fn of_member(&self, links: &Links, id: &str, path: &[&str]) -> Result<Answer, Failure> {
-        let member = self.members.iter().find(|member| member.id == id);
-        let member = member.ok_or_else(|| Failure::missing("The consumer"))?;
+        let member = self
+            .members
+            .iter()
+            .find(|member| member.id == id)
+            .ok_or_else(|| Failure::missing("The consumer"))?;
         let own = self.place.child("consumer", id);
         let assignment = |place: &TopicPartition| {
             let fields = json!({

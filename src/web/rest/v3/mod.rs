@@ -39,8 +39,11 @@ pub(super) async fn route(call: &Call<'_>, path: &[&str]) -> Result<Answer, Fail
         ("GET", ["brokers", "-", "configs"]) => configs::of_all_brokers(call).await,
         (method, ["brokers", id, rest @ ..]) => {
             let id: NodeId = number(id)?;
-            let found = brokers(call).await?.into_iter().find(|one| one.broker_id == id);
-            let found = found.ok_or_else(|| Failure::missing(format!("The broker {id}")))?;
+            let found = brokers(call)
+                .await?
+                .into_iter()
+                .find(|one| one.broker_id == id)
+                .ok_or_else(|| Failure::missing(format!("The broker {id}")))?;
             match (method, rest) {
                 ("GET", []) => Ok(broker(&links, &found).into()),
                 ("GET", ["partition-replicas"]) => topics::replicas_on(call, id).await,

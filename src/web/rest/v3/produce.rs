@@ -298,13 +298,15 @@ async fn write(
     let target = Target::find(cluster, topic).await?;
     let mut outgoing = Vec::new();
     let (encoded, _effort) = encode_all(shared, caller, topic, records).await?;
-    let encoded = encoded.into_iter().map(|encoded| {
-        encoded.map(|(record, parts)| {
-            outgoing.push(record);
-            parts
+    let encoded: Vec<_> = encoded
+        .into_iter()
+        .map(|encoded| {
+            encoded.map(|(record, parts)| {
+                outgoing.push(record);
+                parts
+            })
         })
-    });
-    let encoded: Vec<_> = encoded.collect();
+        .collect();
     let mut outcomes = producer.send(cluster, &target, &outgoing).await.into_iter();
     let answers = encoded.into_iter().map(|parts| {
         let parts = parts?;
@@ -430,14 +432,23 @@ fn encode(
     job: &Job,
 ) -> Result<Encoded, Failure> {
     effort.check(job)?;
-    let headers = record.headers.map(|json| from_json::<Few<Header>>(json.get().as_bytes()));
-    let headers = headers.transpose()?.map(|all| all.0).unwrap_or_default();
+    let headers = record
+        .headers
+        .map(|json| from_json::<Few<Header>>(json.get().as_bytes()))
+        .transpose()?
+        .map(|all| all.0)
+        .unwrap_or_default();
     effort.count_headers(headers.len())?;
-    let headers = headers.into_iter().map(|Header { name, value }| {
-        let value = value.map(|value| BASE64.decode(value)).transpose();
-        Ok((name, value.map_err(|_| Failure::wrong("The value of a header is not in base64."))?))
-    });
-    let headers = headers.collect::<Result<_, Failure>>()?;
+    let headers = headers
+        .into_iter()
+        .map(|Header { name, value }| {
+            let value = value.map(|value| BASE64.decode(value)).transpose();
+            Ok((
+                name,
+                value.map_err(|_| Failure::wrong("The value of a header is not in base64."))?,
+            ))
+        })
+        .collect::<Result<_, Failure>>()?;
     let mut bytes = [None, None];
     let mut described = Vec::new();
     for (at, (part, data)) in

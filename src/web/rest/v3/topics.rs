@@ -195,8 +195,13 @@ async fn create(call: &Call<'_>) -> Result<Answer, Failure> {
     let mut request = topics::create_request(vec![topic], CHANGE_MS);
     request.validate_only = validate_only;
     let mut client = call.client().await?;
-    let made = client.cluster().call(&request).await?.topics.pop();
-    let made = made.ok_or_else(|| Failure::missing("The topic"))?;
+    let made = client
+        .cluster()
+        .call(&request)
+        .await?
+        .topics
+        .pop()
+        .ok_or_else(|| Failure::missing("The topic"))?;
     if !validate_only {
         spread(client.cluster(), &asked.topic_name, |count| count > 0).await;
     }

@@ -127,8 +127,9 @@ impl Provider {
         ];
         let secrets = [("code", code), ("code_verifier", attempt.verifier.as_str())];
         let answer = self.post(&endpoints, &endpoints.token, &fields, &secrets).await?;
-        let keys = discovery::get(&endpoints.keys).await.and_then(|text| Keys::parse(&text));
-        let keys = keys
+        let keys = discovery::get(&endpoints.keys)
+            .await
+            .and_then(|text| Keys::parse(&text))
             .inspect_err(|why| self.dependency.unavailable(why))
             .map_err(NoTokens::Unavailable)?;
         let expected = id_token::Expected {
@@ -261,9 +262,10 @@ impl Provider {
         headers.extend(basic.as_deref().map(|basic| ("Authorization", basic)));
         let body = form(&fields);
         let request = Request { headers: &headers, body: Some(body.as_bytes()) };
-        let response = to.send(&request, [http::TIMEOUT; 2]).await;
-        let response =
-            response.map_err(|why| NoTokens::Unavailable(format!("{}: {why}", to.url)))?;
+        let response = to
+            .send(&request, [http::TIMEOUT; 2])
+            .await
+            .map_err(|why| NoTokens::Unavailable(format!("{}: {why}", to.url)))?;
         let hidden: Vec<&str> = secrets.iter().map(|(_, value)| *value).chain(secret).collect();
         judge(response.status, &response.body, &hidden)
     }
@@ -296,8 +298,8 @@ fn judge(status: u16, body: &[u8], hidden: &[&str]) -> Result<Value, NoTokens> {
     for secret in hidden.iter().filter(|secret| !secret.is_empty()) {
         why = why.replace(secret, "[hidden]");
     }
-    let why = why.trim().chars().filter(|letter| !letter.is_control());
-    let why: String = why.take(ERROR_CHARS_MAX).collect();
+    let why: String =
+        why.trim().chars().filter(|letter| !letter.is_control()).take(ERROR_CHARS_MAX).collect();
     match is_refusal(status, error) {
         true => Err(NoTokens::Refused(why)),
         false => Err(NoTokens::Unavailable(format!("status {status}: {why}"))),

@@ -30,8 +30,10 @@ async fn a_service_account_signs_an_assertion() {
     let rule = |_: &Head, form: &str| {
         assert_eq!(posted(form, "grant_type"), "urn:ietf:params:oauth:grant-type:jwt-bearer");
         let assertion = posted(form, "assertion");
-        let parts = assertion.split('.').map(|part| URL_SAFE_NO_PAD.decode(part).expect("base64"));
-        let parts: Vec<_> = parts.collect();
+        let parts: Vec<_> = assertion
+            .split('.')
+            .map(|part| URL_SAFE_NO_PAD.decode(part).expect("base64"))
+            .collect();
         let key = vltava_network::tls::private_key(KEY, None).expect("PEM");
         let key = RsaKeyPair::from_pkcs8(key.secret_der()).expect("RSA");
         let signed = assertion.rsplit_once('.').expect("a signature").0;

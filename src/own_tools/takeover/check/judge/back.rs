@@ -191,8 +191,11 @@ pub(super) fn of_dir(dir: &Dir, findings: &mut Findings) {
 pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Findings) {
     let knows_groups = has_groups(known) || facts.files.values().any(has_groups);
     let principals = |is_denial: bool| {
-        let acls = facts.group_acls.iter().filter(|_| knows_groups);
-        let acls = acls.filter(|acl| acl.is_group_denial() == is_denial);
+        let acls = facts
+            .group_acls
+            .iter()
+            .filter(|_| knows_groups)
+            .filter(|acl| acl.is_group_denial() == is_denial);
         Vec::from_iter(acls.map(|acl| acl.principal.clone()).collect::<BTreeSet<_>>())
     };
     for ability in support::ALL {

@@ -306,11 +306,12 @@ fn health(layout: &Layout, has_rights: bool, findings: &mut Findings) {
             NEXT,
         );
     }
-    let lacking = layout
+    let lacking: Vec<_> = layout
         .partitions
         .iter()
-        .filter(|(_, it)| it.leader.is_none() || it.in_sync.len() < it.replicas.len());
-    let lacking: Vec<_> = lacking.map(|(at, _)| at).collect();
+        .filter(|(_, it)| it.leader.is_none() || it.in_sync.len() < it.replicas.len())
+        .map(|(at, _)| at)
+        .collect();
     if !lacking.is_empty() {
         findings.obstacle(
             "health",

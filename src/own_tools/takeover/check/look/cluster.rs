@@ -253,9 +253,11 @@ fn controllers_of(config: &Config, image: Option<&Image>) -> Vec<String> {
         .iter()
         .map(|(host, port)| host_port(host, port));
     let name = config.controller_listener_name();
-    let registered = image.iter().flat_map(|image| image.cluster.controllers.values());
-    let registered =
-        registered.filter_map(|it| it.endpoint(&name)).map(|it| host_port(&it.host, it.port));
+    let registered = image
+        .iter()
+        .flat_map(|image| image.cluster.controllers.values())
+        .filter_map(|it| it.endpoint(&name))
+        .map(|it| host_port(&it.host, it.port));
     // Static voters are reached only at the addresses in the file.
     let is_fixed = !config.controller_quorum_voters().is_empty();
     let all: BTreeSet<_> = voters.chain(servers).chain(registered.filter(|_| !is_fixed)).collect();
