@@ -320,9 +320,10 @@ impl Lifecycle {
         self.last_error = code;
         let first = if code.is_some() { BACKOFF_MS } else { UNANSWERED_BACKOFF_MS };
         // Cap the backoff at the heartbeat interval: even unanswered heartbeats may keep the session alive.
-        let longest = match self.registered {
-            true => self.settings.heartbeat_interval_ms,
-            false => REGISTRATION_BACKOFF_MAX_MS,
+        let longest = if self.registered {
+            self.settings.heartbeat_interval_ms
+        } else {
+            REGISTRATION_BACKOFF_MAX_MS
         };
         self.next_at = now + Backoff::new(first, longest).after(self.failures).delay_ms();
         self.failures += 1;

@@ -314,7 +314,9 @@ impl LifecycleActor {
     /// Tells the operator once that the controller refuses the heartbeats: a broker that was unregistered while it runs
     /// stays out of the cluster until it starts again, as in Kafka.
     fn note_refusal(&mut self, refusal: Option<ErrorCode>) {
-        if let Some(code) = refusal.filter(|_| refusal != self.refusal) {
+        if let Some(code) = refusal
+            && refusal != self.refusal
+        {
             tracing::warn!(
                 %code,
                 "the controller refuses this broker's heartbeats; a restart registers it again, unless its /readyz \

@@ -28,11 +28,10 @@ pub(super) fn run(arguments: &[String]) -> i32 {
         Err(stop) => return server::unparsed(stop),
     };
     if parsed.value("like") == Some("strimzi") {
-        return match parsed.has("configure") {
-            true => {
-                server::unparsed(CONTAINER.wrong("Strimzi's operator writes the settings itself"))
-            }
-            false => super::strimzi::run(),
+        return if parsed.has("configure") {
+            server::unparsed(CONTAINER.wrong("Strimzi's operator writes the settings itself"))
+        } else {
+            super::strimzi::run()
         };
     }
     let image = match named_image(&parsed) {

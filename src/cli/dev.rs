@@ -349,9 +349,10 @@ pub(super) fn offer(
 /// topic.
 fn next_steps(at: &str, node: &str, creates: bool) -> String {
     let program = program();
-    let create = match creates {
-        true => format!("  {program} topics{at} --create --topic hello\n"),
-        false => String::new(),
+    let create = if creates {
+        format!("  {program} topics{at} --create --topic hello\n")
+    } else {
+        String::new()
     };
     format!(
         "\

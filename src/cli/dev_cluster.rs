@@ -158,9 +158,10 @@ pub(super) fn has_nodes(dir: &Path) -> bool {
 /// The parent of the nodes' directories. In a single node's data directory `node-1` would look like a stray partition,
 /// so there they get a subfolder.
 fn home(dir: &Path) -> PathBuf {
-    match dir.join("meta.properties").exists() && !has_nodes(dir) {
-        true => dir.join("cluster"),
-        false => dir.to_owned(),
+    if dir.join("meta.properties").exists() && !has_nodes(dir) {
+        dir.join("cluster")
+    } else {
+        dir.to_owned()
     }
 }
 
@@ -232,9 +233,10 @@ fn prepare(options: &Options) -> Result<Vec<Member>, Error> {
 fn settings(id: u16, (broker, controller): (u16, u16), nodes: u16) -> Vec<String> {
     let factor = nodes.min(3);
     let min_isr = if nodes >= 3 { 2 } else { 1 };
-    let (roles, controller_listener) = match id <= CONTROLLERS_MAX {
-        true => ("broker,controller", format!(",CONTROLLER://127.0.0.1:{controller}")),
-        false => ("broker", String::new()),
+    let (roles, controller_listener) = if id <= CONTROLLERS_MAX {
+        ("broker,controller", format!(",CONTROLLER://127.0.0.1:{controller}"))
+    } else {
+        ("broker", String::new())
     };
     let own = [
         format!("process.roles={roles}"),

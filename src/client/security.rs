@@ -107,9 +107,10 @@ impl Security {
         if let Some(tls) = tls {
             let name = tls.server_name(host).map_err(ClientError::Tls)?;
             stream = stream.connect_tls(tls.config(), name).await.map_err(|error| {
-                match error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) {
-                    true => ClientError::Tls(tls::explain(&error)),
-                    false => ClientError::Disconnected(error),
+                if error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) {
+                    ClientError::Tls(tls::explain(&error))
+                } else {
+                    ClientError::Disconnected(error)
                 }
             })?;
         }

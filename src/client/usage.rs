@@ -96,9 +96,10 @@ pub async fn watch(
     let mut brokers = Vec::new();
     let question = Question { topic };
     for broker in cluster.registered().await?.brokers {
-        match broker.is_fenced {
-            true => drop(usage.unknown.insert(broker.broker_id, "it is down".to_owned())),
-            false => brokers.push(broker.broker_id),
+        if broker.is_fenced {
+            usage.unknown.insert(broker.broker_id, "it is down".to_owned());
+        } else {
+            brokers.push(broker.broker_id);
         }
     }
     let first = ask(cluster, &brokers, &question, &mut usage).await?;

@@ -370,7 +370,9 @@ pub(super) fn dubious(config: &Config) -> Vec<String> {
         );
     }
     let selector = config.replica_selector_class().filter(|class| !class.is_empty());
-    if let Some(class) = selector.filter(|_| !config.has_rack_aware_selector()) {
+    if let Some(class) = selector
+        && !config.has_rack_aware_selector()
+    {
         // An unknown replica selector class is only a warning: the node works without it.
         warnings.push(format!("replica.selector.class has no effect: there is no class {class}"));
     }

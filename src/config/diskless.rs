@@ -26,9 +26,10 @@ impl LogConfig {
                 node.node_id()
             ));
         }
-        match self.encryption_key.is_some() || node.encrypts_copies() {
-            true => Err(DISKLESS_IN_CLEAR.to_owned()),
-            false => Ok(()),
+        if self.encryption_key.is_some() || node.encrypts_copies() {
+            Err(DISKLESS_IN_CLEAR.to_owned())
+        } else {
+            Ok(())
         }
     }
 

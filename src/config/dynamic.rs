@@ -133,7 +133,9 @@ fn check_each(settings: &Settings, per_broker: bool) -> Result<(), ApiError> {
     }
     let for_one =
         |name: &str| mode(keys::listener_key(name).unwrap_or(name)) == Some(UpdateMode::PerBroker);
-    if let Some(names) = names(&for_one).filter(|_| !per_broker) {
+    if let Some(names) = names(&for_one)
+        && !per_broker
+    {
         return Err(invalid_request(format!(
             "These settings belong to one broker, and cannot be defaults of the cluster: [{names}]"
         )));
@@ -142,7 +144,9 @@ fn check_each(settings: &Settings, per_broker: bool) -> Result<(), ApiError> {
     let for_all = |name: &str| {
         name.starts_with("healer.") && name != "healer.bytes.per.second" && mode(name).is_some()
     };
-    if let Some(names) = names(&for_all).filter(|_| per_broker) {
+    if let Some(names) = names(&for_all)
+        && per_broker
+    {
         return Err(invalid_request(format!(
             "Cannot update these configs for one broker, use --entity-default: [{names}]"
         )));
@@ -196,13 +200,12 @@ fn check_plugins(before: &Config, after: &Config) -> Result<(), String> {
     if reporters(before) == reporters(after) {
         return Ok(());
     }
-    match parse_list(&reporters(after)).iter().all(|class| class.ends_with(".JmxReporter")) {
-        true => Ok(()),
-        false => Err(
-            "Validation of dynamic config update of Set(metric.reporters) failed with class class \
+    if parse_list(&reporters(after)).iter().all(|class| class.ends_with(".JmxReporter")) {
+        Ok(())
+    } else {
+        Err("Validation of dynamic config update of Set(metric.reporters) failed with class class \
                       kafka.server.DynamicMetricsReporters"
-                .to_owned(),
-        ),
+            .to_owned())
     }
 }
 
@@ -458,9 +461,12 @@ pub fn validate_logger(
     level: Option<&str>,
 ) -> Result<(), ApiError> {
     const LEVELS: [&str; 6] = ["DEBUG", "ERROR", "FATAL", "INFO", "TRACE", "WARN"];
-    let exists = || match known.contains_key(logger) {
-        true => Ok(()),
-        false => Err(invalid_config(format!("Logger {logger} does not exist!"))),
+    let exists = || {
+        if known.contains_key(logger) {
+            Ok(())
+        } else {
+            Err(invalid_config(format!("Logger {logger} does not exist!")))
+        }
     };
     match operation {
         Operation::Set => {

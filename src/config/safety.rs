@@ -87,9 +87,10 @@ impl fmt::Display for Ineffective {
 /// The command that gives a dynamic setting to all nodes.
 pub fn command(key: &str, value: &str) -> String {
     let is_plain = value.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
-    let setting = match is_plain {
-        true => format!("{key}={value}"),
-        false => format!("'{key}=[{}]'", value.replace('\'', r"'\''")),
+    let setting = if is_plain {
+        format!("{key}={value}")
+    } else {
+        format!("'{key}=[{}]'", value.replace('\'', r"'\''"))
     };
     format!("{ALTER} --entity-default --add-config {setting}")
 }
@@ -167,14 +168,12 @@ fn remedy(key: &str, value: &str, other: &str) -> String {
     let is_dynamic = keys::find_setting(key).is_none_or(|key| key.mode == UpdateMode::ClusterWide);
     let role = if is_of_controllers(key) { "controllers" } else { "brokers" };
     // No node knows the files of all others.
-    match is_dynamic {
-        true => format!(
-            "unless other {role} have a safer value, apply it with: {}",
-            command(key, value)
-        ),
-        false => format!(
+    if is_dynamic {
+        format!("unless other {role} have a safer value, apply it with: {}", command(key, value))
+    } else {
+        format!(
             "put {key}={value} into the files of all {role} without a safer value, and restart them"
-        ),
+        )
     }
 }
 
@@ -235,7 +234,9 @@ pub fn beside_controller(
             of_cluster(config, key).or_else(here)
         }));
     }
-    if let Some(factor) = theirs.get(FACTOR).filter(|_| config.size_on_demand().1 == 1) {
+    if let Some(factor) = theirs.get(FACTOR)
+        && config.size_on_demand().1 == 1
+    {
         found.push(Ineffective {
             cause: format!(
                 "{FACTOR}={factor} in the file of {controller} has no effect on topics that this broker creates on \
@@ -251,9 +252,10 @@ pub fn beside_controller(
 pub fn of_other_role(config: &Config) -> Vec<Ineffective> {
     let check = |(key, value): (&String, &String)| {
         // The first active controller stores its `min.insync.replicas` for the cluster.
-        let (has_role, role) = match is_of_controllers(key) || key == MIN_IN_SYNC {
-            true => (config.is_controller(), "controllers"),
-            false => (config.is_broker(), "brokers"),
+        let (has_role, role) = if is_of_controllers(key) || key == MIN_IN_SYNC {
+            (config.is_controller(), "controllers")
+        } else {
+            (config.is_broker(), "brokers")
         };
         // Brokers use these too.
         let is_used = has_role || [FACTOR, PARTITIONS, "undo.window.ms"].contains(&key.as_str());

@@ -138,9 +138,10 @@ impl LogConfig {
         if self.remote.copy_disable {
             both.iter().try_for_each(|limits| limits.check_without_copying())?;
         }
-        match self.encryption_key.is_some() && !node.encrypts_copies() {
-            true => Err(NOT_IN_CLEAR.to_owned()),
-            false => Ok(()),
+        if self.encryption_key.is_some() && !node.encrypts_copies() {
+            Err(NOT_IN_CLEAR.to_owned())
+        } else {
+            Ok(())
         }
     }
 

@@ -140,9 +140,10 @@ impl Machine {
         if recovering && (members.len() > 1 || recovered) {
             return Err(ErrorCode::InvalidRequest);
         }
-        match isr.iter().all(|state| self.is_eligible(state)) {
-            true => Ok(()),
-            false => Err(ErrorCode::IneligibleReplica),
+        if isr.iter().all(|state| self.is_eligible(state)) {
+            Ok(())
+        } else {
+            Err(ErrorCode::IneligibleReplica)
         }
     }
 

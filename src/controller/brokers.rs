@@ -160,8 +160,8 @@ impl Machine {
             records.push((MetadataRecord::BrokerRegistrationChange(change), 2));
             tracing::warn!(broker = id, offline = %in_brackets(&offline), "log directories went offline");
         }
-        if let Some(cordoned) =
-            request.cordoned_log_dirs.as_ref().filter(|_| version.is_cordoned_log_dirs_supported())
+        if let Some(cordoned) = request.cordoned_log_dirs.as_ref()
+            && version.is_cordoned_log_dirs_supported()
         {
             let before: BTreeSet<&Uuid> = broker.cordoned_log_dirs.iter().flatten().collect();
             if before != cordoned.iter().collect() {

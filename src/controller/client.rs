@@ -169,9 +169,10 @@ impl ControllerClient {
             return self.local.exchange(request, context).await;
         };
         let response = self.ask(leader, &address, &request).await?;
-        match R::error_code(&response) == ErrorCode::NotController.code() {
-            true => Err(ErrorCode::NotController),
-            false => Ok(response),
+        if R::error_code(&response) == ErrorCode::NotController.code() {
+            Err(ErrorCode::NotController)
+        } else {
+            Ok(response)
         }
     }
 

@@ -95,9 +95,10 @@ impl Machine {
             let created = self.create_topic((topic, None), permits, stamp, &mut shown);
             // A limit must not keep lost records from returning.
             let created = created.and_then(|(result, new)| {
-                match topic.configs.iter().any(|it| it.name == UNDO_SOURCE) {
-                    true => Ok((result, new)),
-                    false => Ok((result, room.admit(self.image(), &topic.name, new)?)),
+                if topic.configs.iter().any(|it| it.name == UNDO_SOURCE) {
+                    Ok((result, new))
+                } else {
+                    Ok((result, room.admit(self.image(), &topic.name, new)?))
                 }
             });
             match created {
@@ -373,9 +374,10 @@ impl Machine {
             new.replicas
         );
         let version = self.image().features.metadata_version();
-        let directories = match version.is_directory_assignment_supported() {
-            true => new.replicas.iter().map(|&broker| self.default_directory(broker)).collect(),
-            false => Vec::new(),
+        let directories = if version.is_directory_assignment_supported() {
+            new.replicas.iter().map(|&broker| self.default_directory(broker)).collect()
+        } else {
+            Vec::new()
         };
         let record = PartitionRecord {
             partition_id: index,
@@ -423,9 +425,10 @@ impl DefaultConfigsCache {
         overrides: &BTreeMap<String, String>,
         work_out: impl FnOnce() -> Vec<CreatableTopicConfigs>,
     ) -> Vec<CreatableTopicConfigs> {
-        match overrides.is_empty() {
-            true => self.plain.get_or_insert_with(work_out).clone(),
-            false => work_out(),
+        if overrides.is_empty() {
+            self.plain.get_or_insert_with(work_out).clone()
+        } else {
+            work_out()
         }
     }
 }

@@ -123,9 +123,10 @@ impl Machine {
         if self.settings.tokens.key.is_none() {
             return Err(ErrorCode::DelegationTokenAuthDisabled);
         }
-        match self.image().features.metadata_version().is_delegation_token_supported() {
-            true => Ok(()),
-            false => Err(ErrorCode::UnsupportedVersion),
+        if self.image().features.metadata_version().is_delegation_token_supported() {
+            Ok(())
+        } else {
+            Err(ErrorCode::UnsupportedVersion)
         }
     }
 
@@ -154,9 +155,10 @@ impl Machine {
         };
         let is_user =
             request.renewers.iter().all(|renewer| renewer.principal_type == Principal::USER);
-        let checked = self.check_tokens().and(match is_user {
-            true => Ok(()),
-            false => Err(ErrorCode::InvalidPrincipalType),
+        let checked = self.check_tokens().and(if is_user {
+            Ok(())
+        } else {
+            Err(ErrorCode::InvalidPrincipalType)
         });
         if let Err(code) = checked {
             response.error_code = code.code();
@@ -276,9 +278,10 @@ fn renewable_by(
     token: Arc<DelegationToken>,
 ) -> Result<Arc<DelegationToken>, ErrorCode> {
     let caller = caller.as_str();
-    match token.owner == caller || token.renewers.iter().any(|renewer| renewer == caller) {
-        true => Ok(token),
-        false => Err(ErrorCode::DelegationTokenOwnerMismatch),
+    if token.owner == caller || token.renewers.iter().any(|renewer| renewer == caller) {
+        Ok(token)
+    } else {
+        Err(ErrorCode::DelegationTokenOwnerMismatch)
     }
 }
 

@@ -102,10 +102,8 @@ impl Machine {
         // had no leader because this directory was unknown.
         let online = self.broker(broker).is_some_and(|known| known.has_online_dir(directory));
         let mut change = self.change(topic, id.partition, partition, move |node| {
-            let is_there = match node == broker {
-                true => online,
-                false => self.has_online_directory(node, partition),
-            };
+            let is_there =
+                if node == broker { online } else { self.has_online_directory(node, partition) };
             self.is_active(node) && (node == partition.leader || is_there)
         });
         change.set_directory(broker, directory);

@@ -256,7 +256,9 @@ impl<'a> Change<'a> {
         }
         let is_unclean = matches!(self.election, Election::Unclean | Election::Forced);
         let is_planted = is_unclean && faults::is_planted("disaster-first-replica-leads");
-        if let Some(mut all) = (self.candidates)().filter(|_| !is_planted) {
+        if let Some(mut all) = (self.candidates)()
+            && !is_planted
+        {
             all.retain(|one| self.replicas.contains(&one.id));
             for one in &mut all {
                 one.is_complete = self.isr.contains(&one.id) || self.elr.contains(&one.id);

@@ -122,11 +122,10 @@ fn check_details(image: &Image, config: &Config, settings: &ConfigMap) -> Result
 
 /// Refuses a secret for a new topic. Its creator's rights to tags are not known, and it could hash any guess.
 pub(crate) fn check_secret(settings: &ConfigMap) -> Result<(), ApiError> {
-    match listed(settings, SECRET).is_empty() {
-        true => Ok(()),
-        false => {
-            let why = format!("{SECRET} can only be set on a topic that exists.");
-            Err(ApiError::new(ErrorCode::InvalidConfig, why))
-        }
+    if listed(settings, SECRET).is_empty() {
+        Ok(())
+    } else {
+        let why = format!("{SECRET} can only be set on a topic that exists.");
+        Err(ApiError::new(ErrorCode::InvalidConfig, why))
     }
 }

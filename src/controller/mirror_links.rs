@@ -98,9 +98,10 @@ pub(super) fn note_copies(image: &Image, resource: &AlterConfigsResource) -> Dec
     let link = resource.resource_name.as_str();
     mirrors::link(image, link).ok_or_else(|| no_link(link))?;
     let each = resource.configs.iter().filter(|config| config.name != ACTION).map(|config| {
-        match config.name.len() + config.value.as_ref().map_or(0, String::len) <= COPY_BYTES_MAX {
-            true => Ok(set(mirrors::copies_key(link) + &config.name, config.value.clone())),
-            false => Err(invalid("The source's cluster id is too long.")),
+        if config.name.len() + config.value.as_ref().map_or(0, String::len) <= COPY_BYTES_MAX {
+            Ok(set(mirrors::copies_key(link) + &config.name, config.value.clone()))
+        } else {
+            Err(invalid("The source's cluster id is too long."))
         }
     });
     each.collect()

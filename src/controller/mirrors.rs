@@ -259,9 +259,10 @@ impl Machine {
         {
             return crate::tables::swap(self.image(), resource, request.validate_only);
         }
-        match request.resources.iter().any(|one| is_of_mirrors(one.resource_type)) {
-            true => self.alter_mirrors(request, permits),
-            false => configs::incremental_alter(self.image(), &self.config, request, asker),
+        if request.resources.iter().any(|one| is_of_mirrors(one.resource_type)) {
+            self.alter_mirrors(request, permits)
+        } else {
+            configs::incremental_alter(self.image(), &self.config, request, asker)
         }
     }
 
@@ -355,9 +356,10 @@ impl Machine {
         let planned_for = entry_of(resource, "topic.id").and_then(|id| id.parse::<TopicId>().ok());
         let Some(topic) = self.topic(name).map(Arc::clone) else {
             // Refuse a request planned for a topic that was deleted since: it lacks the source's settings.
-            return match planned_for.is_some_and(|id| !id.is_zero()) {
-                true => Err(just_changed(name)),
-                false => self.create_mirrored(resource, &mirror, permits),
+            return if planned_for.is_some_and(|id| !id.is_zero()) {
+                Err(just_changed(name))
+            } else {
+                self.create_mirrored(resource, &mirror, permits)
             };
         };
         let image = self.image();
@@ -371,9 +373,10 @@ impl Machine {
                     && (known.source_topic.is_zero() || known.source_topic == mirror.source_topic);
                 let text =
                     "is mirrored from another topic of that name: first stop it with --stop --now";
-                return match is_same {
-                    true => Ok(Vec::new()),
-                    false => Err(refused(format!("Topic '{name}' {text}."))),
+                return if is_same {
+                    Ok(Vec::new())
+                } else {
+                    Err(refused(format!("Topic '{name}' {text}.")))
                 };
             }
             Some(known) if known.phase != Phase::Stopped => {
@@ -500,9 +503,10 @@ impl Machine {
         if action == "confirm" {
             // Before writing, the mirror's sync has the topic's mirror state confirmed: its metadata may be stale.
             let known = entry_of(resource, "state").and_then(Mirror::decode);
-            return match known == Some(mirror) {
-                true => Ok(Vec::new()),
-                false => Err(just_changed(&topic.name)),
+            return if known == Some(mirror) {
+                Ok(Vec::new())
+            } else {
+                Err(just_changed(&topic.name))
             };
         }
         let stored = mirrors::all_stored(image, &topic);
@@ -513,9 +517,10 @@ impl Machine {
                 let count = number(resource, "partitions")?;
                 let more =
                     CreatePartitionsTopic { name, count, assignments: None, ..Default::default() };
-                match count <= 100_000 {
-                    true => self.grow(&more, permits),
-                    false => Err(invalid("The source has too many partitions.")),
+                if count <= 100_000 {
+                    self.grow(&more, permits)
+                } else {
+                    Err(invalid("The source has too many partitions."))
                 }
             }
             ("rewound", ..) if number::<i64>(resource, "generation")? == mirror.generation => {

@@ -31,9 +31,10 @@ pub(crate) fn alter(
     let mut results: BTreeMap<QuotaEntity, Result<(), ApiError>> = BTreeMap::new();
     for entry in &request.entries {
         let entity = entity_of(&entry.entity);
-        let verdict = match results.contains_key(&entity) {
-            true => Err(invalid(format!("Ignoring duplicate entity {}", shown(&entity)))),
-            false => changes(entry, &entity).and_then(|ops| decide(image, &entity, &ops)),
+        let verdict = if results.contains_key(&entity) {
+            Err(invalid(format!("Ignoring duplicate entity {}", shown(&entity))))
+        } else {
+            changes(entry, &entity).and_then(|ops| decide(image, &entity, &ops))
         };
         let result = verdict.map(|new| records.extend(new));
         results.insert(entity, result);

@@ -62,12 +62,13 @@ pub(super) fn keep_clients(image: &Image, link: &str) -> Option<VersionedRecord>
 /// Refuses a topic that the clients would leave behind.
 pub(super) fn check_new_topic(image: &Image, name: &str) -> Result<(), ApiError> {
     let is_leaving = switches::leaving(image).is_some_and(|switch| switch.terms.moves_clients);
-    match is_leaving && !name.starts_with("__") {
-        true => Err(ApiError::new(
+    if is_leaving && !name.starts_with("__") {
+        Err(ApiError::new(
             ErrorCode::LeaderNotAvailable,
             "The cluster is switching to another one. Try again.",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

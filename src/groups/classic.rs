@@ -257,9 +257,10 @@ impl ClassicGroup {
 
     fn count_votes(&mut self, member: &Member, by: isize) {
         let bytes = metadata_bytes(&member.protocols);
-        self.metadata_bytes = match by > 0 {
-            true => self.metadata_bytes + bytes,
-            false => self.metadata_bytes.saturating_sub(bytes),
+        self.metadata_bytes = if by > 0 {
+            self.metadata_bytes + bytes
+        } else {
+            self.metadata_bytes.saturating_sub(bytes)
         };
         for name in member.protocol_names() {
             match self.votes.get_mut(name) {

@@ -262,7 +262,9 @@ pub(super) fn offset(
         topic_id: committed.topic_id,
         ..OffsetCommitValue::default()
     };
-    if let Some(origin) = committed.origin.filter(|_| version >= 4) {
+    if let Some(origin) = committed.origin
+        && version >= 4
+    {
         value.unknown_tags.push(tag::ORIGIN, &origin.get().to_be_bytes());
     }
     let mut writer = Writer::new();

@@ -198,9 +198,8 @@ fn count(consumer: &mut Consumer, chunk: &Chunk, all: &mut Consumed) -> Result<(
 fn figures(all: Consumed, before: Consumed, elapsed: Duration, rebalanced: Duration) -> String {
     let fetching = elapsed.saturating_sub(rebalanced);
     // The fetch time is zero if a rebalance has taken the whole interval since the last line.
-    let per = |amount: f64, time: Duration| match time.is_zero() {
-        true => 0.0,
-        false => amount / time.as_secs_f64().max(0.001),
+    let per = |amount: f64, time: Duration| {
+        if time.is_zero() { 0.0 } else { amount / time.as_secs_f64().max(0.001) }
     };
     let records = (all.records - before.records) as f64;
     let bytes = megabytes(all.bytes - before.bytes);

@@ -217,9 +217,10 @@ async fn expire(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
 
 async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let owners = principals(given, "owner-principal")?;
-    match owners.is_empty() {
-        true => say("Calling describe token operation for current user.\n"),
-        false => say(&format!("Calling describe token operation for owners: {}\n", shown(&owners))),
+    if owners.is_empty() {
+        say("Calling describe token operation for current user.\n")
+    } else {
+        say(&format!("Calling describe token operation for owners: {}\n", shown(&owners)))
     }
     let owner = |(principal_type, principal_name)| DescribeDelegationTokenOwner {
         principal_type,

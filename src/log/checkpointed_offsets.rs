@@ -245,7 +245,9 @@ impl CheckpointedOffsets {
     pub(super) fn written(&mut self, name: &str, is_done: bool) {
         let mut left_out = std::mem::take(&mut self.leaving);
         let mut lowering = std::mem::take(&mut self.lowering);
-        if let Some(file) = FILES.iter().position(|one| *one == name).filter(|_| !is_done) {
+        if let Some(file) = FILES.iter().position(|one| *one == name)
+            && !is_done
+        {
             self.same[file] = false;
             self.gone[file].append(&mut left_out);
             self.lowered[file].append(&mut lowering);

@@ -56,9 +56,10 @@ pub fn aborted_in_index(index: &[u8], offsets: Range<Offset>) -> Result<Vec<Abor
             && (0..=entry.last_offset).contains(&entry.first_offset)
             && entry.last_stable_offset <= entry.last_offset + 1
     };
-    match entries.len() * txn_index::SIZE == index.len() && entries.iter().all(fits) {
-        true => Ok(entries),
-        false => Err(Error::Corrupt("its index of aborted transactions is damaged".to_owned())),
+    if entries.len() * txn_index::SIZE == index.len() && entries.iter().all(fits) {
+        Ok(entries)
+    } else {
+        Err(Error::Corrupt("its index of aborted transactions is damaged".to_owned()))
     }
 }
 

@@ -150,7 +150,9 @@ impl Log {
     /// `KAFKA_STORAGE_ERROR` if the topic's master key is missing.
     pub(super) fn choose_data_key(&mut self) -> Result<(), Error> {
         let kept = self.find_kept_master()?;
-        if let Some(master) = kept.as_ref().filter(|_| self.kept_master.is_none()) {
+        if let Some(master) = kept.as_ref()
+            && self.kept_master.is_none()
+        {
             tracing::warn!(partition = %self.topic_partition, %master,
                 "encryption.key is missing, so the log keeps its master key: set it again, to none for plain records");
         }

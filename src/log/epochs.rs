@@ -174,10 +174,7 @@ pub fn decode(bytes: &[u8]) -> Result<Epochs, String> {
     });
     // The file is not synced, and a number that a power loss has cut short still parses. So the final newline is
     // required.
-    let entries = match bytes.ends_with(b"\n") {
-        true => entries,
-        false => Err("it is cut short".to_owned()),
-    };
+    let entries = if bytes.ends_with(b"\n") { entries } else { Err("it is cut short".to_owned()) };
     let mut epochs = Epochs::default();
     for entry in entries? {
         epochs.assign(entry.epoch, entry.start_offset);

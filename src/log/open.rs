@@ -112,9 +112,10 @@ impl Log {
     /// followers.
     fn first_high_watermark(&self, options: &OpenOptions) -> Offset {
         let has_lost = options.high_watermark > self.log_end_offset() || self.gap.is_some();
-        match has_lost && options.owner.leader_epoch.is_none() {
-            true => options.high_watermark.min(self.recovery_point()),
-            false => options.high_watermark,
+        if has_lost && options.owner.leader_epoch.is_none() {
+            options.high_watermark.min(self.recovery_point())
+        } else {
+            options.high_watermark
         }
     }
 

@@ -180,7 +180,9 @@ impl Segment {
                 .ok_or_else(|| corrupt(Bad::Order(last)))?;
             let batch = scanner.batch(&found).map_err(corrupt)?;
             batch.check_crc().map_err(|bad| corrupt(bad.into()))?;
-            if let Some(producers) = producers.as_mut().filter(|_| found.header.has_producer_id()) {
+            if let Some(producers) = producers.as_mut()
+                && found.header.has_producer_id()
+            {
                 let ends = if found.header.is_control() { marker(&batch) } else { None };
                 producers.replay(&found.header, ends);
             }

@@ -116,9 +116,10 @@ pub(super) fn load(
     };
     // Recovery does not raise the recovery point, because the records may only be in the page cache. The next flush
     // syncs them.
-    let recovery_point = match options.clean_shutdown {
-        true => log_end_offset,
-        false => options.recovery_point.min(log_end_offset),
+    let recovery_point = if options.clean_shutdown {
+        log_end_offset
+    } else {
+        options.recovery_point.min(log_end_offset)
     };
     let epochs_stored = epochs_intact && before == epochs;
     // Close the files: a node may have ten thousand partitions.

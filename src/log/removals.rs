@@ -169,9 +169,10 @@ impl Log {
             return or_later(self.store_removals());
         }
         // To lose the first version of the file is safe, so a start with many logs does not sync it.
-        match stored.is_none() && self.settings.compact {
-            true => or_later(self.write_removals(Durability::None)),
-            false => Ok(()),
+        if stored.is_none() && self.settings.compact {
+            or_later(self.write_removals(Durability::None))
+        } else {
+            Ok(())
         }
     }
 
@@ -216,9 +217,10 @@ impl Log {
     ) -> Result<(), Error> {
         let before = self.view.removals.get();
         let copied = &self.view.removals.copied_compacted_to;
-        match self.active.segment.size() == 0 && self.size() == 0 {
-            true => copied.store(compacted_to, SeqCst),
-            false => drop(copied.fetch_min(compacted_to.max(self.log_end_offset()), SeqCst)),
+        if self.active.segment.size() == 0 && self.size() == 0 {
+            copied.store(compacted_to, SeqCst);
+        } else {
+            drop(copied.fetch_min(compacted_to.max(self.log_end_offset()), SeqCst));
         }
         self.view.raise_complete_from(complete_from);
         if self.view.removals.get() == before {

@@ -231,9 +231,10 @@ impl Log {
         self.delete_front(now, done, |segment, _| {
             // One record with a future timestamp must not keep a tiered log on the disk. The remote segment retains it
             // for its full time.
-            let newest = match is_copying {
-                true => segment.past_or_modified(now)?,
-                false => segment.newest_or_modified()?,
+            let newest = if is_copying {
+                segment.past_or_modified(now)?
+            } else {
+                segment.newest_or_modified()?
             };
             Ok(as_of.saturating_sub(newest) > limit)
         })

@@ -139,9 +139,10 @@ impl LogSettings {
     /// `segment.ms`, or less: records that must be compacted by a certain time may not stay in the active segment until
     /// then.
     pub(crate) fn max_segment_ms(&self) -> Millis {
-        match self.compact && self.max_compaction_lag_ms > 0 {
-            true => self.segment_ms.min(self.max_compaction_lag_ms),
-            false => self.segment_ms,
+        if self.compact && self.max_compaction_lag_ms > 0 {
+            self.segment_ms.min(self.max_compaction_lag_ms)
+        } else {
+            self.segment_ms
         }
     }
 }

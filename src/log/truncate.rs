@@ -61,13 +61,14 @@ impl Log {
             segments.last().expect("the first segment begins at the offset or before").clone();
         // Batches are never split. If `offset` is inside of one, the log ends at `offset` all the same, with a gap
         // before it, as in Kafka.
-        let (size, end) = match last.base_offset() == offset {
+        let (size, end) = if last.base_offset() == offset {
             // The whole segment goes. It is not read, because damage may be the reason for the truncation.
-            true => (0, offset),
-            false => match last.locate(offset, last.size())? {
+            (0, offset)
+        } else {
+            match last.locate(offset, last.size())? {
                 Some(found) => (found.position, offset.min(found.header.base_offset)),
                 None => (last.size(), offset),
-            },
+            }
         };
         // Read this before changing anything, so that a damaged batch leaves the log as it is.
         let newest = last.newest_below(offset, size)?;

@@ -147,9 +147,12 @@ impl State {
     /// The index entries, corrected by a scan of the batches. Where the scan says nothing, the file is trusted.
     fn corrected(&self, evidence: &Evidence) -> Vec<AbortedTxn> {
         let unchecked = self.unchecked.unwrap_or(0);
-        let stays = |(at, entry): &(usize, &AbortedTxn)| match entry.last_offset < evidence.until {
-            true => !evidence.knows_beginning,
-            false => *at >= unchecked || !evidence.is_complete,
+        let stays = |(at, entry): &(usize, &AbortedTxn)| {
+            if entry.last_offset < evidence.until {
+                !evidence.knows_beginning
+            } else {
+                *at >= unchecked || !evidence.is_complete
+            }
         };
         let staying = self.entries.iter().enumerate().filter(stays);
         let mut all: BTreeMap<_, _> = staying.map(|(_, one)| (one.last_offset, *one)).collect();

@@ -180,13 +180,12 @@ impl Parts {
             acls.push((*id, record.map_err(|error| Error::Corrupt(error.to_string()))?));
         }
         acls.sort_unstable_by_key(|(id, _)| *id.as_bytes());
-        let rest = match acls.is_empty() {
-            true => Bytes::copy_from_slice(snapshot),
-            false => {
-                let others = Image { acls: AclsImage::default(), ..image.clone() };
-                let contents = snapshot::decode(snapshot, |_| Ok(()))?;
-                snapshot::encode(&others, &contents, made_at(snapshot))?
-            }
+        let rest = if acls.is_empty() {
+            Bytes::copy_from_slice(snapshot)
+        } else {
+            let others = Image { acls: AclsImage::default(), ..image.clone() };
+            let contents = snapshot::decode(snapshot, |_| Ok(()))?;
+            snapshot::encode(&others, &contents, made_at(snapshot))?
         };
         Ok(Self { id: SnapshotId::of(image.provenance), rest, acls })
     }

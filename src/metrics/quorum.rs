@@ -58,7 +58,9 @@ impl QuorumMetrics {
     /// Records the end of a proposal; `is_committed` unless it was refused.
     pub fn settled(&self, number: u64, is_committed: bool, now: Millis) {
         let since = self.proposed.lock().remove(&number);
-        if let Some(since) = since.filter(|_| is_committed) {
+        if let Some(since) = since
+            && is_committed
+        {
             self.commits.lock().add(now, now - since);
         }
     }

@@ -74,7 +74,9 @@ impl Exposition {
     pub fn write(&mut self, text: &mut String) {
         text.push_str(&std::mem::take(&mut self.families));
         let (mut at, mut row) = self.at;
-        while let Some(named) = self.columns.get(at).filter(|_| text.len() < PIECE_BYTES) {
+        while let Some(named) = self.columns.get(at)
+            && text.len() < PIECE_BYTES
+        {
             match write_column(text, &self.tables[named.table], named, row) {
                 Some(next) => row = next,
                 None => (at, row) = (at + 1, 0),

@@ -57,11 +57,10 @@ pub(super) async fn offset(
         .and_then(|topic| topic.partitions.first())
         .ok_or(ErrorCode::UnknownServerError)?;
     check(answer.error_code)?;
-    match OFFSETS.contains(&answer.offset) {
-        true => Ok(answer.offset),
-        false => {
-            Err(Halt::Problem(format!("The source returned the invalid offset {}.", answer.offset)))
-        }
+    if OFFSETS.contains(&answer.offset) {
+        Ok(answer.offset)
+    } else {
+        Err(Halt::Problem(format!("The source returned the invalid offset {}.", answer.offset)))
     }
 }
 

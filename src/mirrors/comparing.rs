@@ -211,10 +211,11 @@ async fn shared_by_epochs(
             job.source_epoch, at.epoch
         )));
     }
-    let keep = match answer.end_offset < 0 || answer.leader_epoch < 0 {
+    let keep = if answer.end_offset < 0 || answer.leader_epoch < 0 {
         // The source does not know the local log's last leader epoch.
-        true => Point { offset: at.offset, epoch: job.source_epoch },
-        false => Point { offset: answer.end_offset, epoch: answer.leader_epoch },
+        Point { offset: at.offset, epoch: job.source_epoch }
+    } else {
+        Point { offset: answer.end_offset, epoch: answer.leader_epoch }
     };
     if keep.offset >= at.offset && keep.epoch >= at.epoch {
         return Ok(at.offset);

@@ -72,7 +72,9 @@ async fn watch_files(link: &Link, security: Security) -> Infallible {
         let shared = security.clone();
         let read = vltava_runtime::blocking::spawn_blocking(move || shared.reload()).await;
         let failure = read.ok().and_then(Result::err);
-        if let Some(why) = failure.as_ref().filter(|_| failure != known) {
+        if let Some(why) = failure.as_ref()
+            && failure != known
+        {
             tracing::warn!(link = %link.name, %why, "cannot reload a mirror's certificates; the old ones stay in use");
         }
         known = failure;

@@ -342,9 +342,10 @@ impl Fetcher {
         let mut bytes = 0;
         let mut received = Vec::new();
         for topic in response.responses {
-            let ours = match self.version >= 13 {
-                true => self.by_id.get(&topic.topic_id),
-                false => self.by_name.get(&topic.topic),
+            let ours = if self.version >= 13 {
+                self.by_id.get(&topic.topic_id)
+            } else {
+                self.by_name.get(&topic.topic)
             };
             let Some(&topic_id) = ours else { continue };
             for data in topic.partitions {

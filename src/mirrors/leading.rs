@@ -239,9 +239,10 @@ impl Led {
 }
 
 fn move_end(log: &mut Log, offset: Offset, now: Millis) -> Result<(), Error> {
-    match offset > log.log_end_offset() || offset <= log.log_start_offset() {
-        true => log.truncate_fully_and_start_at(offset, now),
-        false => log.truncate_to(offset, now).map(drop),
+    if offset > log.log_end_offset() || offset <= log.log_start_offset() {
+        log.truncate_fully_and_start_at(offset, now)
+    } else {
+        log.truncate_to(offset, now).map(drop)
     }
 }
 

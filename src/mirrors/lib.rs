@@ -191,7 +191,9 @@ fn describe(context: &Context, image: &Image, topic: &TopicImage, mirror: Mirror
             status.leader = Some(context.node_id);
             status.end = replica.open_view().map(|view| view.high_watermark());
             let progress = Mirrors::of(context).progress.lock().get(&id).cloned();
-            if let Some(progress) = progress.filter(|_| mirror.phase != Phase::Stopped) {
+            if let Some(progress) = progress
+                && mirror.phase != Phase::Stopped
+            {
                 add_progress(&mut status, &progress.lock(), replica.leader_epoch(), now);
             }
         }

@@ -145,7 +145,8 @@ async fn follow_source(context: &Context, link: &Link, link_sync: &LinkSync<'_>)
         if !all.is_empty() && is_due {
             due_at = Instant::now() + refresh_interval(link);
         }
-        if let Some(cluster) = source.as_mut().filter(|_| !all.is_empty())
+        if let Some(cluster) = source.as_mut()
+            && !all.is_empty()
             && let Err(why) = look(context, cluster, link_sync, &all).await
         {
             let why = plain_reason(&why);
@@ -243,9 +244,10 @@ fn next_step(
         None => Err(format!("The source returned no end offset for {place}.")),
     };
     let ends: Vec<_> = topic.places().map(end).collect::<Result<_, _>>()?;
-    let ends = match vltava_runtime::faults::is_planted("mirror-ends-not-compared") {
-        true => stops.iter().map(|stop| stop.at.offset).collect(),
-        false => ends,
+    let ends = if vltava_runtime::faults::is_planted("mirror-ends-not-compared") {
+        stops.iter().map(|stop| stop.at.offset).collect()
+    } else {
+        ends
     };
     if !ends.iter().copied().eq(stops.iter().map(|stop| stop.at.offset)) {
         return Ok(Some(topic.report("reopen", None)));

@@ -38,9 +38,12 @@ pub(super) async fn check(
     }
     let records = records.clone();
     let searching = spawn_blocking(move || {
-        each_record(&records, &mut next, UNPACKED_MAX, |record| match is_masked(record) {
-            true => ControlFlow::Break(record.offset),
-            false => ControlFlow::Continue(()),
+        each_record(&records, &mut next, UNPACKED_MAX, |record| {
+            if is_masked(record) {
+                ControlFlow::Break(record.offset)
+            } else {
+                ControlFlow::Continue(())
+            }
         })
     });
     // The append deals with batches that are cut off or damaged.

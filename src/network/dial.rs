@@ -67,9 +67,10 @@ pub(crate) type Exchange<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + S
 /// The addresses of a host. IPv4 and IPv6 alternate, because a network often blocks one of them entirely.
 pub(crate) async fn addresses(host: impl ToSocketAddrs) -> io::Result<Vec<SocketAddr>> {
     let found = in_turns(lookup_host(host).await?.collect());
-    match found.is_empty() {
-        true => Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address")),
-        false => Ok(found),
+    if found.is_empty() {
+        Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"))
+    } else {
+        Ok(found)
     }
 }
 

@@ -61,10 +61,7 @@ async fn report(cluster: &mut Cluster, json: bool, clears: bool) -> i32 {
             if !mirrors.is_empty() {
                 value["mirrors"] = mirrors.into();
             }
-            say(&match json {
-                true => format!("{value}\n"),
-                false => text,
-            });
+            say(&if json { format!("{value}\n") } else { text });
             match seen.verdict() {
                 Level::Healthy => 0,
                 Level::Degraded => 1,

@@ -118,19 +118,18 @@ fn apply(layout: &mut Layout, mut handover: Handover) {
 fn replicas(layout: &Layout, id: NodeId, parsed: &Parsed) -> Plan {
     let only = [id].into();
     let ignores_racks = parsed.has("ignore-racks");
-    let goal = match parsed.has("undo") {
-        true => Goal { onto: only, ..Goal::default() },
-        false => Goal { off: only, ignores_racks, ..Goal::default() },
+    let goal = if parsed.has("undo") {
+        Goal { onto: only, ..Goal::default() }
+    } else {
+        Goal { off: only, ignores_racks, ..Goal::default() }
     };
     vltava_planner::plan(layout, &goal)
 }
 
 fn preview(layout: &Layout, id: NodeId, parsed: &Parsed) -> String {
     let undo = parsed.has("undo");
-    let handover: Handover = match undo {
-        true => leading::give_to(layout, id),
-        false => leading::take_from(layout, id),
-    };
+    let handover: Handover =
+        if undo { leading::give_to(layout, id) } else { leading::take_from(layout, id) };
     let count = counted(handover.elections.len(), "partition");
     let leads = if undo { "would be led by" } else { "would get another leader than" };
     let mut text = format!("{count} {leads} broker {id}");
@@ -148,10 +147,8 @@ async fn settle(cluster: &mut Cluster, id: NodeId, undo: bool) -> Result<(), Fai
     let began = Instant::now();
     loop {
         let layout = look::layout(cluster).await?;
-        let handover = match undo {
-            true => leading::give_to(&layout, id),
-            false => leading::take_from(&layout, id),
-        };
+        let handover =
+            if undo { leading::give_to(&layout, id) } else { leading::take_from(&layout, id) };
         if handover.elections.is_empty() || began.elapsed() >= SPREAD_MAX {
             return Ok(());
         }

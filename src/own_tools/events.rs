@@ -46,9 +46,10 @@ async fn show(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let broker = parsed.value("broker").map(command::id).transpose()?;
     let answer =
         events::read(cluster, &Question { since, until, topic, group, broker, user }).await?;
-    say(&match parsed.has("json") {
-        true => format!("{}\n", events::json(&answer)),
-        false => text(answer, since, parsed.has("all")),
+    say(&if parsed.has("json") {
+        format!("{}\n", events::json(&answer))
+    } else {
+        text(answer, since, parsed.has("all"))
     });
     Ok(0)
 }

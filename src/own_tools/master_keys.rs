@@ -44,9 +44,10 @@ async fn new(name: &str, parsed: &Parsed) -> Result<i32, Failure> {
         ));
     }
     let key = [random::entropy(), random::entropy()].concat();
-    let text = match parsed.has("wrap") {
-        true => wrap(&settings(parsed).map_err(Failure::new)?, &key).await.map_err(Failure::new)?,
-        false => STANDARD.encode(key),
+    let text = if parsed.has("wrap") {
+        wrap(&settings(parsed).map_err(Failure::new)?, &key).await.map_err(Failure::new)?
+    } else {
+        STANDARD.encode(key)
     };
     let mut out = std::io::stdout().lock();
     let written = writeln!(out, "{name} = {text}").and_then(|()| out.flush());

@@ -79,10 +79,10 @@ fn list() -> Result<(), Failure> {
         [name].into_iter().chain(about.unwrap_or_else(|why| ["-".to_owned(), why])).collect()
     };
     let rows = Vec::from_iter(file::names().into_iter().map(row));
-    say(&match rows.is_empty() {
-        true => "There is no profile yet: 'vltava profiles create NAME HOST:PORT' makes one.\n"
-            .to_owned(),
-        false => tool::table(&["Profile", "Brokers", "Security"], &rows),
+    say(&if rows.is_empty() {
+        "There is no profile yet: 'vltava profiles create NAME HOST:PORT' makes one.\n".to_owned()
+    } else {
+        tool::table(&["Profile", "Brokers", "Security"], &rows)
     });
     Ok(())
 }

@@ -145,9 +145,8 @@ fn text(layout: &Layout, plan: &Plan, rate: Option<i64>) -> String {
     let bytes = units::size(cost.bytes);
     let time = time.unwrap_or_default();
     let _ = writeln!(text, "to change: {changing}; to move: {moving}, {bytes}{time}\n");
-    let change = |before: String, after: String| match before == after {
-        true => before,
-        false => format!("{before} -> {after}"),
+    let change = |before: String, after: String| {
+        if before == after { before } else { format!("{before} -> {after}") }
     };
     let row = |(id, (before, after)): (&NodeId, &(Load, Load))| {
         vec![
@@ -170,9 +169,10 @@ fn text(layout: &Layout, plan: &Plan, rate: Option<i64>) -> String {
     }
     for place in plan.stuck.iter().take(LISTED_MAX) {
         let partition = layout.partitions.get(place);
-        let why = match partition.is_some_and(|partition| partition.leader.is_none()) {
-            true => format!("it has no leader to copy from: see 'vltava why leader {place}'"),
-            false => NO_TAKER.to_owned(),
+        let why = if partition.is_some_and(|partition| partition.leader.is_none()) {
+            format!("it has no leader to copy from: see 'vltava why leader {place}'")
+        } else {
+            NO_TAKER.to_owned()
         };
         let _ = writeln!(text, "{place} cannot leave: {why}");
     }

@@ -166,9 +166,12 @@ impl<'a> Placement<'a> {
         leaving.sort_by_key(|(index, id)| (Reverse(self.partitions[*index].bytes), *index, *id));
         let mut stuck = BTreeSet::new();
         for (index, from) in leaving {
-            let fits = |to| match ignores_racks {
-                true => self.can_take(index, to),
-                false => self.may_replace(index, from, to),
+            let fits = |to| {
+                if ignores_racks {
+                    self.can_take(index, to)
+                } else {
+                    self.may_replace(index, from, to)
+                }
             };
             match self.destination(index, from, fits) {
                 Some(to) => self.replace(index, from, to),

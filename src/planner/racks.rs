@@ -120,9 +120,10 @@ impl Racks {
 
     /// Whether the rack rules allow a move in progress to complete.
     pub fn allows(&self, shift: Shift<'_>) -> bool {
-        match shift.lagging.contains(&shift.from) {
-            true => self.keeps_limit(shift, self.limit(shift.replicas)),
-            false => self.keeps_spread(shift),
+        if shift.lagging.contains(&shift.from) {
+            self.keeps_limit(shift, self.limit(shift.replicas))
+        } else {
+            self.keeps_spread(shift)
         }
     }
 }

@@ -61,9 +61,10 @@ impl Groups {
         if self.is_partial || other.is_partial {
             return self.partial();
         }
-        match other.principals().iter().all(|one| self.principals().binary_search(one).is_ok()) {
-            true => self,
-            false => Self { is_partial: true, possible: Some(Arc::new(other.clone())), ..self },
+        if other.principals().iter().all(|one| self.principals().binary_search(one).is_ok()) {
+            self
+        } else {
+            Self { is_partial: true, possible: Some(Arc::new(other.clone())), ..self }
         }
     }
 

@@ -42,13 +42,12 @@ impl Mutations {
     fn charge(&self, count: usize, now: Millis) -> Result<(), ApiError> {
         let count = count as f64;
         let shape = self.shape;
-        let taken = match self.strict {
-            true => self.sensor.admit(count, 0.0, self.fill, shape, now),
-            false => {
-                let owed = self.sensor.record(count, Some(self.fill), shape, now);
-                self.throttle(owed, now);
-                Ok(())
-            }
+        let taken = if self.strict {
+            self.sensor.admit(count, 0.0, self.fill, shape, now)
+        } else {
+            let owed = self.sensor.record(count, Some(self.fill), shape, now);
+            self.throttle(owed, now);
+            Ok(())
         };
         taken.map_err(|owed| {
             self.throttle(owed, now);

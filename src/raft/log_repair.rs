@@ -93,9 +93,10 @@ pub(super) fn repair(
     }
     tracing::warn!(segment = %segment.display(), offset = damage.offset, position = damage.position,
         "the metadata log is damaged at this position");
-    match damage.offset < covered {
-        true => begin_at(files, dir, &segments, covered, &sound.contiguous)?,
-        false => cut(files, dir, &segments, &damage)?,
+    if damage.offset < covered {
+        begin_at(files, dir, &segments, covered, &sound.contiguous)?
+    } else {
+        cut(files, dir, &segments, &damage)?
     }
     if let Some(OffsetAndEpoch { offset: end, .. }) = lost {
         tracing::warn!(
@@ -133,10 +134,8 @@ fn refusal(segments: &[Segment], segment: &Path, damage: &Damage, lost: Offset) 
         .filter(|(base, _)| *base > damage.segment)
         .map(|(_, path)| path.display().to_string())
         .collect();
-    let removal = match later.is_empty() {
-        true => String::new(),
-        false => format!(" && rm {}", later.join(" ")),
-    };
+    let removal =
+        if later.is_empty() { String::new() } else { format!(" && rm {}", later.join(" ")) };
     Error::Corrupt(format!(
         "{0}: the record at offset {1} is damaged, and committed records up to {lost} are behind it. No other \
          controller has them. Use `vltava storage recover` with a broker's copy (docs/recovery.md). If no other node \
@@ -219,12 +218,15 @@ impl IntactBatches {
                 let header = *batch.header();
                 let is_placed = header.base_offset == before;
                 before = header.next_offset();
-                if let Some((header, bytes)) = waiting.take().filter(|_| is_placed) {
+                if let Some((header, bytes)) = waiting.take()
+                    && is_placed
+                {
                     sound.add(&header, &bytes, &mut expected);
                 }
-                match is_placed {
-                    true => sound.add(&header, batch.bytes(), &mut expected),
-                    false => waiting = Some((header, batch.bytes().to_vec())),
+                if is_placed {
+                    sound.add(&header, batch.bytes(), &mut expected);
+                } else {
+                    waiting = Some((header, batch.bytes().to_vec()));
                 }
             };
             let read = copy::open(files, path)

@@ -110,12 +110,11 @@ fn node(command: &Command, now: Millis) -> Outcome<Machine> {
             History::default().with_fixed(VoterSet::fixed("CONTROLLER", ids))
         }
     };
-    let settings = match is_controller {
-        true => {
-            let Voter { key: me, endpoints, .. } = voter(id, 1);
-            Settings { me, endpoints, auto_join, auto_format, ..settings(id) }
-        }
-        false => settings(id),
+    let settings = if is_controller {
+        let Voter { key: me, endpoints, .. } = voter(id, 1);
+        Settings { me, endpoints, auto_join, auto_format, ..settings(id) }
+    } else {
+        settings(id)
     };
     Ok(Machine::new(
         settings,

@@ -34,9 +34,10 @@ impl ReplicaKey {
 impl fmt::Display for ReplicaKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { id, directory_id } = self;
-        match directory_id.is_zero() {
-            true => write!(f, "ReplicaKey(id={id}, directoryId=<undefined>)"),
-            false => write!(f, "ReplicaKey(id={id}, directoryId={directory_id})"),
+        if directory_id.is_zero() {
+            write!(f, "ReplicaKey(id={id}, directoryId=<undefined>)")
+        } else {
+            write!(f, "ReplicaKey(id={id}, directoryId={directory_id})")
         }
     }
 }

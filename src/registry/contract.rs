@@ -99,9 +99,10 @@ impl Rules {
         for (list, (phase, modes)) in self.phases.iter().zip(PHASES) {
             for rule in list {
                 let name = text_of(rule, "name");
-                let checked = match names.insert(name) {
-                    true => check_rule(rule, modes),
-                    false => Err("another rule has this name".to_owned()),
+                let checked = if names.insert(name) {
+                    check_rule(rule, modes)
+                } else {
+                    Err("another rule has this name".to_owned())
                 };
                 let invalid = |why| format!("Invalid rule '{name}' in {phase}: {why}");
                 checked.map_err(|why| Fault::invalid_rules(invalid(why)))?;

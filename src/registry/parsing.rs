@@ -144,11 +144,12 @@ fn prints(scope: Scope<'_>, version: &Version) -> Option<TextHashes> {
     kept(scope, &version.prints, || {
         let schema = parse_stored(scope.hidden(), version).ok()?;
         let canonical = hash(schema.canonical());
-        let resolved =
-            match schema.format() == Format::Avro && !version.content.references.is_empty() {
-                true => hash(&schema.formatted("resolved")),
-                false => canonical,
-            };
+        let resolved = if schema.format() == Format::Avro && !version.content.references.is_empty()
+        {
+            hash(&schema.formatted("resolved"))
+        } else {
+            canonical
+        };
         Some(TextHashes { canonical, normalized: hash(&schema.normalized()), resolved })
     })
 }

@@ -179,9 +179,12 @@ impl<'a> Side<'a> {
         let bytes = family.bytes();
         let content = &version.content;
         // A plan of Protobuf or JSON covers all versions of its family that have its format.
-        let differs = |other: &&&Version| match content.kind == AVRO {
-            true => other.content != *content || !content.references.is_empty(),
-            false => other.content.kind != content.kind,
+        let differs = |other: &&&Version| {
+            if content.kind == AVRO {
+                other.content != *content || !content.references.is_empty()
+            } else {
+                other.content.kind != content.kind
+            }
         };
         let others = meanings[1..].iter().filter(|_| is_number).filter(differs);
         let plans =

@@ -49,14 +49,13 @@ pub(super) fn of(state: &State, subject: &str, prefix: &str) -> BTreeSet<String>
         related.extend(state.aliases().filter(|(_, to)| to == next).map(|(name, _)| name));
         let own = versions.iter().flat_map(|it| aliases(it)).chain([simple_name(next).to_owned()]);
         for name in own.filter(|name| searched.insert(name.clone())) {
-            let is_related = |it: &Version| match simple_name(&it.subject) == name {
-                // Thousands of records may be called `Value`. Only those count that can lead to a tag.
-                true => {
+            let is_related = |it: &Version| {
+                if simple_name(&it.subject) == name {
+                    // Thousands of records may be called `Value`. Only those count that can lead to a tag.
                     it.content.mentions_tags()
                         || !it.content.references.is_empty()
                         || !aliases(it).is_empty()
-                }
-                false => {
+                } else {
                     it.content.kind == AVRO
                         && it.content.text.contains(&name)
                         && aliases(it).contains(&name)

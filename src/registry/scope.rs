@@ -47,9 +47,10 @@ impl<'a> Scope<'a> {
             return Ok(());
         };
         // Only a denial goes to the audit log: a request may pass through a million references.
-        match rights.sees(subject) || rights.may(Need::Read, Some(subject)) {
-            true => Ok(()),
-            false => Err(Fault::denied(Need::Read, &format!("the subject '{subject}'"))),
+        if rights.sees(subject) || rights.may(Need::Read, Some(subject)) {
+            Ok(())
+        } else {
+            Err(Fault::denied(Need::Read, &format!("the subject '{subject}'")))
         }
     }
 

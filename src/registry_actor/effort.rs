@@ -33,9 +33,10 @@ pub(crate) struct Effort<'a> {
 
 /// The caller's share of the node's resources. Unauthenticated clients are told apart by their addresses.
 pub(crate) fn share(caller: &Caller, context: &Context) -> Share {
-    match caller.principal == Principal::anonymous() {
-        true => context.schemas.budget.share(&caller.address.to_string()),
-        false => context.schemas.budget.share(caller.principal.as_str()),
+    if caller.principal == Principal::anonymous() {
+        context.schemas.budget.share(&caller.address.to_string())
+    } else {
+        context.schemas.budget.share(caller.principal.as_str())
     }
 }
 

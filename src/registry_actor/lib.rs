@@ -142,10 +142,8 @@ impl Registry {
     /// Answers a request with the rights of `caller`.
     pub async fn call(&self, caller: &Caller, request: Request) -> Answer {
         let call = Arc::new(Asked::new(caller.clone(), request));
-        let answer = match call.request.is_change() {
-            true => self.change(call).await,
-            false => self.read(&call).await,
-        };
+        let answer =
+            if call.request.is_change() { self.change(call).await } else { self.read(&call).await };
         let answer = answer.unwrap_or_else(|failure| failure);
         let counts = &self.0.schemas.counts;
         let count = if answer.status < 400 { &counts.succeeded } else { &counts.failed };

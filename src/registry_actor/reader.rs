@@ -139,9 +139,10 @@ async fn read_here(context: &Context, place: Place, from: Offset) -> Result<Byte
         })?;
         found.to_vec().map_err(|_| ErrorCode::KafkaStorageError)
     };
-    let batches = match from < end {
-        true => spawn_blocking(reading).await.unwrap_or(Err(ErrorCode::UnknownServerError))?,
-        false => Vec::new(),
+    let batches = if from < end {
+        spawn_blocking(reading).await.unwrap_or(Err(ErrorCode::UnknownServerError))?
+    } else {
+        Vec::new()
     };
     if batches.is_empty() {
         // The timeout picks up records from ordinary producers, which send no notification.

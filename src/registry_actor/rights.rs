@@ -107,7 +107,9 @@ impl<'a> Acls<'a> {
         );
         let topic =
             mirrored.map(|it| it.1).or(topic).filter(|topic| names::validate(topic).is_ok());
-        if let Some(topic) = topic.filter(|_| self.asker.is_some()) {
+        if let Some(topic) = topic
+            && self.asker.is_some()
+        {
             return of_topic(topic);
         }
         let own = of_topic(&resource(subject));
@@ -141,9 +143,10 @@ impl<'a> Acls<'a> {
                  {kind}:LITERAL:{name} for request = SchemaRegistry with resourceRefCount = 1 based on rule {rule}{through}"
             )
         };
-        match is_allowed {
-            true => tracing::debug!(target: AUDIT, "{}", line("Allowed")),
-            false => tracing::info!(target: AUDIT, "{}", line("Denied")),
+        if is_allowed {
+            tracing::debug!(target: AUDIT, "{}", line("Allowed"))
+        } else {
+            tracing::info!(target: AUDIT, "{}", line("Denied"))
         }
         let audit = self.context.audit.as_ref();
         let Some(audit) = audit.filter(|audit| audit.wants(is_allowed, action.name)) else {

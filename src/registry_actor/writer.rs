@@ -75,9 +75,10 @@ impl Writer {
         };
         if outcome.records.is_empty() {
             // Confirms the leadership: a replaced leader lacks the changes that the new leader has written.
-            return match replica.still_leads().await {
-                true => Ok(Step::Done(outcome.answer, end)),
-                false => Err(ErrorCode::NotLeaderOrFollower.into()),
+            return if replica.still_leads().await {
+                Ok(Step::Done(outcome.answer, end))
+            } else {
+                Err(ErrorCode::NotLeaderOrFollower.into())
             };
         }
         let batch = match batch(context, &replica, &outcome.records) {

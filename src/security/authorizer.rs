@@ -161,9 +161,10 @@ impl Authorizer {
     pub fn of(config: &Config) -> Option<Self> {
         let users = config.super_users().map(str::to_owned);
         let authorizer = Self::new(users, config.allow_everyone_if_no_acl_found());
-        let authorizer = match config.has_opa() {
-            true => Self { ignores_acls: true, ..authorizer },
-            false => authorizer.with_groups(config.authorizer_groups_enable()),
+        let authorizer = if config.has_opa() {
+            Self { ignores_acls: true, ..authorizer }
+        } else {
+            authorizer.with_groups(config.authorizer_groups_enable())
         };
         config.has_authorizer().then_some(authorizer)
     }

@@ -114,9 +114,10 @@ pub(super) fn server_of(config: &Config, name: &str) -> Result<Option<tls::Serve
         "ssl.client.auth" if protocol.has_sasl() => config.only_of_listener(name, key),
         _ => config.of_listener(name, None, key),
     };
-    let server = match config.is_for_nodes(name) {
-        true => tls::Server::load_for_nodes(&setting)?,
-        false => tls::Server::load(&setting)?,
+    let server = if config.is_for_nodes(name) {
+        tls::Server::load_for_nodes(&setting)?
+    } else {
+        tls::Server::load(&setting)?
     };
     Ok(Some(server))
 }
@@ -161,9 +162,10 @@ impl ListenerSecurity {
         let needs_groups = directory.has_groups()
             && principal != Principal::anonymous()
             && !self.super_users.iter().any(|user| user == principal.as_str());
-        match is_listed || needs_groups {
-            true => Box::pin(directory.member(principal, is_listed)).await,
-            false => Ok(Member { principal, lease: None }),
+        if is_listed || needs_groups {
+            Box::pin(directory.member(principal, is_listed)).await
+        } else {
+            Ok(Member { principal, lease: None })
         }
     }
 

@@ -71,9 +71,10 @@ impl Rehearsal {
     }
 
     fn listener(config: &Config) -> Result<Option<Arc<tls::Server>>, String> {
-        match config.is_controller() {
-            true => Ok(None),
-            false => Ok(server_of(config, &config.controller_listener_name())?.map(Arc::new)),
+        if config.is_controller() {
+            Ok(None)
+        } else {
+            Ok(server_of(config, &config.controller_listener_name())?.map(Arc::new))
         }
     }
 

@@ -110,9 +110,10 @@ impl World {
         let Some(sent) = repeater::send(&mut client).await else { return };
         self.event_log.count(Event::RepeatedBatches, 1);
         for node in 0..self.homes.len() {
-            match self.random.below(4) == 0 && self.may_die(node) {
-                true => self.kill_node(node),
-                false => self.stop_node(node).await,
+            if self.random.below(4) == 0 && self.may_die(node) {
+                self.kill_node(node)
+            } else {
+                self.stop_node(node).await
             }
         }
         if self.gather().await {
@@ -146,7 +147,10 @@ impl World {
                 self.judge_difference(&found.name, &found.difference);
             }
             let damaged = node.replicas().all().into_iter().find(|it| it.has_damage());
-            if let Some(replica) = damaged.filter(|_| !home.has_rotted && !home.has_bad_disk) {
+            if let Some(replica) = damaged
+                && !home.has_rotted
+                && !home.has_bad_disk
+            {
                 self.event_log.find(format!("node {} takes {} for damaged", home.id, replica.name));
             }
         }

@@ -78,9 +78,10 @@ impl World {
             self.event_log.count(Event::Audit, 1);
             let reader = format!("node {}", home.id);
             let mut ledger = self.shared.ledger.borrow_mut();
-            match end == view.log_end_offset() {
-                true => ledger.check_whole(&reader, end, &found),
-                false => ledger.check(&reader, 0..end, &found),
+            if end == view.log_end_offset() {
+                ledger.check_whole(&reader, end, &found)
+            } else {
+                ledger.check(&reader, 0..end, &found)
             }
         }
     }

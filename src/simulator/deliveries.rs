@@ -126,9 +126,10 @@ impl Deliveries {
     /// know it yet may do that: it does not confirm its leadership before it hands out records.
     pub(super) fn check(&mut self, leader: impl Fn(&TopicPartition) -> Option<NodeId>) {
         for (place, offset, node) in std::mem::take(&mut self.suspects) {
-            match leader(&place) == Some(node) {
-                true => self.report_again(&place, offset, node),
-                false => self.event_log.count(Event::DeliveryByFormerLeader, 1),
+            if leader(&place) == Some(node) {
+                self.report_again(&place, offset, node)
+            } else {
+                self.event_log.count(Event::DeliveryByFormerLeader, 1)
             }
         }
     }

@@ -134,9 +134,10 @@ impl World {
     /// Cuts the power of a node that may die, if that is fair, and returns true. Otherwise kills it.
     pub(super) fn take_power_or_kill(&mut self, node: usize) -> bool {
         let is_fair = self.site.is_durable || self.may_lose(node);
-        match is_fair {
-            true => self.take_power(node),
-            false => self.kill_node(node),
+        if is_fair {
+            self.take_power(node)
+        } else {
+            self.kill_node(node)
         }
         is_fair
     }

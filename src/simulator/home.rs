@@ -442,15 +442,16 @@ fn config(id: NodeId, site: &Site) -> Config {
         false => ("broker", format!("PLAINTEXT://{ip}:9092")),
     };
     let is_dynamic = site.voters != Voters::Fixed;
-    let controller = |id| match is_dynamic {
-        true => format!("{}:9093", site.ip_of(id)),
-        false => format!("{id}@{}:9093", site.ip_of(id)),
+    let controller = |id| {
+        if is_dynamic {
+            format!("{}:9093", site.ip_of(id))
+        } else {
+            format!("{id}@{}:9093", site.ip_of(id))
+        }
     };
     let controllers = site.features.controllers().map(controller).collect::<Vec<_>>().join(",");
-    let quorum = match is_dynamic {
-        true => "controller.quorum.bootstrap.servers",
-        false => "controller.quorum.voters",
-    };
+    let quorum =
+        if is_dynamic { "controller.quorum.bootstrap.servers" } else { "controller.quorum.voters" };
     let flush = if site.is_durable { "1" } else { "9223372036854775807" };
     let stream_min_ms = if site.streaming >> (id % 8) & 1 == 1 { "0" } else { "-1" };
     let joins = if is_dynamic && is_controller { "true" } else { "false" };

@@ -179,9 +179,10 @@ pub(super) fn watch(
         }
     }
     let (findings, steps) = event_log.read();
-    match findings.is_empty() {
-        true => Ok(event_log.counts()),
-        false => Err(Finding { seed: plan.seed, findings, steps }),
+    if findings.is_empty() {
+        Ok(event_log.counts())
+    } else {
+        Err(Finding { seed: plan.seed, findings, steps })
     }
 }
 

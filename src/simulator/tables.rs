@@ -109,9 +109,10 @@ impl World {
                 last.into_iter().map(|offset| (offset, found[&offset].clone())),
             );
             let has_all = last.iter().all(|(offset, value)| rows.get(offset) == Some(value));
-            return match has_all && (rows.len() == last.len() || is_stale) {
-                true => Ok(()),
-                false => Err(format!("it has {rows:?}, and the last values are {last:?}")),
+            return if has_all && (rows.len() == last.len() || is_stale) {
+                Ok(())
+            } else {
+                Err(format!("it has {rows:?}, and the last values are {last:?}"))
             };
         }
         // A table also has the records that were deleted or compacted after it got them.

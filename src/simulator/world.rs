@@ -161,9 +161,10 @@ impl World {
         if let Err(error) = home.start(&self.network) {
             let text = format!("node {} does not start: {error}", home.id);
             // A failed start is a violation only on a single node: a cluster's disks may stay broken.
-            match self.site.features.single_node {
-                true => self.event_log.find(text),
-                false => self.event_log.note(text),
+            if self.site.features.single_node {
+                self.event_log.find(text)
+            } else {
+                self.event_log.note(text)
             }
             home.kill(&self.network);
         }
@@ -193,9 +194,10 @@ impl World {
         for home in &mut self.homes {
             if let Some((why, gave_up)) = home.node.as_mut().and_then(|node| node.has_ended()) {
                 let text = format!("node {} has ended: {why}", home.id);
-                match gave_up && !home.has_bad_disk && !self.has_two_histories {
-                    true => self.event_log.find(text),
-                    false => self.event_log.note(text),
+                if gave_up && !home.has_bad_disk && !self.has_two_histories {
+                    self.event_log.find(text)
+                } else {
+                    self.event_log.note(text)
                 }
                 home.kill(&self.network);
             }

@@ -127,7 +127,8 @@ impl<E: Entries> Table<'_, E> {
             it.content == content && change.manifests.contains(&it.manifest_path)
         };
         let mut taken = Vec::from_iter(manifests.extract_if(.., is_named));
-        if let Some(file) = added.clone().chain(removed.clone()).next().filter(|_| taken.is_empty())
+        if let Some(file) = added.clone().chain(removed.clone()).next()
+            && taken.is_empty()
         {
             taken.extend(
                 self.open_among(manifests, content, file.day()).map(|at| manifests.remove(at)),

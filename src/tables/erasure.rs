@@ -211,9 +211,10 @@ impl Erasure {
             .filter(|(is_erased, is_deleted)| **is_erased && !is_deleted)
             .count();
         // A replaced row may be the same person's, from before the value was changed.
-        match self.executes && (erased.contains(&true) || living.deletions.is_some()) {
-            true => table.rewrite(vec![living], &erased).await.map(Some),
-            false => Ok(None),
+        if self.executes && (erased.contains(&true) || living.deletions.is_some()) {
+            table.rewrite(vec![living], &erased).await.map(Some)
+        } else {
+            Ok(None)
         }
     }
 

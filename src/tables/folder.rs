@@ -115,9 +115,10 @@ impl Folder {
         let url = &snapshot.manifest_list;
         let all = manifest::read_list(&self.get(url).await?).map_err(|it| about(url, it))?;
         let counted = snapshot.figure("total-data-files").filter(|_| sequence_in(url).is_some());
-        match counted.is_none_or(|files| files == data_files(&all)) {
-            true => Ok(all),
-            false => Err(about(url, "it has other files than its snapshot says")),
+        if counted.is_none_or(|files| files == data_files(&all)) {
+            Ok(all)
+        } else {
+            Err(about(url, "it has other files than its snapshot says"))
         }
     }
 

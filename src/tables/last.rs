@@ -173,7 +173,9 @@ impl<E: Entries> Table<'_, E> {
     pub(crate) async fn delete_replaced(&self, mut keys: Keys, change: &mut Change) -> Result<()> {
         let replaced = std::mem::take(&mut keys.replaced);
         let mut stale = keys.stale;
-        if let Some(new) = change.added.first().filter(|_| replaced.contains(&true)) {
+        if let Some(new) = change.added.first()
+            && replaced.contains(&true)
+        {
             change.added.push(self.write_deletions(new, replaced).await?);
             change.operation = "overwrite";
         }

@@ -195,11 +195,12 @@ impl<'a> Stored<'a> {
         let group = self.group(number, range_of(&chunks[at])).await?;
         let rows = group.rows.len();
         let leaf = compute(move || group.column(at)).await??;
-        match leaf.numbers.len() == rows
+        if leaf.numbers.len() == rows
             && self.note(&sum_note(number, at)).is_none_or(|it| it == leaf.sum())
         {
-            true => Ok(leaf.numbers),
-            false => Err(damaged(self.url, format!("the checksum of {path} is wrong"))),
+            Ok(leaf.numbers)
+        } else {
+            Err(damaged(self.url, format!("the checksum of {path} is wrong")))
         }
     }
 }

@@ -208,9 +208,10 @@ fn property<T: Serialize + DeserializeOwned>(metadata: &Metadata, name: &str) ->
     let text = metadata.properties.get(name).map_or("", String::as_str);
     let value = serde_json::from_str(text)
         .map_err(|_| format!("its property {name} is missing, or was changed"))?;
-    match has_all(encode(&value).as_bytes(), text.as_bytes()) {
-        true => Ok(value),
-        false => Err(format!("a later release has written its property {name}").into()),
+    if has_all(encode(&value).as_bytes(), text.as_bytes()) {
+        Ok(value)
+    } else {
+        Err(format!("a later release has written its property {name}").into())
     }
 }
 

@@ -87,7 +87,9 @@ pub(crate) async fn run(shared: Rc<Shared>, topic_id: TopicId) {
         failing_since = failure.as_ref().and(failing_since.or(Some(began)));
         let lasting =
             failure.filter(|_| failing_since.is_some_and(|it| it.elapsed() >= FAILING_MIN));
-        if let Some(why) = lasting.as_ref().filter(|_| writer.report.failure.is_none()) {
+        if let Some(why) = lasting.as_ref()
+            && writer.report.failure.is_none()
+        {
             tracing::warn!(table = writer.name, %topic_id, why, "a table cannot be written");
         }
         writer.report.failure = lasting;

@@ -79,9 +79,12 @@ impl Tiering {
             Err(error) => return Err(failed(error.to_string())),
             Ok(text) => epochs::decode(&text.unwrap_or_default()).map_err(failed)?,
         };
-        let restored = replica.with_log(move |log| match log.view().epochs().earliest() == first {
-            true => log.restore_epochs(&older).map_err(|error| error.to_string()),
-            false => Err("the log has changed while its leader epochs were restored".to_owned()),
+        let restored = replica.with_log(move |log| {
+            if log.view().epochs().earliest() == first {
+                log.restore_epochs(&older).map_err(|error| error.to_string())
+            } else {
+                Err("the log has changed while its leader epochs were restored".to_owned())
+            }
         });
         restored.await.map_err(|code| code.to_string())?
     }
@@ -147,7 +150,9 @@ fn settle(log: &mut Log, copies: &RemoteSegments) -> Result<Option<Offset>, Erro
     // The epoch file of a remote segment may begin too late as well. Older segments would then seem to be of a diverged
     // history, and be deleted.
     let earliest = log.view().epochs().earliest();
-    if let Some(first) = earliest.filter(|_| leads_copies) {
+    if let Some(first) = earliest
+        && leads_copies
+    {
         let older = copies.epochs_before(first, log_start);
         if older.earliest().is_some() {
             log.restore_epochs(&older)?;

@@ -140,9 +140,10 @@ impl Tiering {
             original.transactions.is_empty() || faults::is_planted("copy-without-aborted");
         let names = RemoteSegments::new(&replica.name.topic, replica.id);
         self.progress_table.change(&replica.id, |progress| progress.attempted_at = self.passed());
-        let master = match original.is_encrypted {
-            true => segment.master_for_copy(&replica.settings().log),
-            false => Ok(None),
+        let master = if original.is_encrypted {
+            segment.master_for_copy(&replica.settings().log)
+        } else {
+            Ok(None)
         };
         let master = master.map_err(|error| Failure::Passing(error.to_string()))?;
         let uploaded = self.upload(&names, &mut copy, original, master).await;
@@ -243,11 +244,12 @@ impl Tiering {
         copy.set_custom_metadata(with_masters(note.as_ref(), &masters).as_deref());
         let len = note.map_or(0, |note| note.len());
         let max = self.tier().config.load().remote_log_metadata_custom_metadata_max_bytes();
-        match len > usize::try_from(max).unwrap_or(0) {
-            true => Err(Failure::Lasting(format!(
+        if len > usize::try_from(max).unwrap_or(0) {
+            Err(Failure::Lasting(format!(
                 "its custom metadata has {len} bytes, and remote.log.metadata.custom.metadata.max.bytes is {max}"
-            ))),
-            false => Ok(()),
+            )))
+        } else {
+            Ok(())
         }
     }
 

@@ -93,7 +93,9 @@ impl Tiering {
 
     /// Sets a problem in the node's status, and logs it with a rate limit.
     pub(super) fn set_problem(&self, kind: &'static str, text: Option<String>) {
-        if let Some(text) = text.as_ref().filter(|_| self.is_time_to_warn(kind, WARNING_MS)) {
+        if let Some(text) = text.as_ref()
+            && self.is_time_to_warn(kind, WARNING_MS)
+        {
             tracing::warn!("{text}");
         }
         self.tier().set_node_problem(kind, text);

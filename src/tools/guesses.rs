@@ -127,9 +127,10 @@ pub(crate) fn subject(
 
 /// The value of an option as the tool reads it: with plain numbers, and with a port for each broker.
 pub(crate) fn value(option: &Opt, text: String) -> String {
-    match option.flags().any(|flag| flag == "-b") {
-        true => with_ports(&text),
-        false => crate::amounts::of_option(option.value(), text),
+    if option.flags().any(|flag| flag == "-b") {
+        with_ports(&text)
+    } else {
+        crate::amounts::of_option(option.value(), text)
     }
 }
 
@@ -153,9 +154,10 @@ pub fn with_ports(brokers: &str) -> String {
 /// Refuses a switch such as `--execute=false`, which Kafka's parser takes for `--execute`.
 pub(crate) fn check_switch(option: &Opt, value: Option<&str>) -> Result<(), String> {
     let is_no = |it: &str| ["false", "no", "off", "0"].contains(&it.to_lowercase().as_str());
-    match value.is_some_and(is_no) && !is_kafkas() {
-        true => Err(format!("--{} takes no value: leave it out to turn it off.", option.name())),
-        false => Ok(()),
+    if value.is_some_and(is_no) && !is_kafkas() {
+        Err(format!("--{} takes no value: leave it out to turn it off.", option.name()))
+    } else {
+        Ok(())
     }
 }
 

@@ -80,9 +80,10 @@ pub fn in_setting(name: &str, kind: Option<Kind>, value: &str) -> String {
 
 fn in_free_value(name: &str, value: &str) -> String {
     let has_principals = name == "super.users" || name.ends_with(".rules");
-    let mut shown = match value.contains("://") || has_principals || name.ends_with(".voters") {
-        true => in_text(value),
-        false => in_address(value),
+    let mut shown = if value.contains("://") || has_principals || name.ends_with(".voters") {
+        in_text(value)
+    } else {
+        in_address(value)
     };
     // Some services have a token in their path.
     if let Some((scheme, rest)) = shown.split_once("://")

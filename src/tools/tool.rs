@@ -258,9 +258,10 @@ impl IncludeList {
             if is_plain { part.replace('.', "\\.") } else { part.to_owned() }
         };
         // Within parentheses a bar does not end an entry of the list.
-        match crate::convention::is_kafkas() || text.contains('(') {
-            true => Self::new(&literal(&text)),
-            false => Self::new(&Vec::from_iter(text.split('|').map(literal)).join("|")),
+        if crate::convention::is_kafkas() || text.contains('(') {
+            Self::new(&literal(&text))
+        } else {
+            Self::new(&Vec::from_iter(text.split('|').map(literal)).join("|"))
         }
     }
 

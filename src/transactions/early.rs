@@ -55,11 +55,11 @@ impl TransactionMachine {
                 // Each record has the whole state of its id, so the shard may apply them all once more.
                 out.records[applied..].iter().for_each(|record| self.apply(0, now, record));
                 applied = out.records.len();
-                match self.is_full(out) {
-                    true => out
-                        .replies
-                        .push((ticket, Self::refused(&request, ErrorCode::ConcurrentTransactions))),
-                    false => self.decide_now(ticket, request, now, out),
+                if self.is_full(out) {
+                    out.replies
+                        .push((ticket, Self::refused(&request, ErrorCode::ConcurrentTransactions)))
+                } else {
+                    self.decide_now(ticket, request, now, out)
                 }
             }
         }

@@ -89,9 +89,10 @@ impl TransactionMachine {
                 if self.incomplete.contains(transactional_id) =>
             {
                 // Both make a client abort and go on. Those from before KIP-890 take the first for fatal.
-                return refused(match raises {
-                    true => ErrorCode::TransactionAbortable,
-                    false => ErrorCode::UnknownProducerId,
+                return refused(if raises {
+                    ErrorCode::TransactionAbortable
+                } else {
+                    ErrorCode::UnknownProducerId
                 });
             }
             Verdict::Prepare(status) => {

@@ -146,9 +146,10 @@ impl TransactionMachine {
     /// Removes ids that have been unused for long.
     fn expire(&mut self, now: Millis) -> Decision<Self> {
         let mut out = Decision::default();
-        let before = match switching::have_moved(&self.image) {
-            true => Millis::MAX,
-            false => now - self.settings.id_expiration_ms,
+        let before = if switching::have_moved(&self.image) {
+            Millis::MAX
+        } else {
+            now - self.settings.id_expiration_ms
         };
         let expired = self
             .transactions
@@ -358,9 +359,10 @@ impl Machine for TransactionMachine {
         let before = std::mem::replace(&mut self.image, image.clone());
         self.topics_changed(&before);
         self.is_held = switching::is_held(image);
-        match switching::have_moved(image) && !self.transactions.is_empty() {
-            true => self.expire(now),
-            false => Decision::default(),
+        if switching::have_moved(image) && !self.transactions.is_empty() {
+            self.expire(now)
+        } else {
+            Decision::default()
         }
     }
 

@@ -142,15 +142,14 @@ impl Gateway {
             let headers = vec![("Content-Type", "text/plain; version=0.0.4".to_owned())];
             return Reply { headers, ..reply(head, 200, Body::whole(body)) };
         }
-        let answer = match catalog::serves(&head.path) {
-            true => {
-                upload.discard(REFUSED_BYTES_MAX, REFUSED_MAX).await;
-                ticket
-                    .while_wanted(Box::pin(catalog::answer(registry, caller, head)))
-                    .await
-                    .ok_or_else(busy)
-            }
-            false => Box::pin(self.call(head, upload, caller, &mut ticket)).await,
+        let answer = if catalog::serves(&head.path) {
+            upload.discard(REFUSED_BYTES_MAX, REFUSED_MAX).await;
+            ticket
+                .while_wanted(Box::pin(catalog::answer(registry, caller, head)))
+                .await
+                .ok_or_else(busy)
+        } else {
+            Box::pin(self.call(head, upload, caller, &mut ticket)).await
         };
         let Answer { status, body } = answer.unwrap_or_else(|refusal| refusal);
         ticket.send(body).map_or_else(|| refuse(head, busy()), |body| reply(head, status, body))

@@ -32,9 +32,10 @@ pub(crate) async fn describe(
     let name = &listed.group_id;
     let is_classic = listed.group_type != "consumer";
     let coordinator = cluster.coordinator(CoordinatorKind::Group, name).await?;
-    let mut group = match is_classic {
-        true => groups::describe_classic(cluster, coordinator, name).await?,
-        false => groups::describe_consumer(cluster, coordinator, name).await?,
+    let mut group = if is_classic {
+        groups::describe_classic(cluster, coordinator, name).await?
+    } else {
+        groups::describe_consumer(cluster, coordinator, name).await?
     };
     // Classic assignments are written by a client, so they are not trusted. Count only partitions that exist and that
     // the user may describe, each for one member.

@@ -101,9 +101,10 @@ async fn topics(report: &mut Report, cluster: &mut Cluster, topics: &[MetadataRe
 
 /// The value of a setting that a node has described.
 pub(super) fn described(setting: &settings::Setting) -> Option<String> {
-    match setting.is_sensitive {
-        true => Some(HIDDEN.to_owned()),
-        false => setting.value.as_ref().map(|value| shown(&setting.name, value)),
+    if setting.is_sensitive {
+        Some(HIDDEN.to_owned())
+    } else {
+        setting.value.as_ref().map(|value| shown(&setting.name, value))
     }
 }
 
@@ -120,8 +121,9 @@ async fn links(cluster: &mut Cluster) -> Result<Map<String, Value>, ClientError>
 
 /// As [`shown`], for a setting that may be a link's. Brokers refuse the names with `mirror.` that they do not know.
 fn of_link(name: &str, value: &str) -> String {
-    match name.starts_with("mirror.") {
-        true => secrets::in_setting(name, Some(Kind::String), value),
-        false => shown(name, value),
+    if name.starts_with("mirror.") {
+        secrets::in_setting(name, Some(Kind::String), value)
+    } else {
+        shown(name, value)
     }
 }

@@ -34,9 +34,10 @@ pub(super) struct Seen {
 
 /// Adds the brokers or the controllers of `cluster`.
 pub(super) async fn gather(report: &mut Report, cluster: &mut Cluster, seen: &mut Seen) {
-    let found = match cluster.is_of_controllers() {
-        true => report.get("the controllers", cluster.describe(true, false)).await,
-        false => report.get("the brokers", cluster.registered()).await,
+    let found = if cluster.is_of_controllers() {
+        report.get("the controllers", cluster.describe(true, false)).await
+    } else {
+        report.get("the brokers", cluster.registered()).await
     };
     let Some(found) = found else { return };
     if *seen.cluster_id.get_or_insert_with(|| found.cluster_id.clone()) != found.cluster_id {

@@ -141,11 +141,10 @@ pub(super) fn addresses(config: &Config, machine: &dyn Host, findings: &mut Find
                 "advertised.listeners: {name} is {host}, a loopback address that other machines cannot use"
             );
             let next = "write the name of this machine that others know";
-            match is_spread && !is_alone {
-                true => findings.error(cause, next),
-                false => {
-                    findings.warning(cause, format!("if clients run on other machines, {next}"))
-                }
+            if is_spread && !is_alone {
+                findings.error(cause, next)
+            } else {
+                findings.warning(cause, format!("if clients run on other machines, {next}"))
             }
         } else if seen.insert(host.clone()) && machine.addresses(&host).is_empty() {
             let origin = if is_unnamed { " (the name of this machine)" } else { "" };

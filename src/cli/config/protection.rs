@@ -36,7 +36,9 @@ pub(super) fn check(
         }
     }
     // Report the outbound security error only if no listener has failed: the same settings give the same message.
-    if let Some(why) = found.outbound.as_ref().filter(|_| is_whole) {
+    if let Some(why) = found.outbound.as_ref()
+        && is_whole
+    {
         findings.error(
             format!("this node cannot connect to others: {why}"),
             "a node connects with the settings of the listener that it connects to",

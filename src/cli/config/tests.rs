@@ -50,9 +50,10 @@ impl Host for Fake {
     }
 
     fn try_port(&self, address: SocketAddr) -> io::Result<()> {
-        match self.taken.contains(&address.port()) {
-            true => Err(io::ErrorKind::AddrInUse.into()),
-            false => Ok(()),
+        if self.taken.contains(&address.port()) {
+            Err(io::ErrorKind::AddrInUse.into())
+        } else {
+            Ok(())
         }
     }
 

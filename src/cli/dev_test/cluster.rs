@@ -118,7 +118,9 @@ impl TestCluster {
                 self.settle().await?;
             }
             Command::Fail(rule) => {
-                if let Some(place) = rule.place().filter(|_| self.has_quorum()) {
+                if let Some(place) = rule.place()
+                    && self.has_quorum()
+                {
                     topics::check_partition(&self.nodes, &place).await?;
                 }
                 return self.faults.add(&rule);

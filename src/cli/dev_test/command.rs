@@ -54,11 +54,12 @@ impl Command {
         if line.is_empty() {
             return Ok(None);
         }
-        let owned: Vec<String> = match line.starts_with(['[', '{']) {
-            true => serde_json::from_str(line).map_err(
+        let owned: Vec<String> = if line.starts_with(['[', '{']) {
+            serde_json::from_str(line).map_err(
                 |_| r#"a command in JSON must be an array of strings, such as ["kill","1"]"#,
-            )?,
-            false => line.split_whitespace().map(str::to_owned).collect(),
+            )?
+        } else {
+            line.split_whitespace().map(str::to_owned).collect()
         };
         let words: Vec<_> = owned.iter().map(String::as_str).collect();
         Ok(Some(match words[..] {

@@ -190,9 +190,10 @@ impl Node {
 
     /// The error for a node whose process has ended by itself.
     pub(super) fn ended<T>(&self) -> Result<T, Error> {
-        let why = match self.logs_here {
-            true => "see its log".to_owned(),
-            false => last_line(&self.dir.join("log")),
+        let why = if self.logs_here {
+            "see its log".to_owned()
+        } else {
+            last_line(&self.dir.join("log"))
         };
         refuse(format!("node {} has ended: {why}", self.id))
     }

@@ -182,7 +182,9 @@ fn check(options: &Options, count: u16) -> Result<(), Error> {
 }
 
 fn check_loaded(options: &Options, config: &Config) -> Result<(), Error> {
-    if let Some(warning) = config.mistyped().filter(|_| options.refuses_unknown) {
+    if let Some(warning) = config.mistyped()
+        && options.refuses_unknown
+    {
         return refuse(warning);
     }
     for warning in config.warnings() {

@@ -38,9 +38,10 @@ fn copies(value: &str) -> Vec<PathBuf> {
     let mut inner: Vec<_> =
         entries.map(|entry| entry.path()).filter(|path| path.is_dir()).collect();
     inner.sort_unstable();
-    match inner.iter().any(|path| path.join(format!("{METADATA_TOPIC}-0")).is_dir()) {
-        true => inner,
-        false => vec![value.into()],
+    if inner.iter().any(|path| path.join(format!("{METADATA_TOPIC}-0")).is_dir()) {
+        inner
+    } else {
+        vec![value.into()]
     }
 }
 
@@ -129,11 +130,12 @@ fn check_user(config: &Config) -> Result<(), Error> {
     let dir = config.metadata_log_dir();
     let owner = dir.ancestors().find_map(|dir| dir.metadata().ok()).map_or(0, |found| found.uid());
     let node = dir.join(".lock").metadata().map_or(owner, |lock| lock.uid());
-    match rustix::process::geteuid().is_root() && node != 0 {
-        true => Err(Error::Config(format!(
+    if rustix::process::geteuid().is_root() && node != 0 {
+        Err(Error::Config(format!(
             "{} belongs to the user {node}: run this with sudo -u '#{node}'",
             dir.display()
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }

@@ -124,9 +124,10 @@ impl ClassicMember {
         let connection = cluster.group_coordinator(&self.group).await?;
         let joined = self.join_group(&connection).await?;
         self.topics_of_others.clear();
-        let assignments = match self.is_leader && !joined.skip_assignment {
-            true => self.assign(cluster, &joined).await?,
-            false => Vec::new(),
+        let assignments = if self.is_leader && !joined.skip_assignment {
+            self.assign(cluster, &joined).await?
+        } else {
+            Vec::new()
         };
         self.sync_group(&connection, joined, assignments).await
     }

@@ -63,11 +63,10 @@ pub async fn send(
 
 async fn require_vltava(cluster: &mut Cluster) -> Result<(), ClientError> {
     let connection = cluster.any().await?;
-    match crate::identity::is_vltava(&connection).await? {
-        true => Ok(()),
-        false => {
-            Err(ClientError::Unsupported("Only Vltava's brokers have cluster mirrors.".into()))
-        }
+    if crate::identity::is_vltava(&connection).await? {
+        Ok(())
+    } else {
+        Err(ClientError::Unsupported("Only Vltava's brokers have cluster mirrors.".into()))
     }
 }
 

@@ -35,8 +35,9 @@ pub(super) fn check(config: &Config) -> Checked {
     }
     // Check local retention only without dynamic settings: those have their own check, with different messages.
     let dynamic = config.overlay_given();
-    match dynamic.default.is_empty() && dynamic.broker.is_empty() {
-        true => config.check_local_retention(),
-        false => Ok(()),
+    if dynamic.default.is_empty() && dynamic.broker.is_empty() {
+        config.check_local_retention()
+    } else {
+        Ok(())
     }
 }

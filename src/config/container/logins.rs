@@ -170,7 +170,9 @@ impl Users<'_> {
             return Ok(Some(client.clone()));
         }
         // Only for PLAIN: SCRAM stores the password of the first start, and the secret changes with each start.
-        if let Some(secret) = self.secret.filter(|_| mechanism == "PLAIN") {
+        if let Some(secret) = self.secret
+            && mechanism == "PLAIN"
+        {
             return Ok(Some((name, secret.to_owned())));
         }
         Err(format!(
@@ -238,7 +240,9 @@ pub(super) fn of_tools(variables: &Map, settings: &Map) -> Map {
     let best =
         ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"].into_iter().find(|it| enabled.contains(it));
     let mechanism = value(variables, "KAFKA_CLIENT_SASL_MECHANISM").or(best);
-    if let Some(mechanism) = mechanism.filter(|_| protocol.starts_with("SASL")) {
+    if let Some(mechanism) = mechanism
+        && protocol.starts_with("SASL")
+    {
         let clients = clients(variables).unwrap_or_default();
         let module = clients.first().and_then(|first| module(mechanism, Some(first), &[]));
         tools.extend(module.map(|module| ("sasl.jaas.config".to_owned(), module)));

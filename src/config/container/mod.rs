@@ -162,7 +162,9 @@ pub fn start(image: Image, variables: &Map, read: Read<'_>, secret: &str) -> Res
     let filled = |name: &str| variables.get(name).filter(|id| !id.is_empty()).cloned();
     start.initial_controllers = filled("KAFKA_INITIAL_CONTROLLERS");
     let file = mounted(image, variables, read)?;
-    if let Some(file) = file.clone().filter(|_| image == Image::Bitnami) {
+    if let Some(file) = file.clone()
+        && image == Image::Bitnami
+    {
         // In `bitnami/kafka`, a mounted file disables all variables.
         start.settings = file;
         find_jaas_file(variables, &mut start.settings, read);

@@ -272,13 +272,12 @@ mod tests {
                 {
                     continue;
                 }
-                match path.is_dir() {
-                    true => folders.push(path),
-                    false => {
-                        let text = std::fs::read_to_string(&path).expect("a source file is text");
-                        let code = text.split("#[cfg(test)]\nmod tests {").next();
-                        texts.push(code.unwrap_or_default().to_owned());
-                    }
+                if path.is_dir() {
+                    folders.push(path);
+                } else {
+                    let text = std::fs::read_to_string(&path).expect("a source file is text");
+                    let code = text.split("#[cfg(test)]\nmod tests {").next();
+                    texts.push(code.unwrap_or_default().to_owned());
                 }
             }
         }

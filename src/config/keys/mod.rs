@@ -286,7 +286,9 @@ pub(crate) fn broker_synonyms(name: &str, listeners_too: bool) -> Vec<String> {
         return fixed.iter().map(|name| (*name).to_string()).collect();
     }
     let mut names = vec![name.to_string()];
-    if let Some(base) = listener_key(name).filter(|_| listeners_too) {
+    if let Some(base) = listener_key(name)
+        && listeners_too
+    {
         names.push(base.to_string());
     }
     names

@@ -246,9 +246,10 @@ impl<'a> Target<'a> {
     fn isr_min_of(&self, topic: &str, after: &Settings) -> usize {
         let changed = after.get(MIN_INSYNC_REPLICAS).map(String::as_str);
         let configs = &self.image.configs;
-        let value = match self.kind == ResourceType::TOPIC {
-            true => changed.or(configs.value(ResourceType::BROKER, "", MIN_INSYNC_REPLICAS)),
-            false => configs.value(ResourceType::TOPIC, topic, MIN_INSYNC_REPLICAS).or(changed),
+        let value = if self.kind == ResourceType::TOPIC {
+            changed.or(configs.value(ResourceType::BROKER, "", MIN_INSYNC_REPLICAS))
+        } else {
+            configs.value(ResourceType::TOPIC, topic, MIN_INSYNC_REPLICAS).or(changed)
         };
         value.and_then(|text| text.trim().parse().ok()).unwrap_or(1)
     }

@@ -131,9 +131,10 @@ fn cause_of_timer(records: &[VersionedRecord]) -> Cause {
         MetadataRecord::PartitionChange(it) => it.leader_recovery_state == recovering,
         _ => false,
     };
-    Cause::Other(match records.iter().any(is_unclean) {
-        true => "unclean.leader.election.enable is on".to_owned(),
-        false => "the controller's periodic check found a better leader".to_owned(),
+    Cause::Other(if records.iter().any(is_unclean) {
+        "unclean.leader.election.enable is on".to_owned()
+    } else {
+        "the controller's periodic check found a better leader".to_owned()
     })
 }
 

@@ -104,11 +104,13 @@ pub(super) fn changed(
         return None;
     }
     // A URL may carry a password or a token.
-    let hide =
-        |value: String| match is_secret || value.contains("://") && value.contains(['@', '?']) {
-            true => HIDDEN.to_owned(),
-            false => value,
-        };
+    let hide = |value: String| {
+        if is_secret || value.contains("://") && value.contains(['@', '?']) {
+            HIDDEN.to_owned()
+        } else {
+            value
+        }
+    };
     let [old, new] = values.map(|value| value.map(hide));
     let text = match [&old, &new]
         .map(|value| value.as_deref().map(|it| if it.is_empty() { "\"\"" } else { it }))

@@ -85,7 +85,9 @@ impl GroupMachine {
             return false;
         }
         self.downgrade(group_id, members, step);
-        if let Some(group) = self.classic(group_id).filter(|_| !is_settled) {
+        if let Some(group) = self.classic(group_id)
+            && !is_settled
+        {
             group.rebalance_because("the group was downgraded to the classic protocol", step);
         }
         true

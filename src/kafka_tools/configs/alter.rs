@@ -62,9 +62,10 @@ fn failed(error: ClientError) -> Exception {
 }
 
 fn completed(kind: Kind, entity: &str) {
-    say(&match entity.is_empty() {
-        true => format!("Completed updating default config for {} in the cluster.\n", kind.name()),
-        false => format!("Completed updating config for {} {entity}.\n", kind.one()),
+    say(&if entity.is_empty() {
+        format!("Completed updating default config for {} in the cluster.\n", kind.name())
+    } else {
+        format!("Completed updating config for {} {entity}.\n", kind.one())
     });
 }
 

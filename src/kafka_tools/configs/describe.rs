@@ -54,9 +54,10 @@ pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result
             continue;
         }
         let which = if all { "All" } else { "Dynamic" };
-        let mut text = match entity.is_empty() {
-            true => format!("Default configs for {} in the cluster are:\n", kind.name()),
-            false => format!("{which} configs for {} {entity} are:\n", kind.one()),
+        let mut text = if entity.is_empty() {
+            format!("Default configs for {} in the cluster are:\n", kind.name())
+        } else {
+            format!("{which} configs for {} {entity} are:\n", kind.one())
         };
         text.extend(configs.iter().map(line));
         say(&text);

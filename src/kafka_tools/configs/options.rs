@@ -227,9 +227,10 @@ fn check(options: &Options) -> Result<(), String> {
     }
     // Require one name per entity type: an extra name would be ignored, and only the first entity changed.
     let names = given.in_order(&["entity-name", "entity-default"]).count();
-    match names == given.values("entity-type").len() {
-        true => Ok(()),
-        false => Err("Each --entity-type needs exactly one name".to_owned()),
+    if names == given.values("entity-type").len() {
+        Ok(())
+    } else {
+        Err("Each --entity-type needs exactly one name".to_owned())
     }
 }
 

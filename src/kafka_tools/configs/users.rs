@@ -57,19 +57,18 @@ fn check_keys(options: &Options, added: &Properties, deleted: &[String]) -> Resu
     if address {
         let all = set.iter().chain(&gone).copied();
         let unknown: Vec<&str> = all.filter(|key| !is_quota(key)).collect();
-        return match unknown.is_empty() {
-            true => Ok(()),
-            false => wrong(format!(
+        return if unknown.is_empty() {
+            Ok(())
+        } else {
+            wrong(format!(
                 "An address takes only connection_creation_rate, not {}",
                 unknown.join(", ")
-            )),
+            ))
         };
     }
     let with_client = options.kind == Kind::Clients || options.entities.len() == 2;
-    let (what, whose) = match with_client {
-        true => ("quota", "clients"),
-        false => ("quota and SCRAM credential", "users"),
-    };
+    let (what, whose) =
+        if with_client { ("quota", "clients") } else { ("quota and SCRAM credential", "users") };
     for (names, done) in [(&set, "added"), (&gone, "deleted")] {
         let is_unknown = |key: &&&str| !is_quota(key) && (with_client || !is_scram(key));
         let unknown: Vec<&str> = names.iter().filter(is_unknown).copied().collect();

@@ -278,9 +278,12 @@ fn parse(line: &[u8]) -> Result<Fields<'_>, String> {
     if !line.trim_start().starts_with('{') {
         return Err(r#"each line must be one object, such as {"key":"k","value":"v"}"#.to_owned());
     }
-    let fields: Fields<'_> = serde_json::from_str(line).map_err(|error| match error.is_eof() {
-        true => "the object does not end in its line".to_owned(),
-        false => error.to_string().replace(" at line 1 column ", " at column "),
+    let fields: Fields<'_> = serde_json::from_str(line).map_err(|error| {
+        if error.is_eof() {
+            "the object does not end in its line".to_owned()
+        } else {
+            error.to_string().replace(" at line 1 column ", " at column ")
+        }
     })?;
     if fields.value.is_none() && fields.value_base64.is_none() {
         return Err(r#"there is no value: a tombstone has "value":null"#.to_owned());

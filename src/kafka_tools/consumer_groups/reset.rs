@@ -56,9 +56,10 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
             },
             None => {
                 let partitions = partitions(cluster, given, group).await?;
-                let current = match given.has("shift-by") || given.has("to-current") {
-                    true => committed(cluster, group, Some(&partitions)).await?,
-                    false => BTreeMap::new(),
+                let current = if given.has("shift-by") || given.has("to-current") {
+                    committed(cluster, group, Some(&partitions)).await?
+                } else {
+                    BTreeMap::new()
                 };
                 let current = current.into_iter().map(|(place, known)| (place, known.offset));
                 plan(cluster, given, partitions, &current.collect_map()).await?
@@ -71,9 +72,10 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
             commit(cluster, group, &Committer::default(), offsets).await?;
         }
     }
-    let text = match given.has("export") {
-        true => exported(&planned, given.values("group").len() != 1),
-        false => table(&planned),
+    let text = if given.has("export") {
+        exported(&planned, given.values("group").len() != 1)
+    } else {
+        table(&planned)
     };
     say(&text);
     planned.retain(|_, offsets| given.has("execute") && !offsets.is_empty());

@@ -152,9 +152,10 @@ fn features(image: &Image) -> Node {
 
 fn configs(image: &Image) -> Node {
     let resource = |(kind, name, settings): (ResourceType, &Arc<str>, &Arc<ConfigMap>)| {
-        let title = match name.is_empty() {
-            true => kind.name().to_owned(),
-            false => format!("{}:{name}", kind.name()),
+        let title = if name.is_empty() {
+            kind.name().to_owned()
+        } else {
+            format!("{}:{name}", kind.name())
         };
         let values = settings.iter().map(|(key, value)| (key.to_string(), Node::file(value)));
         (title, Node::directory(values))

@@ -253,7 +253,9 @@ fn count_done(
             let latency = now.saturating_sub(tag.sent_ms);
             let bytes = count * u64::from(tag.length);
             stats.add(count, bytes, latency);
-            if let Some(steady) = steady.as_mut().filter(|_| tag.steady) {
+            if let Some(steady) = steady.as_mut()
+                && tag.steady
+            {
                 steady.add(count, bytes, latency);
             }
         }

@@ -172,9 +172,10 @@ pub(super) async fn cancel(cluster: &mut Cluster, given: &Given) -> Result<(), E
     let active: Vec<_> =
         target.keys().filter(|partition| ongoing.contains_key(partition)).collect();
     let targets = active.iter().map(|partition| (*partition, None)).collect();
-    let refused = match active.is_empty() {
-        true => Refused::new(),
-        false => reassignments::reassign(cluster, targets, true).await?,
+    let refused = if active.is_empty() {
+        Refused::new()
+    } else {
+        reassignments::reassign(cluster, targets, true).await?
     };
     if !refused.is_empty() {
         let lines = lines(refused);
@@ -189,9 +190,10 @@ pub(super) async fn cancel(cluster: &mut Cluster, given: &Given) -> Result<(), E
         let list = joined(active);
         say(&format!("Successfully cancelled partition reassignment{ending} for: {list}\n"));
     }
-    let replica_dirs = match dirs.is_empty() {
-        true => state::ReplicaDirs::default(),
-        false => state::log_dirs(cluster, &target).await?,
+    let replica_dirs = if dirs.is_empty() {
+        state::ReplicaDirs::default()
+    } else {
+        state::log_dirs(cluster, &target).await?
     };
     let moving = |replica: &&(TopicPartition, NodeId)| replica_dirs.future.contains_key(replica);
     let back = |replica: &(TopicPartition, NodeId)| {

@@ -62,13 +62,12 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
         }
         _ => {}
     }
-    let partitions = match given.has("topic") {
-        true => existing_partitions(cluster, &given.values("topic")).await?,
-        false => {
-            let partitions: Vec<_> = positions(cluster, &group).await?.into_keys().collect();
-            check_existing(cluster, &partitions).await?;
-            partitions
-        }
+    let partitions = if given.has("topic") {
+        existing_partitions(cluster, &given.values("topic")).await?
+    } else {
+        let partitions: Vec<_> = positions(cluster, &group).await?.into_keys().collect();
+        check_existing(cluster, &partitions).await?;
+        partitions
     };
     let planned = match given.value("from-file")? {
         Some(path) => match plan_file::read(path, std::slice::from_ref(&group))?.remove(&group) {
@@ -79,9 +78,10 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
             }
         },
         None => {
-            let current = match given.has("to-current") {
-                true => positions(cluster, &group).await?,
-                false => BTreeMap::new(),
+            let current = if given.has("to-current") {
+                positions(cluster, &group).await?
+            } else {
+                BTreeMap::new()
             };
             let current =
                 current.into_iter().filter_map(|(place, position)| Some((place, position?.start)));
@@ -91,10 +91,8 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
     if given.has("execute") {
         alter(cluster, &group, &planned).await?;
     }
-    let planned = match planned.is_empty() {
-        true => BTreeMap::new(),
-        false => BTreeMap::from([(group, planned)]),
-    };
+    let planned =
+        if planned.is_empty() { BTreeMap::new() } else { BTreeMap::from([(group, planned)]) };
     say(&match given.has("export") {
         true => exported(&planned, false),
         false if planned.is_empty() => "\n".to_owned(),

@@ -108,9 +108,10 @@ async fn targets(
     if !TARGETS.iter().any(|name| given.has(name)) {
         return Ok(begin_offsets(cluster, &partitions).await?);
     }
-    let current = match given.has("shift-by") {
-        true => positions(cluster, options, &partitions).await?,
-        false => Offsets::new(),
+    let current = if given.has("shift-by") {
+        positions(cluster, options, &partitions).await?
+    } else {
+        Offsets::new()
     };
     plan(cluster, given, partitions, &current).await
 }

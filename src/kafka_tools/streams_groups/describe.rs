@@ -137,9 +137,12 @@ fn members(group: &DescribedGroup, verbose: bool) -> String {
         })
         .fit("PROCESS", |it| &it.process_id)
         .fit("CLIENT-ID", |it| &it.client_id)
-        .last("ASSIGNMENTS", |it| match verbose {
-            true => assigned("", &it.assignment) + &assigned("TARGET-", &it.target_assignment),
-            false => assigned("", &it.assignment),
+        .last("ASSIGNMENTS", |it| {
+            if verbose {
+                assigned("", &it.assignment) + &assigned("TARGET-", &it.target_assignment)
+            } else {
+                assigned("", &it.assignment)
+            }
         })
 }
 

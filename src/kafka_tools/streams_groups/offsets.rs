@@ -112,9 +112,10 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
         }
         planned.insert(group.clone(), offsets);
     }
-    say(&match given.has("export") {
-        true => exported(&planned, given.values("group").len() != 1),
-        false => table(&planned),
+    say(&if given.has("export") {
+        exported(&planned, given.values("group").len() != 1)
+    } else {
+        table(&planned)
     });
     Ok(())
 }
@@ -155,9 +156,10 @@ async fn new_offsets(
         };
         return within_range(cluster, wanted).await;
     }
-    let current = match given.has("to-current") || given.has("shift-by") {
-        true => offsets_of(cluster, group).await?,
-        false => Offsets::new(),
+    let current = if given.has("to-current") || given.has("shift-by") {
+        offsets_of(cluster, group).await?
+    } else {
+        Offsets::new()
     };
     plan(cluster, given, partitions, &current).await
 }
@@ -179,11 +181,10 @@ async fn delete_internal_topics(
     if let Err(error) = admin::topics::delete(cluster, topics, admin::TIMEOUT_MS).await {
         let thrown = Exception::from(error);
         let is_missing = thrown.class.ends_with(".UnknownTopicOrPartitionException");
-        print_error(&match is_missing {
-            true => format!("Nothing of the group '{group}' was deleted: the topics do not exist."),
-            false => {
-                format!("The internal topics of the group '{group}' were not deleted: {}", thrown)
-            }
+        print_error(&if is_missing {
+            format!("Nothing of the group '{group}' was deleted: the topics do not exist.")
+        } else {
+            format!("The internal topics of the group '{group}' were not deleted: {}", thrown)
         });
     }
 }

@@ -92,7 +92,10 @@ async fn matching(
         spare_lookalikes(&mut found, options)?;
     }
     let is_required = options.action != Action::List && !options.given.has("if-exists");
-    if let Some(asked) = options.topic()?.filter(|_| is_required && found.is_empty()) {
+    if let Some(asked) = options.topic()?
+        && is_required
+        && found.is_empty()
+    {
         let meant = did_you_mean(asked, names.iter().map(String::as_str));
         let next =
             if meant.is_empty() { " 'vltava topics --list' shows the topics." } else { &meant };

@@ -60,10 +60,8 @@ impl Rules<'_> {
     /// Decides how much of a batch the compaction keeps.
     pub(super) fn filter(&self, batch: &Batch<'_>, verdict: Verdict) -> Result<Kept, RecordsError> {
         let header = batch.header();
-        let nothing = || match verdict.keep_head {
-            true => Kept::Other(empty_batch(header)),
-            false => Kept::Nothing,
-        };
+        let nothing =
+            || if verdict.keep_head { Kept::Other(empty_batch(header)) } else { Kept::Nothing };
         if verdict.discard {
             return Ok(nothing());
         }
@@ -88,9 +86,10 @@ impl Rules<'_> {
         if kept == seen && !begins {
             return Ok(Kept::Whole);
         }
-        let horizon = match begins {
-            true => Some(self.now.saturating_add(self.delete_retention_ms)),
-            false => header.delete_horizon_ms(),
+        let horizon = if begins {
+            Some(self.now.saturating_add(self.delete_retention_ms))
+        } else {
+            header.delete_horizon_ms()
         };
         let mut builder = BatchBuilder::like(header, Compression::from(header.codec()?))
             .delete_horizon(horizon)

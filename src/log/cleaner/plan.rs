@@ -74,10 +74,7 @@ pub fn candidate(
     // Beyond the last stable offset, records may still be aborted. And an old value may only be removed when the new
     // one is synced: a power loss could take both. Closed segments are synced every few seconds.
     let mut limit = view.last_stable_offset().min(view.recovery_point()).min(active);
-    let closed = match first_dirty > active {
-        true => &[],
-        false => between(&segments, first_dirty, active),
-    };
+    let closed = if first_dirty > active { &[] } else { between(&segments, first_dirty, active) };
     if settings.min_compaction_lag_ms > 0 {
         for segment in closed {
             if segment.newest_or_modified()? > now.saturating_sub(settings.min_compaction_lag_ms) {
@@ -87,9 +84,10 @@ pub fn candidate(
         }
     }
     let limit = limit.max(first_dirty);
-    let first_uncleanable = match limit > active {
-        true => active,
-        false => between(&segments, limit, active).first().map_or(active, |one| one.base_offset()),
+    let first_uncleanable = if limit > active {
+        active
+    } else {
+        between(&segments, limit, active).first().map_or(active, |one| one.base_offset())
     };
     let dirty = between(&segments, first_dirty.min(first_uncleanable), first_uncleanable);
     let clean = segments.partition_point(|segment| segment.base_offset() < first_dirty);
@@ -97,10 +95,7 @@ pub fn candidate(
         first_dirty,
         first_uncleanable,
         clean_bytes: bytes(&segments[..clean], settings),
-        cleanable_bytes: match first_dirty < first_uncleanable {
-            true => bytes(dirty, settings),
-            false => 0,
-        },
+        cleanable_bytes: if first_dirty < first_uncleanable { bytes(dirty, settings) } else { 0 },
         overdue_ms: overdue(closed, settings, now)?,
         reset,
     })

@@ -183,7 +183,9 @@ impl Work {
                 || faults::is_planted("aborted-value-replaces")
             {
                 each(batch, |record| {
-                    if let Some(key) = record.key.filter(|_| record.offset >= from) {
+                    if let Some(key) = record.key
+                        && record.offset >= from
+                    {
                         full = !map.put(key, record.offset);
                     }
                     !full

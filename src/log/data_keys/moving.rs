@@ -18,9 +18,10 @@ fn read(files: &dyn Files, dir: &Path) -> io::Result<Table> {
 }
 
 fn write(files: &dyn Files, dir: &Path, table: &Table) -> io::Result<()> {
-    match table.lines.is_empty() {
-        true => Ok(()),
-        false => replace(files, &dir.join(ENCRYPTION_KEYS), &table.bytes(), Durability::Content),
+    if table.lines.is_empty() {
+        Ok(())
+    } else {
+        replace(files, &dir.join(ENCRYPTION_KEYS), &table.bytes(), Durability::Content)
     }
 }
 

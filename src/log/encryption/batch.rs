@@ -117,10 +117,8 @@ impl DataKey {
         if bytes.len() < BatchHeader::SIZE + OVERHEAD {
             return false;
         }
-        let secret = match header.is_control() {
-            true => bytes.len() - TAG_BYTES - OWN_BYTES,
-            false => RECORDS_AT,
-        };
+        let secret =
+            if header.is_control() { bytes.len() - TAG_BYTES - OWN_BYTES } else { RECORDS_AT };
         let (readable, hidden) = bytes.split_at(secret);
         let mut nonce = [0; NONCE_LEN];
         nonce.copy_from_slice(&readable[NONCE_AT..RECORDS_AT]);

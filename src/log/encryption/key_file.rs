@@ -306,10 +306,8 @@ pub(super) fn parse_key(text: &str) -> Option<Key> {
     if text.len() == 2 * KEY_BYTES {
         return from_hex(text)?.try_into().ok();
     }
-    let alphabet = match text.contains(['-', '_']) {
-        true => &alphabet::URL_SAFE,
-        false => &alphabet::STANDARD,
-    };
+    let alphabet =
+        if text.contains(['-', '_']) { &alphabet::URL_SAFE } else { &alphabet::STANDARD };
     let config =
         GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
     GeneralPurpose::new(alphabet, config).decode(text).ok()?.try_into().ok()

@@ -30,11 +30,10 @@ impl WrappedKey {
     pub fn problem_line(&self) -> Option<String> {
         let name = &self.name;
         let why = self.problem.as_ref()?;
-        Some(match self.is_held {
-            true => {
-                format!("the master key {name} stays in use, but a restart would lose it: {why}")
-            }
-            false => format!("the master key {name} is missing, so its topics are offline: {why}"),
+        Some(if self.is_held {
+            format!("the master key {name} stays in use, but a restart would lose it: {why}")
+        } else {
+            format!("the master key {name} is missing, so its topics are offline: {why}")
         })
     }
 }

@@ -100,7 +100,9 @@ pub(crate) fn read_ahead(file: &dyn File, position: u64, len: usize, returns: bo
     let is_old = loaded.unwrap_or_else(|| {
         file.read_cached_at(&mut [0], ahead).is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock)
     });
-    if let Some(file) = file.as_std().filter(|_| is_old) {
+    if let Some(file) = file.as_std()
+        && is_old
+    {
         for from in (position..ahead).step_by(STEP_BYTES as usize).filter(|_| loaded.is_none()) {
             system().advise(file, from, NonZeroU64::new(STEP_BYTES), Advice::WillNeed);
         }

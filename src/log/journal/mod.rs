@@ -368,7 +368,9 @@ impl Journal {
         state.size = size;
         state.wants_renewal = false;
         committed?;
-        if let Some(current) = current.as_mut().filter(|_| state.used > ENTRIES_AT as u64) {
+        if let Some(current) = current.as_mut()
+            && state.used > ENTRIES_AT as u64
+        {
             std::mem::swap(current, other);
             let runs = std::mem::take(&mut state.runs);
             let releases: u64 = runs.values().map(|run| Entry::release(&run.name).room()).sum();

@@ -113,9 +113,10 @@ impl Segment {
         let mut evidence = Evidence { knows_beginning: producers.is_some(), ..Evidence::default() };
         let mut producers = producers.unwrap_or_default();
         let file = self.file()?;
-        let mut scanner = match checks {
-            true => Scanner::batches(&*file, 0, self.size(), self.base_offset),
-            false => Scanner::headers(&*file, 0, self.size(), self.base_offset),
+        let mut scanner = if checks {
+            Scanner::batches(&*file, 0, self.size(), self.base_offset)
+        } else {
+            Scanner::headers(&*file, 0, self.size(), self.base_offset)
         };
         let mut before_last = 0;
         loop {

@@ -103,9 +103,10 @@ fn run(seed: u64, (from, steps): (usize, usize), every: usize, deaths: bool) -> 
         let done = model.step(&mut process, &files, &mut random, &mut ever);
         files.set_capacity(None);
         files.forget_failures();
-        let appended: Vec<Written> = match model.pending.is_empty() {
-            true => model.batches.iter().filter(|batch| batch.0 >= before.end).copied().collect(),
-            false => model.pending.clone(),
+        let appended: Vec<Written> = if model.pending.is_empty() {
+            model.batches.iter().filter(|batch| batch.0 >= before.end).copied().collect()
+        } else {
+            model.pending.clone()
         };
         let dying = before.with_intentions_of(&model, &appended);
         if step < from {

@@ -244,9 +244,10 @@ impl Model {
     }
 
     fn flush(&mut self, log: &mut Log, sealed: bool) -> Result<(), Error> {
-        let task = match sealed {
-            true => log.prepare_flush_sealed()?,
-            false => log.prepare_flush(log.log_end_offset())?,
+        let task = if sealed {
+            log.prepare_flush_sealed()?
+        } else {
+            log.prepare_flush(log.log_end_offset())?
         };
         if let Some(task) = task {
             let run = task.run();

@@ -71,7 +71,9 @@ impl LogManager {
             .max(bases(files, &dir)?.first().copied())
             .unwrap_or(0);
         for (number, Folder { path, note, .. }) in all.iter().enumerate() {
-            if let Some(note) = note.as_ref().filter(|_| !is_internal_topic(&at.topic)) {
+            if let Some(note) = note.as_ref()
+                && !is_internal_topic(&at.topic)
+            {
                 let end = match note.end {
                     Offset::MAX => Front::of(files, &dir, &all[number..], start)?.taken_to,
                     end => end,

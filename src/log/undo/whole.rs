@@ -160,11 +160,12 @@ impl LogManager {
         let listed =
             self.kept().into_iter().filter(|it| it.log_dir == log_dir && it.kind == Kind::Undo);
         let deleted = listed.filter(|it| time_of(&it.path).is_none());
-        let review = |kept: Kept| match read_note(&**self.files(), &kept.path).is_err()
-            == kept.is_unreadable
-        {
-            true => Some(kept),
-            false => self.note_deleted(log_dir, kept.path),
+        let review = |kept: Kept| {
+            if read_note(&**self.files(), &kept.path).is_err() == kept.is_unreadable {
+                Some(kept)
+            } else {
+                self.note_deleted(log_dir, kept.path)
+            }
         };
         deleted.filter_map(review).collect()
     }

@@ -89,9 +89,10 @@ impl FetchData {
         mut next_offset: Offset,
     ) -> Result<bool, Error> {
         let offsets = self.next_offset..next_offset;
-        let checked = match self.checks_now || segment.findings.is_suspect() {
-            true => segment.verify(position, position + len as u64, &offsets)?,
-            false => None,
+        let checked = if self.checks_now || segment.findings.is_suspect() {
+            segment.verify(position, position + len as u64, &offsets)?
+        } else {
+            None
         };
         if let Some(sound) = checked {
             len = usize::try_from(sound.end - position).unwrap_or(usize::MAX);
@@ -99,9 +100,10 @@ impl FetchData {
         }
         let place = segment.place();
         let file = segment.file()?;
-        let form = match place.data_keys.in_use() {
-            true => Form::Encrypted(file, place.clone()),
-            false => Form::Plain(file),
+        let form = if place.data_keys.in_use() {
+            Form::Encrypted(file, place.clone())
+        } else {
+            Form::Plain(file)
         };
         let origin = Origin { segment: segment.clone(), offsets, _hold: place.cache.hold() };
         self.slices.push(RecordsSlice { position, len, form, origin: Some(Arc::new(origin)) });
@@ -266,10 +268,11 @@ fn aborted_in<E>(
         // A transaction index may be lost. Checking for that is too costly where the reader has met no transaction, and
         // in the active segment, from which all consumers read at once after a start.
         let is_read = segment.base_offset() < to_offset && segment.findings.has_transactions();
-        let may_end_one = match at > first {
-            true => segments[at - 1].leaves_open_below(to_offset),
+        let may_end_one = if at > first {
+            segments[at - 1].leaves_open_below(to_offset)
+        } else {
             // The read began before the first local segment, so its records came from remote storage.
-            false => segment.base_offset() >= to_offset,
+            segment.base_offset() >= to_offset
         };
         if (is_read || may_end_one) && at + 1 < segments.len() {
             segment.suspect_no_file();

@@ -109,16 +109,17 @@ pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
         let denial = left_out.iter().find(|denial| machine::narrows(denial, grant, groups_count));
         if let Some(denial) = denial {
             let name = &denial.resource_name;
-            let why = match groups_count && denial.is_group_denial() {
-                true => format!(
+            let why = if groups_count && denial.is_group_denial() {
+format!(
                     "The DENY entry of {} on '{name}' restricts this grant, and would not hold here. It needs \
                      authorizer.groups.enable, the filter's consent, and for a role the source's members.",
                     denial.principal
-                ),
-                false => format!(
+                )
+} else {
+format!(
                     "The ACL filter excludes the DENY entry on '{name}' that restricts this grant."
-                ),
-            };
+                )
+};
             round.fail(&grant.resource_name, why);
         }
         denial.is_none()

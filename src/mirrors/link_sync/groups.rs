@@ -114,9 +114,10 @@ pub(super) async fn rewind(
                     changes.extend(back.map(|back| (place.clone(), back)));
                 }
                 keep_current(context, fence, &known, &mut changes).await?;
-                let done = match changes.is_empty() {
-                    true => ours.map(|_| true),
-                    false => coordinators::write(here, (kind, &group), &changes, None).await,
+                let done = if changes.is_empty() {
+                    ours.map(|_| true)
+                } else {
+                    coordinators::write(here, (kind, &group), &changes, None).await
                 };
                 outcome = outcome.and(match done {
                     Ok(true) => Ok(()),
@@ -170,7 +171,9 @@ async fn arrived(
                     continue;
                 }
             };
-            if let Some(stop) = stored.stop.as_ref().filter(|_| !is_back) {
+            if let Some(stop) = stored.stop.as_ref()
+                && !is_back
+            {
                 if round.occasion == RoundReason::GracefulStop && end < stop.at.offset {
                     round.fail(
                         &place.to_string(),

@@ -439,7 +439,9 @@ impl<'a> LinkSync<'a> {
         let mut all = Mirrors::of(self.context).copied.lock();
         all.retain(|(known, _), _| links.iter().any(|link| link.name == *known));
         let (last, failures) = all.entry((name.clone(), part)).or_default();
-        if let Some(why) = outcome.problem.as_ref().filter(|_| last.problem != outcome.problem) {
+        if let Some(why) = outcome.problem.as_ref()
+            && last.problem != outcome.problem
+        {
             tracing::warn!(link = %name, part = part.name(), %why, "a part of a mirror's sync failed");
         }
         *failures += u64::from(outcome.problem.is_some());

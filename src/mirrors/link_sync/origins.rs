@@ -113,9 +113,10 @@ impl Round<'_> {
         for (item, (_, from)) in
             known.into_iter().filter(|(item, _)| part != Part::Schemas && !theirs.contains(*item))
         {
-            match ours.contains(item) {
-                true => gone.extend((is_standby && from == side.id).then(|| item.to_owned())),
-                false => changes.push((item, None)),
+            if ours.contains(item) {
+                gone.extend((is_standby && from == side.id).then(|| item.to_owned()))
+            } else {
+                changes.push((item, None))
             }
         }
         self.store(part, &changes).await?;

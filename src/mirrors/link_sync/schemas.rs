@@ -129,7 +129,9 @@ impl Reading {
             let before = self.next;
             let chunk = Chunk::new(place.clone(), before, data.records.unwrap_or_default());
             chunk.records_within(BATCH_BYTES_MAX, |header, record| {
-                if let Some(key) = record.key.filter(|_| !header.is_control()) {
+                if let Some(key) = record.key
+                    && !header.is_control()
+                {
                     let applied = self.state.apply(key, record.value, record.timestamp);
                     self.key_bytes += key.len();
                     self.unreadable += u64::from(applied.is_err());
@@ -168,12 +170,11 @@ pub(crate) async fn before_start(
         }
         theirs => theirs.map_err(|error| format!("'{}': {}", topic_of(link), at_source(error)))?,
     };
-    let ours = match link.prefix().is_some() && link.is_on(SCHEMAS) {
-        true => {
-            store(context, link, (&theirs, &context_of(&link.name)), None, &mut Outcome::default())
-                .await?
-        }
-        false => Registry::of(context.clone()).state().await.ok_or(UNREADABLE)?,
+    let ours = if link.prefix().is_some() && link.is_on(SCHEMAS) {
+        store(context, link, (&theirs, &context_of(&link.name)), None, &mut Outcome::default())
+            .await?
+    } else {
+        Registry::of(context.clone()).state().await.ok_or(UNREADABLE)?
     };
     Ok(Lacking { incomplete: theirs.incomplete_in(&ours), conflicts: theirs.conflicts_in(&ours) })
 }

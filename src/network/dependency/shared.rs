@@ -62,7 +62,9 @@ fn update(change: impl FnOnce(&mut Ledger)) -> String {
         *REFUSALS.lock() = Refusals::default();
     }
     let text = ledger.text();
-    if let Some(path) = PATH.get().filter(|_| !text.is_empty()) {
+    if let Some(path) = PATH.get()
+        && !text.is_empty()
+    {
         let keeper = || std::thread::Builder::new().name("refusals".to_owned());
         KEEPER.call_once(|| drop(keeper().spawn(|| keep_file(path))));
         CHANGED.notify_one();

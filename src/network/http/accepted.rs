@@ -91,7 +91,9 @@ impl UnauthenticatedConnections {
         }
         let most = counts.values().copied().max().unwrap_or(0);
         let found = all.iter().position(|visit| counts[&visit.address] == most);
-        if let Some(at) = found.filter(|_| all.len() > UNAUTHENTICATED_MIN) {
+        if let Some(at) = found
+            && all.len() > UNAUTHENTICATED_MIN
+        {
             all[at].dismissal.notify_one();
             self.0.remove(at);
         }

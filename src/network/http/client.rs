@@ -318,10 +318,7 @@ async fn tunnel(
     let (mut sender, connection) = begin(stream).await?;
     let asking = async {
         let status = sender.send_request(request).await.map_err(|error| explain(&error))?.status();
-        match status.is_success() {
-            true => Ok(()),
-            false => Err(format!("the proxy answers {status}")),
-        }
+        if status.is_success() { Ok(()) } else { Err(format!("the proxy answers {status}")) }
     };
     let driving = async { connection.without_shutdown().await.map_err(|error| explain(&error)) };
     let ((), parts) = tokio::try_join!(asking, driving)?;

@@ -35,9 +35,10 @@ impl FairScheduler {
         let (turn, mut work) = (self.users.of(user, new), pin!(work));
         loop {
             let next = turn.next.lock().await;
-            match *next > Instant::now() {
-                true => sleep_until(*next).await,
-                false => tokio::task::yield_now().await,
+            if *next > Instant::now() {
+                sleep_until(*next).await
+            } else {
+                tokio::task::yield_now().await
             }
             // A second poll means that `work` was woken up, and it must queue again.
             let mut held = Some(next);

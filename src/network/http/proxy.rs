@@ -58,9 +58,10 @@ impl Proxies {
 
     /// The proxy on the way to `url`; none for a direct connection. An error names a setting that cannot be used.
     pub(super) fn choose(&self, url: &Url) -> Result<Option<Proxy>, String> {
-        let (host, port, variables) = match url.is_secure {
-            true => ("https.proxyHost", "https.proxyPort", ["https_proxy", "HTTPS_PROXY"]),
-            false => ("http.proxyHost", "http.proxyPort", ["http_proxy", "HTTP_PROXY"]),
+        let (host, port, variables) = if url.is_secure {
+            ("https.proxyHost", "https.proxyPort", ["https_proxy", "HTTPS_PROXY"])
+        } else {
+            ("http.proxyHost", "http.proxyPort", ["http_proxy", "HTTP_PROXY"])
         };
         let (setting, address) = if let Some((setting, name)) = self.first(&[host, "proxyHost"]) {
             if self.is_direct_in_java(&url.host) {

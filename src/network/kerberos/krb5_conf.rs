@@ -52,9 +52,8 @@ impl Krb5Conf {
         if paths.is_empty() {
             paths.extend(Some(Path::new("/etc/krb5.conf")).filter(|it| it.exists()));
         }
-        paths.into_iter().try_for_each(|path| match path.is_dir() {
-            true => self.read_folder(path, 0),
-            false => self.read(path, 0),
+        paths.into_iter().try_for_each(|path| {
+            if path.is_dir() { self.read_folder(path, 0) } else { self.read(path, 0) }
         })
     }
 

@@ -360,9 +360,10 @@ impl Login {
         let way = self.conf.realms_between(&granting.client.realm, &service.realm);
         for _ in 0..REALMS_MAX {
             let is_there = granting.granting_realm() == Some(service.realm.as_str());
-            let ticket = match is_there {
-                true => self.ticket(&granting, &service, false, now_ms).await?,
-                false => self.ticket_towards(&granting, &service.realm, &way, now_ms).await?,
+            let ticket = if is_there {
+                self.ticket(&granting, &service, false, now_ms).await?
+            } else {
+                self.ticket_towards(&granting, &service.realm, &way, now_ms).await?
             };
             match ticket.granting_realm() {
                 // A referral: the KDC says that the service belongs to another realm.

@@ -133,7 +133,9 @@ pub(super) async fn user(
         _ => user.bar = Some("a name that several users have"),
     }
     // A search for groups that fails must not hide that the user is disabled.
-    if let Some(search) = settings.groups.as_ref().filter(|_| user.bar.is_none()) {
+    if let Some(search) = settings.groups.as_ref()
+        && user.bar.is_none()
+    {
         user.groups = groups(connection, (settings, search), &user.name, &found).await?;
     }
     Ok((user, password))

@@ -83,9 +83,10 @@ impl Attempts<'_> {
     fn admit(&self, account: Account<'_>) -> Result<(), Trouble> {
         let dependency = &self.servers.dependency;
         dependency.admit(account.2).map_err(Trouble::Refused)?;
-        match attempt(account).is_held_back() {
-            true => Err(Trouble::Refused(dependency.holds_back(refusal(account.0)))),
-            false => Ok(()),
+        if attempt(account).is_held_back() {
+            Err(Trouble::Refused(dependency.holds_back(refusal(account.0))))
+        } else {
+            Ok(())
         }
     }
 

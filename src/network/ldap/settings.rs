@@ -77,9 +77,10 @@ impl Unread {
     /// The value in lower case. The first of `values` is the default.
     fn one_of(&mut self, key: &str, values: &[&str]) -> Result<String, String> {
         let value = self.text(key, values[0]).to_lowercase();
-        match values.contains(&value.as_str()) {
-            true => Ok(value),
-            false => Err(format!("ldap.{key} must be {}", values.join(" or "))),
+        if values.contains(&value.as_str()) {
+            Ok(value)
+        } else {
+            Err(format!("ldap.{key} must be {}", values.join(" or ")))
         }
     }
 

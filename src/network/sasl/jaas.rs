@@ -323,9 +323,10 @@ pub(super) fn parse(text: &str) -> Result<Vec<Module>, String> {
     while let Some(first) = tokens.next() {
         modules.push(module(first, &mut tokens, modules.is_empty())?);
     }
-    match modules.is_empty() {
-        true => Err("Login module not specified in JAAS config".to_owned()),
-        false => Ok(modules),
+    if modules.is_empty() {
+        Err("Login module not specified in JAAS config".to_owned())
+    } else {
+        Ok(modules)
     }
 }
 

@@ -191,10 +191,7 @@ impl Server {
         let owns = loaded.identities.chains().filter_map(|chain| Certificate::read(chain.first()?));
         let mut outcomes: Vec<_> =
             owns.map(|certificate| host::check(&certificate, &name)).collect();
-        match outcomes.iter().any(Result::is_ok) {
-            true => Ok(()),
-            false => outcomes.pop().unwrap_or(Ok(())),
-        }
+        if outcomes.iter().any(Result::is_ok) { Ok(()) } else { outcomes.pop().unwrap_or(Ok(())) }
     }
 
     /// The reason why the open connection of a client must end, if its certificate has been revoked.

@@ -434,9 +434,10 @@ fn read_credential(path: &Path) -> Result<String, String> {
     })?;
     let text = encoding::decode(&bytes).unwrap_or_default();
     let text = text.trim();
-    match !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic()) {
-        true => Ok(text.to_owned()),
-        false => Err(format!("{} must have a token or a secret id, and no more", path.display())),
+    if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic()) {
+        Ok(text.to_owned())
+    } else {
+        Err(format!("{} must have a token or a secret id, and no more", path.display()))
     }
 }
 

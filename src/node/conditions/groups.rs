@@ -97,9 +97,10 @@ impl Leaders {
         };
         for some in readings.chunks_mut(POSITIONS_MAX) {
             let positions = Vec::from_iter(some.iter().map(position));
-            let answer = match leader == parts.config.node_id() {
-                true => Some(unread::answer(&parts.context, &positions).await),
-                false => self.ask_other(leader, &positions).await,
+            let answer = if leader == parts.config.node_id() {
+                Some(unread::answer(&parts.context, &positions).await)
+            } else {
+                self.ask_other(leader, &positions).await
             };
             let Some(answer) = answer else { return };
             for (reading, unread) in some.iter_mut().zip(answer) {

@@ -26,9 +26,10 @@ pub(super) async fn watch(parts: &NodeParts) {
 
 fn problem(tenant: &Tenant) -> Option<Problem> {
     tenant.bytes_max.filter(|limit| tenant.bytes >= limit / 10 * 9)?;
-    let state = match tenant.is_full() {
-        true => "has used up its disk space, and its records are refused",
-        false => "has used nine tenths of its disk space",
+    let state = if tenant.is_full() {
+        "has used up its disk space, and its records are refused"
+    } else {
+        "has used nine tenths of its disk space"
     };
     let text = format!("the tenant '{}' {state}: see `vltava tenants`", tenant.prefix);
     Some(Code::TenantFills.problem(text).of_topic(&tenant.prefix, format!("a tenant {state}")))

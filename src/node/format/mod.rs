@@ -217,7 +217,9 @@ impl Request {
                 },
             }
         }
-        if let Some(first) = first.filter(|_| !self.ignore_formatted) {
+        if let Some(first) = first
+            && !self.ignore_formatted
+        {
             return Err(Failure::Terse(format!(
                 "Log directory {} is already formatted. With --ignore-formatted it is skipped.",
                 first.display()
@@ -226,9 +228,10 @@ impl Request {
         for path in &failed {
             say(out, &format!("The log directory {path} cannot be read, and is skipped."))?;
         }
-        match failed.len() == self.directories.len() {
-            true => Err(Failure::Terse("No available log directories to format.".into())),
-            false => Ok(empty),
+        if failed.len() == self.directories.len() {
+            Err(Failure::Terse("No available log directories to format.".into()))
+        } else {
+            Ok(empty)
         }
     }
 

@@ -96,9 +96,10 @@ fn partitions(parts: &NodeParts, replica_list: &Mutex<replica_list::ReplicaList>
     let here = replicas::Here::read(&replica_list, &parts.logs, &parts.clock);
     let timeout_ms = Millis::from(parts.config.transaction_max_timeout_ms());
     // Only brokers expose the replica series: dashboards count the nodes that have them as brokers.
-    let mut page = match parts.config.is_broker() {
-        true => here.page(node_id, parts.clock.now() - timeout_ms - LATE_MS),
-        false => Page::default(),
+    let mut page = if parts.config.is_broker() {
+        here.page(node_id, parts.clock.now() - timeout_ms - LATE_MS)
+    } else {
+        Page::default()
     };
     let reporter = cluster::Reporter::new(&image, &parts.quorum, node_id);
     page.extend(cluster::topics(&here, &image, reporter));

@@ -111,7 +111,9 @@ impl HistoryFile {
         let path = self.dir.join(NAME);
         let end = is_last.then(|| END.into());
         let len = self.len.swap(OUTDATED, Relaxed);
-        if let Some(unsaved) = unsaved.filter(|_| (1..self.len_max).contains(&len)) {
+        if let Some(unsaved) = unsaved
+            && (1..self.len_max).contains(&len)
+        {
             let text = lines(unsaved.into_iter().chain(end));
             files.open(&path)?.write_at(text.as_bytes(), len)?;
             self.len.store(len + text.len() as u64, Relaxed);

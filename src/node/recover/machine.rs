@@ -119,11 +119,13 @@ pub(super) fn loss(own: &MetadataCopy, source: &MetadataCopy) -> Option<String> 
 pub(super) fn offline(image: &Image, absent: &[NodeId]) -> Vec<TopicPartition> {
     let mut all = Vec::new();
     for topic in image.topics.iter() {
-        let waiting =
-            topic.partitions.iter().filter(|(_, partition)| match partition.isr.is_empty() {
-                true => partition.replicas.iter().any(|id| absent.contains(id)),
-                false => partition.isr.iter().all(|id| absent.contains(id)),
-            });
+        let waiting = topic.partitions.iter().filter(|(_, partition)| {
+            if partition.isr.is_empty() {
+                partition.replicas.iter().any(|id| absent.contains(id))
+            } else {
+                partition.isr.iter().all(|id| absent.contains(id))
+            }
+        });
         all.extend(waiting.map(|(number, _)| TopicPartition::new(&*topic.name, number)));
     }
     all.sort_unstable();

@@ -96,7 +96,10 @@ impl Plan {
         let abandons = !is_repeated
             && (lost.is_some()
                 || own.as_ref().is_some_and(|own| own.conflict(&source.copy).is_some()));
-        if let Some(why) = lost.filter(|_| !is_repeated && !request.replace) {
+        if let Some(why) = lost
+            && !is_repeated
+            && !request.replace
+        {
             return refuse(format!("this node's own metadata {why}"));
         }
         let named = replacing::highest_named(files, &dir)?;

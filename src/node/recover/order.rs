@@ -61,9 +61,10 @@ async fn check(config: &Config, environment: &Environment, text: &str) -> Result
     };
     let checked = Checked::new(config, environment, &request).await?;
     let is_repeated = checked.plan.as_ref().is_some_and(|plan| plan.is_repeated);
-    match is_repeated || value("basis") == Some(&basis(&checked)) {
-        true => Ok(checked),
-        false => refuse("the metadata has changed since"),
+    if is_repeated || value("basis") == Some(&basis(&checked)) {
+        Ok(checked)
+    } else {
+        refuse("the metadata has changed since")
     }
 }
 

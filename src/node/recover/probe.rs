@@ -159,14 +159,10 @@ pub(super) async fn find_leader(
             "the quorum counts on this node's log. Take it from the voters first, with `vltava metadata-quorum remove-controller`",
         );
     }
-    let warning = match led
-        .iter()
-        .any(|other| are_apart(&first.report.voters, &other.report.voters))
-    {
-        true => {
-            "Warning: the controllers in the settings are in different quorums, and this node will follow any. Stop the wrong ones before you start it.\n"
-        }
-        false => "",
+    let warning = if led.iter().any(|other| are_apart(&first.report.voters, &other.report.voters)) {
+        "Warning: the controllers in the settings are in different quorums, and this node will follow any. Stop the wrong ones before you start it.\n"
+    } else {
+        ""
     };
     Ok((first.cluster_id.clone(), warning.to_owned()))
 }

@@ -45,7 +45,9 @@ async fn run(parts: Arc<NodeParts>) {
         let problem = (!rivals.is_empty()).then(|| {
             format!("this cluster has another quorum, with the controllers at {rivals}. Hold no election: see \"Two histories\" in docs/recovery.md")
         });
-        if let Some(text) = problem.as_ref().filter(|_| problem != reported) {
+        if let Some(text) = problem.as_ref()
+            && problem != reported
+        {
             tracing::error!("{text}");
         }
         parts.quorum.set_rivals(problem.clone());

@@ -115,7 +115,9 @@ impl Machine {
             return is_needed.then(|| "there is no active controller".to_owned());
         };
         // One or two voters never have one to spare.
-        if let Some(voters) = voters.filter(|_| survey.voter_count > 2 || survey.is_growing) {
+        if let Some(voters) = voters
+            && (survey.voter_count > 2 || survey.is_growing)
+        {
             let left = caught_up.iter().filter(|id| stays(voters, **id)).count();
             if left <= survey.voter_count / 2 {
                 let count = survey.voter_count;

@@ -37,10 +37,7 @@ fn places(files: &MemoryFiles) -> Vec<&'static str> {
 
 /// Starts a node whose disk `/more` has failed or was replaced. The partition must have all records, or no leader.
 async fn check_without_disk(files: MemoryFiles, is_replaced: bool, n: usize) {
-    let config = match is_replaced {
-        true => config(&[]),
-        false => config(&TWO_DISKS),
-    };
+    let config = if is_replaced { config(&[]) } else { config(&TWO_DISKS) };
     files.break_under(Some(Path::new("/more")));
     let node = Node::start(config, environment(&files)).await;
     let replica = node.parts.table.find(&TopicPartition::new("topic", 0)).expect("it is assigned");

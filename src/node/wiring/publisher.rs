@@ -83,9 +83,10 @@ fn with_replicas(parts: &NodeParts, to: Port<Published>) -> Port<Published> {
     let table = parts.table.clone();
     Port::from_fn(move |published: Published| {
         let me = published.image.cluster.broker(node_id);
-        match me.is_some_and(|me| me.incarnation_id == incarnation_id) || !table.is_empty() {
-            true => to.try_send(published),
-            false => Ok(()),
+        if me.is_some_and(|me| me.incarnation_id == incarnation_id) || !table.is_empty() {
+            to.try_send(published)
+        } else {
+            Ok(())
         }
     })
 }

@@ -24,9 +24,12 @@ impl Archive {
     /// there. Empty if it needs neither.
     pub fn place_note(&self, cluster_id: Option<&str>, copy: Option<&SegmentKey>) -> String {
         let layout = &self.0.settings.layout;
-        let copy = copy.and_then(|key| match layout.has_own_prefix(key) {
-            true => Some(format!("object {}{LOG}\n", layout.stem(key).ok()?)),
-            false => Some(format!("copy {}{LOG}\n", layout.name(key))),
+        let copy = copy.and_then(|key| {
+            if layout.has_own_prefix(key) {
+                Some(format!("object {}{LOG}\n", layout.stem(key).ok()?))
+            } else {
+                Some(format!("copy {}{LOG}\n", layout.name(key)))
+            }
         });
         let needed: String =
             cluster_id.map(|id| format!("shared {id}\n")).into_iter().chain(copy).collect();

@@ -42,9 +42,10 @@ impl Directory {
 
 /// The file path of a key. Keys may come from stored records, and must not lead out of the directory.
 fn path_of(root: &Path, key: &str) -> Result<PathBuf, Error> {
-    match key.starts_with('/') || key.split('/').any(|part| part == "..") {
-        true => Err(Error::Refused("the key leads out of the store's directory".to_owned())),
-        false => Ok(root.join(key)),
+    if key.starts_with('/') || key.split('/').any(|part| part == "..") {
+        Err(Error::Refused("the key leads out of the store's directory".to_owned()))
+    } else {
+        Ok(root.join(key))
     }
 }
 
@@ -98,9 +99,10 @@ fn write(path: &Path, id: &str, bytes: &[u8], position: u64) -> Result<(), Error
 
 fn finish(path: &Path, id: &str, is_new: bool) -> Result<(), Error> {
     let from = unfinished(path, id);
-    let moved = match is_new {
-        true => fs::hard_link(&from, path).and_then(|()| fs::remove_file(&from)),
-        false => fs::rename(&from, path),
+    let moved = if is_new {
+        fs::hard_link(&from, path).and_then(|()| fs::remove_file(&from))
+    } else {
+        fs::rename(&from, path)
     };
     match moved.and_then(|()| File::open(folder_of(path))?.sync_all()) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(Error::exists()),
@@ -139,9 +141,10 @@ fn list(path: &Path, folder: &str, start: &str) -> io::Result<Page> {
         };
         let key = format!("{folder}{name}");
         let modified = found.mtime().saturating_mul(1_000);
-        match found.is_dir() {
-            true => page.folders.push(key + "/"),
-            false => page.objects.push(Object { key, size: found.len(), modified }),
+        if found.is_dir() {
+            page.folders.push(key + "/")
+        } else {
+            page.objects.push(Object { key, size: found.len(), modified })
         }
     }
     Ok(page)

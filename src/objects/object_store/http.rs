@@ -123,9 +123,12 @@ pub(super) async fn send(
 ) -> Result<Response, Error> {
     let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
     let message = Message { method, path, headers: &headers, body, answer_max };
-    endpoint.call(&message, TIMES).await.map_err(|why| match why.is_too_long {
-        true => Error::too_large(answer_max),
-        false => Error::Unavailable(format!("{}: {why}", endpoint.url.origin())),
+    endpoint.call(&message, TIMES).await.map_err(|why| {
+        if why.is_too_long {
+            Error::too_large(answer_max)
+        } else {
+            Error::Unavailable(format!("{}: {why}", endpoint.url.origin()))
+        }
     })
 }
 

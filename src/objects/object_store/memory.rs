@@ -237,9 +237,10 @@ impl Backend for Memory {
             let within = |position: u64| position.min(bytes.len() as u64) as usize;
             let bytes = bytes.slice(within(start)..within(end));
             content.moved_bytes += bytes.len();
-            match bytes.len() <= bytes_max {
-                true => Ok(Found::Object(bytes)),
-                false => Err(Error::too_large(bytes_max)),
+            if bytes.len() <= bytes_max {
+                Ok(Found::Object(bytes))
+            } else {
+                Err(Error::too_large(bytes_max))
             }
         })
     }

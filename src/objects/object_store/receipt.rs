@@ -73,9 +73,10 @@ impl Receipt {
     fn proof(&self, body: &[u8]) -> Result<Proof, Error> {
         let Some(tag) = &self.tag else { return Ok(Proof::NeedsReading) };
         if let Some(named) = &self.sha256 {
-            return match *named == sha256(body) {
-                true => Ok(Proof::Complete),
-                false => Err(other_checksum()),
+            return if *named == sha256(body) {
+                Ok(Proof::Complete)
+            } else {
+                Err(other_checksum())
             };
         }
         let md5 = hex(&Md5::digest(body));
@@ -150,12 +151,11 @@ pub(super) fn check_range<'a>(
 ) -> Attempt<'a, ()> {
     Box::pin(async move {
         let Some(stored) = read_back(backend, key, range.clone()).await? else { return Ok(()) };
-        match hashing(&stored, sha256).await? == *hash {
-            true => Ok(()),
+        if hashing(&stored, sha256).await? == *hash {
+            Ok(())
+        } else {
             // Not retriable: the upload has ended, so reading again would find the same wrong bytes.
-            false => {
-                Err(Error::Refused("the stored bytes differ from those uploaded".to_owned()).into())
-            }
+            Err(Error::Refused("the stored bytes differ from those uploaded".to_owned()).into())
         }
     })
 }

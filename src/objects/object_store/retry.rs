@@ -92,7 +92,9 @@ impl Retrying {
             if !matches!(error, Error::Unavailable(_)) || is_hopeless || is_late {
                 return Err(error);
             }
-            if let Some(tell) = retry_policy.tell.filter(|_| tries == TRY_TO_TELL) {
+            if let Some(tell) = retry_policy.tell
+                && tries == TRY_TO_TELL
+            {
                 tell(key, &error);
             }
             self.retries.fetch_add(1, Ordering::Relaxed);

@@ -163,9 +163,10 @@ impl Store {
         let len = (range.end - range.start) as usize;
         let end = range.end;
         let bytes = content(self.find(key, Some(range), len).await?)?;
-        match bytes.len() == len {
-            true => Ok(bytes),
-            false => Err(Error::Damaged(format!("it ends before byte {end}"))),
+        if bytes.len() == len {
+            Ok(bytes)
+        } else {
+            Err(Error::Damaged(format!("it ends before byte {end}")))
         }
     }
 
@@ -178,9 +179,10 @@ impl Store {
         let page = self.list_as(prefix, prefix).await?;
         let bare = prefix.trim_start_matches('/');
         let is_empty = page.objects.is_empty() && page.folders.is_empty();
-        match is_empty && bare != prefix && self.drops_slashes(bare).await? {
-            true => self.list_as(bare, prefix).await,
-            false => Ok(page),
+        if is_empty && bare != prefix && self.drops_slashes(bare).await? {
+            self.list_as(bare, prefix).await
+        } else {
+            Ok(page)
         }
     }
 

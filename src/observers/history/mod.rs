@@ -115,7 +115,9 @@ impl History {
         if let Some(unsaved) = &mut state.unsaved {
             unsaved.push(json);
         }
-        if let Some(unaudited) = state.unaudited.as_mut().filter(|_| !event.user.is_empty()) {
+        if let Some(unaudited) = state.unaudited.as_mut()
+            && !event.user.is_empty()
+        {
             unaudited.drain(..unaudited.len().saturating_sub(WAITING_MAX));
             unaudited.push_back((self.clock.monotonic(), event));
         }

@@ -160,9 +160,10 @@ impl Sender {
     }
 
     fn post(&self, export: &Value) -> Result<Response, String> {
-        let (kind, body) = match self.settings.is_protobuf {
-            true => ("application/x-protobuf", protobuf::export(export)),
-            false => ("application/json", export.to_string().into_bytes()),
+        let (kind, body) = if self.settings.is_protobuf {
+            ("application/x-protobuf", protobuf::export(export))
+        } else {
+            ("application/json", export.to_string().into_bytes())
         };
         let named =
             self.settings.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
@@ -173,9 +174,10 @@ impl Sender {
 
     /// Logs the spans that the collector has refused in a partial success. They must not be sent again.
     fn tell_refused(&self, answer: &Response) {
-        let refused = match self.settings.is_protobuf {
-            true => protobuf::refused(&answer.body),
-            false => refused_in_json(&answer.body),
+        let refused = if self.settings.is_protobuf {
+            protobuf::refused(&answer.body)
+        } else {
+            refused_in_json(&answer.body)
         };
         if let Some((spans @ 1.., why)) = refused {
             tracing::warn!(collector = %self.settings.url, why, spans, "the collector has refused some spans");

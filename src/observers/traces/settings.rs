@@ -66,12 +66,15 @@ impl Settings {
                 format!("{}/v1/traces", base.trim_end_matches('/'))
             }
         };
-        let url = Url::parse(&address).ok_or_else(|| match address.contains('@') {
-            // The URL may contain a password, which the log must not show.
-            true => "OTEL_EXPORTER_OTLP_ENDPOINT cannot have a user: credentials go into \
+        let url = Url::parse(&address).ok_or_else(|| {
+            if address.contains('@') {
+                // The URL may contain a password, which the log must not show.
+                "OTEL_EXPORTER_OTLP_ENDPOINT cannot have a user: credentials go into \
                      OTEL_EXPORTER_OTLP_HEADERS"
-                .to_owned(),
-            false => format!("OTEL_EXPORTER_OTLP_ENDPOINT: {address} is not an HTTP address"),
+                    .to_owned()
+            } else {
+                format!("OTEL_EXPORTER_OTLP_ENDPOINT: {address} is not an HTTP address")
+            }
         })?;
         let mut tls = Map::new();
         if let Some(file) = otlp("CERTIFICATE") {

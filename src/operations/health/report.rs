@@ -55,9 +55,10 @@ impl Seen {
     // Writing to a string cannot fail.
     fn describe_controllers(&self, text: &mut String) {
         let Some(quorum) = &self.quorum else {
-            text.push_str(match self.lacks_controller() {
-                true => "controllers   none is active: metadata cannot change\n",
-                false => "controllers   unknown\n",
+            text.push_str(if self.lacks_controller() {
+                "controllers   none is active: metadata cannot change\n"
+            } else {
+                "controllers   unknown\n"
             });
             return;
         };

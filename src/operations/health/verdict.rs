@@ -290,16 +290,18 @@ impl Seen {
         };
         if partition.leader_id < 0 {
             // With an empty ISR any replica may be an eligible leader: those leave the ISR on stopping (KIP-966).
-            let may_lead = match partition.isr_nodes.is_empty() {
-                true => &partition.replica_nodes,
-                false => &partition.isr_nodes,
+            let may_lead = if partition.isr_nodes.is_empty() {
+                &partition.replica_nodes
+            } else {
+                &partition.isr_nodes
             };
             return Some((Lack::Leader, reasons(may_lead)));
         }
         if partition.isr_nodes.len() < min_isr {
-            let why = match missing.is_empty() {
-                true => format!("{min_isr} replicas must be in sync, and the new ones are not yet"),
-                false => reasons(&missing),
+            let why = if missing.is_empty() {
+                format!("{min_isr} replicas must be in sync, and the new ones are not yet")
+            } else {
+                reasons(&missing)
             };
             return Some((Lack::MinIsr, why));
         }

@@ -76,9 +76,10 @@ impl Sides {
         }
         let both = theirs.into_iter().chain(self.of_destination());
         let mut fences = self.destination.topics.values().flat_map(|topic| &topic.fence);
-        match both.clone().any(|it| it.stage.is_under_way()) || fences.any(|it| it.serial > 0) {
-            true => Standing::Opposed,
-            false => Standing::Idle(both.map(|it| it.serial).max().unwrap_or(0).saturating_add(1)),
+        if both.clone().any(|it| it.stage.is_under_way()) || fences.any(|it| it.serial > 0) {
+            Standing::Opposed
+        } else {
+            Standing::Idle(both.map(|it| it.serial).max().unwrap_or(0).saturating_add(1))
         }
     }
 

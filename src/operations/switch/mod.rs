@@ -177,14 +177,15 @@ impl<'a> Switcher<'a> {
     async fn take_back(&mut self, serial: i64) -> Result<bool, ClientError> {
         let sides = self.sides().await?;
         let Some(ours) = sides.of_destination().filter(|it| it.serial == serial) else {
-            return match sides
+            return if sides
                 .of_source()
                 .into_iter()
                 .chain(sides.of_destination())
                 .all(|it| it.serial < serial)
             {
-                true => Ok(true),
-                false => Err(refusal("The clusters are at another switch.")),
+                Ok(true)
+            } else {
+                Err(refusal("The clusters are at another switch."))
             };
         };
         if !matches!(ours.stage, Stage::Awaiting | Stage::Cancelled) {

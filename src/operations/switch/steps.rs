@@ -158,8 +158,8 @@ impl Switcher<'_> {
                 .ok_or_else(|| refusal("The source's brokers do not show the fences."))
         })
         .await?;
-        if let Some(topic) =
-            sides.left_behind(&order.topics).first().filter(|_| order.terms.moves_clients)
+        if let Some(topic) = sides.left_behind(&order.topics).first()
+            && order.terms.moves_clients
         {
             return Err(refusal(format!(
                 "The source has the new topic '{topic}', which is not mirrored."

@@ -333,13 +333,14 @@ impl Restore {
                     .map(|error| format!("{group}: {}", reason(&error))),
             );
         }
-        match refused.is_empty() {
-            true => Ok(()),
-            false => Err(refusal(format!(
+        if refused.is_empty() {
+            Ok(())
+        } else {
+            Err(refusal(format!(
                 "{} is back, but not all offsets are: {}",
                 self.name,
                 refused.join("; ")
-            ))),
+            )))
         }
     }
 

@@ -161,11 +161,12 @@ fn cause(facts: &Facts, place: &TopicPartition, reading: &Reading) -> Option<Cau
         // A sample sees a commit up to a second late, so a small difference proves nothing.
         Some(Pace { read, written, .. }) => (is_overdue || read < written - written / 4).then(|| {
             let is_crowded = facts.partitions.keys().filter(|it| it.topic == place.topic).nth(facts.members).is_some();
-            Cause::new(format!("{reader} reads no faster than producers write")).next(match is_crowded {
-                true => "start more members: there are more partitions than members",
-                false => "make the work on each record faster; more partitions would allow more members, but change \
-                          the partition of each key",
-            })
+            Cause::new(format!("{reader} reads no faster than producers write")).next(if is_crowded {
+"start more members: there are more partitions than members"
+} else {
+"make the work on each record faster; more partitions would allow more members, but change \
+                          the partition of each key"
+})
         }),
         None => is_overdue.then(|| overdue(facts, reader, reading)),
     }

@@ -80,12 +80,13 @@ impl Bucket {
             let found = self.store.find(PROBE, None, FILE_BYTES_MAX).await?;
             self.has_probed.set(matches!(found, Found::Object(_)));
         }
-        match self.has_probed.get() {
-            true => Ok(()),
-            false => Err(Error::Refused(format!(
+        if self.has_probed.get() {
+            Ok(())
+        } else {
+            Err(Error::Refused(format!(
                 "{denial}. Reading needs the right to get objects, and writing the right to create and replace them; without \
                  the right to list (s3:ListBucket, storage.objects.list) this is also the answer for a missing file"
-            ))),
+            )))
         }
     }
 }

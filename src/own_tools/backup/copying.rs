@@ -183,11 +183,10 @@ pub(super) fn masked_refusal(topic: &str) -> ClientError {
 /// The offset to go on from if there is no record at `next`, and the partition begins at `first`.
 fn next_after_gap(at: &TopicPartition, next: Offset, first: Offset) -> Result<Offset, Exception> {
     // Either retention has overtaken the backup, or an unclean election has truncated the log.
-    match first > next {
-        true => Ok(first),
-        false => {
-            Err(Exception::plain(format!("{at} has lost records during the backup: run it again")))
-        }
+    if first > next {
+        Ok(first)
+    } else {
+        Err(Exception::plain(format!("{at} has lost records during the backup: run it again")))
     }
 }
 

@@ -54,8 +54,9 @@ pub(super) fn decrypt(
 ) -> Result<Vec<u8>, Exception> {
     let Some(key) = key_of(file, keys)? else { return Ok(stored) };
     let mut plain = Vec::with_capacity(stored.len());
-    match split(&stored).all(|batch| batch.is_ok_and(|batch| key.decrypt(&batch, &mut plain))) {
-        true => Ok(plain),
-        false => Err(Exception::plain(format!("{} is damaged: it cannot be decrypted", file.name))),
+    if split(&stored).all(|batch| batch.is_ok_and(|batch| key.decrypt(&batch, &mut plain))) {
+        Ok(plain)
+    } else {
+        Err(Exception::plain(format!("{} is damaged: it cannot be decrypted", file.name)))
     }
 }

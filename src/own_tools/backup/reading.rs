@@ -78,9 +78,10 @@ impl<'a> Reader<'a> {
         let records = found.records.take().unwrap_or_default();
         let end = found.last_stable_offset;
         if records.is_empty() {
-            let next = match faults::is_planted("backup-skips-empty-answer") {
-                true => end,
-                false => gap::next_offset(connection, self.at, from..end, &found).await?,
+            let next = if faults::is_planted("backup-skips-empty-answer") {
+                end
+            } else {
+                gap::next_offset(connection, self.at, from..end, &found).await?
             };
             if next <= from {
                 return Err(self.held_back(from));
@@ -101,9 +102,10 @@ impl<'a> Reader<'a> {
             self.last = Some((epoch, header.partition_leader_epoch));
         }
         let chunk = Chunk::new(self.at.clone(), from, records).without(found.aborted_transactions);
-        match chunk.end()? > from {
-            true => Ok(Fetched { chunk, first, has_holes, end }),
-            false => Err(self.held_back(from)),
+        if chunk.end()? > from {
+            Ok(Fetched { chunk, first, has_holes, end })
+        } else {
+            Err(self.held_back(from))
         }
     }
 

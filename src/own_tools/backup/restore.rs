@@ -100,11 +100,10 @@ pub(super) async fn restore(
         .filter(|(count, _)| *count > 0)
         .map(|(count, words)| format!("{count} {words}"))
         .collect();
-    match lacks.is_empty() {
-        true => Ok(()),
-        false => {
-            Err(Exception::plain(format!("{}; everything else is restored", lacks.join(", "))))
-        }
+    if lacks.is_empty() {
+        Ok(())
+    } else {
+        Err(Exception::plain(format!("{}; everything else is restored", lacks.join(", "))))
     }
 }
 
@@ -121,9 +120,10 @@ fn choose<'a>(manifest: &'a Manifest, wanted: &Wanted) -> Result<Vec<&'a Topic>,
     }
     // The schemas say which fields are masked, so they must be complete before the first record can be read.
     topics.sort_by_key(|topic| (!schemas::is_theirs(topic), masks::is_masked(topic)));
-    match topics.is_empty() && wanted.topics.is_some() {
-        true => Err(Exception::plain("--topics names no topic of the backup")),
-        false => Ok(topics),
+    if topics.is_empty() && wanted.topics.is_some() {
+        Err(Exception::plain("--topics names no topic of the backup"))
+    } else {
+        Ok(topics)
     }
 }
 
@@ -225,12 +225,11 @@ pub(super) async fn create(
 /// The error for a topic that the cluster refuses.
 fn not_created(topic: &str, why: &str) -> Exception {
     // The backup's own ACLs on the cluster cannot come first: they may lock out this user, or the nodes.
-    let next = match why.contains("allow.everyone.if.no.acl.found") {
-        true => {
-            "\nThe backup's ACLs are restored after its topics. Run vltava acls --add --cluster to give All to this \
+    let next = if why.contains("allow.everyone.if.no.acl.found") {
+        "\nThe backup's ACLs are restored after its topics. Run vltava acls --add --cluster to give All to this \
              user and then to the nodes, and restore again."
-        }
-        false => "",
+    } else {
+        ""
     };
     Exception::plain(format!("{topic} cannot be created: {why}{next}"))
 }

@@ -138,9 +138,8 @@ type Groups = BTreeMap<String, Vec<Position>>;
 
 /// Waits until each group has a coordinator: a group without one is not listed.
 async fn await_coordinators(cluster: &mut Cluster) -> Result<(), ClientError> {
-    let led = cluster.retry(async |cluster| match is_led(cluster, OFFSETS_TOPIC).await? {
-        true => Ok(()),
-        false => Err(no_leader()),
+    let led = cluster.retry(async |cluster| {
+        if is_led(cluster, OFFSETS_TOPIC).await? { Ok(()) } else { Err(no_leader()) }
     });
     led.await
 }
@@ -268,9 +267,10 @@ impl Saver<'_> {
             return Ok(self.previous.topics.iter().find(|old| old.name == name).cloned());
         }
         // After one unreadable topic, do not wait for leaders: each wait takes a minute, and there may be hundreds.
-        let read = match self.unread > 0 && !is_led(self.cluster, name).await? {
-            true => Err(no_leader().into()),
-            false => self.topic(name, topic).await,
+        let read = if self.unread > 0 && !is_led(self.cluster, name).await? {
+            Err(no_leader().into())
+        } else {
+            self.topic(name, topic).await
         };
         let present = self
             .cluster

@@ -70,9 +70,10 @@ impl Record {
                     "{topic} has records of another program, or of a later release"
                 )));
             };
-            match its == owner {
-                true => drop(record.own.insert(item, overrides)),
-                false => drop(record.others.insert(item)),
+            if its == owner {
+                record.own.insert(item, overrides);
+            } else {
+                record.others.insert(item);
             }
         }
         Ok(record)

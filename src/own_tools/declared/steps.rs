@@ -339,11 +339,8 @@ impl Plan {
                 matches!(&it.item, Item::Topic(name) if name.starts_with(prefix))
                     && matches!(it.action, Action::Create(_) | Action::Grow(_))
             };
-            if let Some(step) = self
-                .steps
-                .iter()
-                .rfind(grows)
-                .filter(|_| limit.parse().is_ok_and(|it: usize| sum > it))
+            if let Some(step) = self.steps.iter().rfind(grows)
+                && limit.parse().is_ok_and(|it: usize| sum > it)
             {
                 return Err(wanted
                     .about(&step.item, format!("{sum} partitions would exceed {key}={limit}")));

@@ -91,7 +91,9 @@ impl Wanted {
 
     fn add(&mut self, item: Item, line: u64, value: String) -> Checked {
         let earlier = self.places.insert(item.clone(), format!("{}:{line}", self.path));
-        if let Some(earlier) = earlier.filter(|_| !matches!(item, Item::Acl(_))) {
+        if let Some(earlier) = earlier
+            && !matches!(item, Item::Acl(_))
+        {
             return Err((line, format!("{item} stands at {earlier} too")));
         }
         // An editor may have put these in the place of blanks and quotes. In an ACL nothing else would show it.
@@ -255,9 +257,10 @@ impl Wanted {
         for (key, line, value) in link.config.0 {
             let text = text_of(&value).map_err(|why| (line, why))?;
             let item = Item::LinkSetting(name.to_owned(), key.clone());
-            match is_secret(&key) {
-                true => self.add_secret(item, line, text)?,
-                false => self.add(item, line, resolved(&text).map_err(|why| (line, why))?)?,
+            if is_secret(&key) {
+                self.add_secret(item, line, text)?
+            } else {
+                self.add(item, line, resolved(&text).map_err(|why| (line, why))?)?
             }
         }
         let whole = self.link(name);

@@ -45,9 +45,10 @@ pub(super) fn check(plan: &Plan, found: &Found, record: &Record) -> Result<(), F
     }
     let is_left = |claim: &&Value| {
         let pod = name(claim).strip_prefix("data-").unwrap_or_default();
-        let is_needed = match record.volumes.is_empty() {
-            true => plan.has_labelled(claim) && plan.owns(pod, claim),
-            false => record.volumes.contains_key(pod) && !record.departed.contains(pod),
+        let is_needed = if record.volumes.is_empty() {
+            plan.has_labelled(claim) && plan.owns(pod, claim)
+        } else {
+            record.volumes.contains_key(pod) && !record.departed.contains(pod)
         };
         found.members.is_empty() && is_needed && !members.contains_key(pod) && found.has_volume(pod)
     };

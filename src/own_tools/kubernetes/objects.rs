@@ -96,9 +96,10 @@ pub(super) async fn remove_leftovers(job: &Job, cluster: &mut Cluster) -> Result
     for (kind, objects) in all {
         for object in objects {
             let named = format!("{}/{}", kind.1, name(&object));
-            match job.kubernetes.delete_if_allowed(kind, &object).await? {
-                true => say(&format!("{named} is left from an earlier revision, and is deleted\n")),
-                false => left.push(named),
+            if job.kubernetes.delete_if_allowed(kind, &object).await? {
+                say(&format!("{named} is left from an earlier revision, and is deleted\n"))
+            } else {
+                left.push(named)
             }
         }
     }

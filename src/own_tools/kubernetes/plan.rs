@@ -178,9 +178,10 @@ impl Plan {
     /// The way out for an installation whose first start has failed.
     pub(super) fn how_to_begin_again(&self) -> String {
         let release = self.labels.get("app.kubernetes.io/instance").unwrap_or(&self.name);
-        let removal = match self.chart.is_empty() {
-            true => format!("run 'helm uninstall --namespace {} {release}'", self.namespace),
-            false => format!("uninstall the dependency {}", self.chart),
+        let removal = if self.chart.is_empty() {
+            format!("run 'helm uninstall --namespace {} {release}'", self.namespace)
+        } else {
+            format!("uninstall the dependency {}", self.chart)
         };
         format!("If the cluster has never run, {removal}, delete its claims, and install it again")
     }

@@ -179,9 +179,10 @@ fn coverage(notes: &mut Notes, source: &Side, destination: &Side, mirrored: &BTr
     }
     let names = source.topics.keys().filter(|name| !is_private(name));
     for name in names.filter(|name| !mirrored.contains(name.as_str())) {
-        let cause = match destination.topics.contains_key(name) {
-            true => "in both clusters, but not mirrored by this link",
-            false => "not mirrored: missing after a fail-over",
+        let cause = if destination.topics.contains_key(name) {
+            "in both clusters, but not mirrored by this link"
+        } else {
+            "not mirrored: missing after a fail-over"
         };
         notes.add((Difference, "topics"), name, cause, next);
     }
@@ -302,9 +303,10 @@ fn features(notes: &mut Notes, name: &str, (theirs, ours): (&Topic, &Topic), acc
         let cause = format!(
             "{kind} at the source: all records are on the disks here, and there is no way back into the source's topic"
         );
-        let (level, next) = match accepted.remote_topics.matches(name) {
-            true => (Difference, "watch the free disk space"),
-            false => (Obstacle, "stop the mirror, or accept that in mirror.remote.topics.include"),
+        let (level, next) = if accepted.remote_topics.matches(name) {
+            (Difference, "watch the free disk space")
+        } else {
+            (Obstacle, "stop the mirror, or accept that in mirror.remote.topics.include")
         };
         notes.add((level, "remote-storage"), name, cause, next);
     }

@@ -43,9 +43,10 @@ async fn check(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         findings,
         estimate: None,
     };
-    match parsed.has("json") {
-        true => say(&format!("{}\n", report.json())),
-        false => say(&report.text()),
+    if parsed.has("json") {
+        say(&format!("{}\n", report.json()))
+    } else {
+        say(&report.text())
     }
     let obstacles = report.findings.of(Level::Obstacle).count();
     if obstacles == 0 && is_blind && !parsed.has("allow-unchecked") {

@@ -136,9 +136,10 @@ pub(super) fn waits(topics: &[Described]) -> String {
 
 /// The number of offsets that the source is known to have had after the stop offset; none if its end was never seen.
 fn known_lost(topic: &Described, stop: &Stop) -> Option<i64> {
-    match topic.mirror.is_in_order {
-        true => Some(0),
-        false => Some(stop.source_end?.saturating_sub(stop.at.offset).max(0)),
+    if topic.mirror.is_in_order {
+        Some(0)
+    } else {
+        Some(stop.source_end?.saturating_sub(stop.at.offset).max(0))
     }
 }
 
@@ -173,16 +174,17 @@ pub(super) fn text(topics: &[Described]) -> String {
     }
     let heads =
         ["TOPIC", "PARTITION", "STOPPED-AT", "SOURCE-OFFSET", "KNOWN-LOST", "ABORTED-TRANSACTIONS"];
-    let verdict = match topics.iter().all(|topic| topic.mirror.is_in_order) {
-        true => "Stopped gracefully: the source has confirmed that all its records are here.\nRecords written there from \
+    let verdict = if topics.iter().all(|topic| topic.mirror.is_in_order) {
+        "Stopped gracefully: the source has confirmed that all its records are here.\nRecords written there from \
              now on are not copied.\n"
-            .to_owned(),
-        false => format!(
+            .to_owned()
+    } else {
+        format!(
             "Failed over. Records known to be lost: {}. Markers of transactions count as records.\nAny records that \
              the source accepted after the last contact are lost too: all from STOPPED-AT on.\nTransactions that were \
              open at STOPPED-AT are aborted here, even if the source has committed them.\n",
             total(topics)
-        ),
+        )
     };
     let expired: String = topics
         .iter()

@@ -162,10 +162,7 @@ async fn warn_of_first_round(cluster: &mut Cluster, name: &str) {
 }
 
 fn print(parsed: &Parsed, json: &Value, text: &str) {
-    match parsed.has("json") {
-        true => say(&format!("{json}\n")),
-        false => say(text),
-    }
+    if parsed.has("json") { say(&format!("{json}\n")) } else { say(text) }
 }
 
 /// The properties of the file that an option names; none without the option.

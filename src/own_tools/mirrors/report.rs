@@ -23,9 +23,10 @@ pub(super) type SyncReport = Result<SyncStatus, String>;
 pub(crate) fn escaped(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for letter in text.chars() {
-        match letter.is_control() && letter != '\n' {
-            true => shown.push_str(&format!("\\u{:04x}", u32::from(letter))),
-            false => shown.push(letter),
+        if letter.is_control() && letter != '\n' {
+            shown.push_str(&format!("\\u{:04x}", u32::from(letter)))
+        } else {
+            shown.push(letter)
         }
     }
     shown

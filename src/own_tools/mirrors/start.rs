@@ -139,10 +139,7 @@ async fn wanted(
             wanted.push(name);
         }
     }
-    match wanted.is_empty() {
-        true => Err(Failure::new("the source has no such topic")),
-        false => Ok(wanted),
-    }
+    if wanted.is_empty() { Err(Failure::new("the source has no such topic")) } else { Ok(wanted) }
 }
 
 /// Repeats a request while its broker may not have heard of a new link yet.

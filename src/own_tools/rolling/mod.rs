@@ -40,10 +40,11 @@ pub(super) async fn members(
     layout: &Layout,
 ) -> Result<Vec<Member>, Failure> {
     let wanted = command::ids(parsed, "nodes")?;
-    let known = match layout.voters.is_empty() {
+    let known = if layout.voters.is_empty() {
         // Skip listing the controllers: without an active controller, the request would hang.
-        true => BTreeMap::new(),
-        false => controllers(cluster).await?,
+        BTreeMap::new()
+    } else {
+        controllers(cluster).await?
     };
     let mut members = order::members(layout, &known);
     if let Some(id) = wanted.iter().find(|id| members.iter().all(|member| member.id != **id)) {

@@ -140,7 +140,9 @@ impl Watcher<'_> {
                 Err(error) => (None, error.to_string()),
             };
             surprises = if others.is_some() { surprises + 1 } else { 0 };
-            if let Some(other) = others.filter(|_| surprises >= LOOKS) {
+            if let Some(other) = others
+                && surprises >= LOOKS
+            {
                 return Err(format!(
                     "broker {other} is gone too, while node {id} restarts:\n{why}"
                 ));

@@ -174,11 +174,10 @@ impl Run<'_> {
         // A DELETE would also remove the other settings, such as an alias or rules.
         let has_more =
             own.as_object().is_some_and(|own| own.keys().any(|name| name != setting.got));
-        match has_more {
-            true => {
-                self.catalog.source.call("PUT", path, Some(&json!({setting.set: null}))).await?
-            }
-            false => self.catalog.source.call("DELETE", path, None).await?,
+        if has_more {
+            self.catalog.source.call("PUT", path, Some(&json!({setting.set: null}))).await?
+        } else {
+            self.catalog.source.call("DELETE", path, None).await?
         };
         Ok(())
     }

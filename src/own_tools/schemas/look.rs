@@ -69,9 +69,10 @@ impl Run<'_> {
         };
         let rows: Vec<Vec<_>> =
             json["versions"].as_array().into_iter().flatten().map(row).collect();
-        let mut text = match texts(&json["tags"]).is_empty() {
-            true => format!("{topic} has no masked.tags: every reader sees all its fields.\n"),
-            false => table(&["PART", "SUBJECT", "VERSION", "ID", "TAG", "MASKED"], &rows),
+        let mut text = if texts(&json["tags"]).is_empty() {
+            format!("{topic} has no masked.tags: every reader sees all its fields.\n")
+        } else {
+            table(&["PART", "SUBJECT", "VERSION", "ID", "TAG", "MASKED"], &rows)
         };
         let problems = texts(&json["problems"]);
         text.extend(problems.iter().map(|problem| format!("{problem}\n")));

@@ -61,10 +61,7 @@ impl From<Refusal> for Failure {
 pub(crate) fn run(args: &[String]) -> i32 {
     command::execute(&TOOL, args, async |parsed| {
         let outcome = Run { catalog: connect(parsed).await?, parsed }.command().await?;
-        say(&match parsed.has("json") {
-            true => format!("{}\n", outcome.json),
-            false => outcome.text,
-        });
+        say(&if parsed.has("json") { format!("{}\n", outcome.json) } else { outcome.text });
         Ok(outcome.code)
     })
 }
@@ -79,7 +76,9 @@ async fn connect(parsed: &Parsed) -> Result<Catalog<Registry>, Failure> {
         .extend(parsed.value("registry").map(|url| (registry::URL.to_owned(), url.to_owned())));
     let in_file = tool::property(&properties, profiles::BROKERS).map(str::to_owned);
     let brokers = in_file.or_else(|| profiles::variable(profiles::BROKERS_VARIABLE));
-    if let Some(brokers) = brokers.filter(|_| !registry::is_named(&properties)) {
+    if let Some(brokers) = brokers
+        && !registry::is_named(&properties)
+    {
         let mut client = properties.clone();
         client.push((profiles::BROKERS.to_owned(), guesses::with_ports(&brokers)));
         let found = registry_choice::on_this_machine(&client, &properties).await?;

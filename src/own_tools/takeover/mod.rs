@@ -72,9 +72,10 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     if parsed.has("dry-run") {
         let (text, nodes) = report::plan(left, seen.active(), &harm);
         let json = json!({"nodes": nodes, "kept": plan.kept, "obstacles": obstacles});
-        say(&match parsed.has("json") {
-            true => format!("{json}\n"),
-            false => text + &kept(&plan, target) + &lines(&obstacles),
+        say(&if parsed.has("json") {
+            format!("{json}\n")
+        } else {
+            text + &kept(&plan, target) + &lines(&obstacles)
         });
         harm.refuse_unless(survey.accepts_harm)?;
         return Ok(if obstacles.is_empty() || parsed.has("accept-obstacles") { 0 } else { FAILED });
@@ -140,9 +141,10 @@ async fn obstacles(
 }
 
 fn kept(plan: &Plan, target: Software) -> String {
-    match plan.kept.is_empty() {
-        true => String::new(),
-        false => format!("{target} runs already on: {}\n", list(&plan.kept)),
+    if plan.kept.is_empty() {
+        String::new()
+    } else {
+        format!("{target} runs already on: {}\n", list(&plan.kept))
     }
 }
 

@@ -123,9 +123,10 @@ impl Takeover<'_> {
             Software::Kafka => why,
         })?;
         let took = report::since(began);
-        let state = match is_confirmed {
-            true => format!("runs {target}"),
-            false => "cannot be asked for its program, and is back".to_owned(),
+        let state = if is_confirmed {
+            format!("runs {target}")
+        } else {
+            "cannot be asked for its program, and is back".to_owned()
         };
         complain(&format!("node {id} {state} after {took}, and everything is in sync\n"));
         self.finish(*id);

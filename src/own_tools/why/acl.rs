@@ -89,9 +89,10 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
     let through = subject.through(&rule).map(|it| format!(", through {it}")).unwrap_or_default();
     let others = other_groups(facts, &authorizer, &image, action, rule.is_allowed());
     let change = if rule.is_allowed() { "unless" } else { "but may if" };
-    let condition = match others.is_empty() {
-        true => String::new(),
-        false => format!(", {change} its login has {}", others.join(" or ")),
+    let condition = if others.is_empty() {
+        String::new()
+    } else {
+        format!(", {change} its login has {}", others.join(" or "))
     };
     let allowed = format!("{who} may {what}{condition}");
     let denied = Answer::new(format!("{who} may not {what}{condition}"));
@@ -184,9 +185,10 @@ fn miss(facts: &Facts, acl: &Acl, membership: Option<&Membership>) -> Option<&'s
         return None;
     }
     let is_literal = acl.pattern_type == PatternType::Literal.code();
-    let covers = match is_literal {
-        true => acl.resource_name == facts.name || acl.resource_name == WILDCARD,
-        false => facts.name.starts_with(&acl.resource_name),
+    let covers = if is_literal {
+        acl.resource_name == facts.name || acl.resource_name == WILDCARD
+    } else {
+        facts.name.starts_with(&acl.resource_name)
     };
     let is_principal = acl.principal == facts.principal
         || acl.principal == WILDCARD_PRINCIPAL
@@ -202,9 +204,10 @@ fn miss(facts: &Facts, acl: &Acl, membership: Option<&Membership>) -> Option<&'s
         (true, false) if acl.principal.eq_ignore_ascii_case(&facts.principal) => {
             Some("its principal differs in upper and lower case")
         }
-        (true, false) if is_group_or_role(&acl.principal) => Some(match facts.has_groups {
-            true => "it is for the members; name the user's groups with --member-of",
-            false => "groups and roles count only with authorizer.groups.enable=true",
+        (true, false) if is_group_or_role(&acl.principal) => Some(if facts.has_groups {
+            "it is for the members; name the user's groups with --member-of"
+        } else {
+            "groups and roles count only with authorizer.groups.enable=true"
         }),
         (true, true) if acl.host != WILDCARD && acl.host != facts.host => {
             Some("it is for another host; name the client's host with --host")
@@ -226,9 +229,10 @@ fn options(acl: &Acl) -> String {
         Some(ResourceType::User) => format!("--user-principal {name}"),
         _ => "--cluster".to_owned(),
     };
-    let prefixed = match acl.pattern_type == PatternType::Prefixed.code() {
-        true => " --resource-pattern-type prefixed",
-        false => "",
+    let prefixed = if acl.pattern_type == PatternType::Prefixed.code() {
+        " --resource-pattern-type prefixed"
+    } else {
+        ""
     };
     let host = match acl.host.as_str() {
         WILDCARD => String::new(),

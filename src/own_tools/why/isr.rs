@@ -77,10 +77,14 @@ fn cause(facts: &Facts, missing: &Missing) -> Cause {
             .next(format!("vltava why leader {place}"));
     };
     let mut lacks = format!("{place}: it lacks {now} records, {before} a moment ago");
-    if let Some(since_ms) = missing.since_ms.filter(|_| now > 0) {
+    if let Some(since_ms) = missing.since_ms
+        && now > 0
+    {
         lacks.push_str(&format!("; the first of them is {} old", span(since_ms)));
     }
-    if let Some(rate) = missing.throttle.filter(|_| now > 0) {
+    if let Some(rate) = missing.throttle
+        && now > 0
+    {
         return Cause::new(format!("broker {id} replicates with a limit of {rate} bytes a second"))
             .seen(lacks)
             .next(

@@ -132,13 +132,14 @@ fn unclean(cause: Cause, facts: &Facts) -> Cause {
     let Some(&&Replica { id, holding, end: listed, .. }) = best else { return cause };
     let offset = holding.and_then(Holding::end).map(|end| end.offset).or(listed);
     let lost = offset.map_or("that it lacks".to_owned(), |end| format!("from offset {end} on"));
-    let price = match compares {
-        true => format!(
+    let price = if compares {
+        format!(
             "an election now takes broker {id}, and gives up the records {lost}; a replica that returns with them sets them aside"
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "not all brokers report their logs, so an election may take broker {id}, the first in the list, and give up the records {lost}: stop the brokers with shorter logs first"
-        ),
+        )
     };
     cause.seen(price).next(format!(
         "only if that data is lost for good, give up the newest records: vltava leader-election \

@@ -46,10 +46,7 @@ async fn why(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         _ => return Err(Failure::misread(QUESTIONS)),
     };
     let answer = with_server(answer, parsed);
-    say(&match parsed.has("json") {
-        true => format!("{}\n", answer.json()),
-        false => answer.text(),
-    });
+    say(&if parsed.has("json") { format!("{}\n", answer.json()) } else { answer.text() });
     Ok(if answer.causes.is_empty() { 0 } else { FAILED })
 }
 

@@ -68,9 +68,10 @@ impl Recorder {
                 break;
             }
         }
-        match queue.waiting.len() < WAITING_MAX {
-            true => queue.waiting.push(Waiting { event, first: now, last: now }),
-            false => queue.dropped += 1,
+        if queue.waiting.len() < WAITING_MAX {
+            queue.waiting.push(Waiting { event, first: now, last: now });
+        } else {
+            queue.dropped += 1;
         }
     }
 

@@ -401,9 +401,10 @@ impl Link {
             OFFER_LISTENER,
             OFFER_USER,
         ];
-        match is_of_security(key) || key.starts_with(TOPIC_CONFIG) || others.contains(&key) {
-            true => Ok(()),
-            false => Err(format!("A cluster mirror has no setting {key}.")),
+        if is_of_security(key) || key.starts_with(TOPIC_CONFIG) || others.contains(&key) {
+            Ok(())
+        } else {
+            Err(format!("A cluster mirror has no setting {key}."))
         }
     }
 }

@@ -235,8 +235,8 @@ impl QuorumActor {
 fn voted(response: &vote::VoteResponse) -> Voted {
     let partition = response.topics.first().and_then(|topic| topic.partitions.first());
     let granted = partition.is_some_and(|partition| partition.vote_granted);
-    if let Some(code) =
-        ErrorCode::from_code(response.error_code).filter(|_| response.error_code != 0)
+    if let Some(code) = ErrorCode::from_code(response.error_code)
+        && response.error_code != 0
     {
         tracing::warn!(error = code.message(), "a voter of the metadata quorum refuses to answer");
     }

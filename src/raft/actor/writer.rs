@@ -88,9 +88,10 @@ impl QuorumActor {
         let votes =
             state.voted.is_some() && (state.epoch, state.voted) != (known.epoch, known.voted);
         let binds = votes || state.leader_id == Some(machine.me().id);
-        let written = match faults::is_planted("vote-not-synced") {
-            true => Ok(()),
-            false => core.store.write_state(state, machine.history()),
+        let written = if faults::is_planted("vote-not-synced") {
+            Ok(())
+        } else {
+            core.store.write_state(state, machine.history())
         };
         match written {
             Err(error) if error.is_shortage() && !binds => {

@@ -160,7 +160,9 @@ impl Quorum {
         if self.abstains() || own.is_none() && its.is_some() {
             return Err(ErrorCode::BrokerNotAvailable);
         }
-        if let Some(id) = fetcher.filter(|_| tags.get(tag::OBJECTION).is_some()) {
+        if let Some(id) = fetcher
+            && tags.get(tag::OBJECTION).is_some()
+        {
             self.note_stranger(id);
         } else {
             guard.stranger.lock().take_if(|(id, _)| Some(*id) == fetcher);

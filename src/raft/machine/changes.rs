@@ -313,7 +313,9 @@ impl Machine {
         self.history.add(last, &Control::Voters(voters));
         let version = upgrade.then_some(DYNAMIC);
         let mut effects = vec![Effect::AppendVoters { epoch, first, version }];
-        if let Some(change) = leader.change.as_mut().filter(|_| !upgrade) {
+        if let Some(change) = leader.change.as_mut()
+            && !upgrade
+        {
             change.stage = Stage::Written(last);
             if !change.ack_when_committed {
                 effects.extend(change.answer(Ok(())));

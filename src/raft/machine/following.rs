@@ -65,7 +65,9 @@ impl Machine {
             Role::Follower(_) if disconnected => self.ask_for_pre_votes(now),
             Role::Observer(role) => {
                 role.is_leader_lost = disconnected && !role.is_leader_lost;
-                if let Some(leader) = role.leader.as_mut().filter(|_| disconnected) {
+                if let Some(leader) = role.leader.as_mut()
+                    && disconnected
+                {
                     leader.is_live = false;
                 }
                 self.back_off(now)
@@ -126,7 +128,9 @@ impl Machine {
         if let Role::Follower(follower) = &mut self.role {
             follower.retries = 0;
         }
-        if let Some(diverging) = fetched.diverging.filter(|_| fetched.snapshot.is_none()) {
+        if let Some(diverging) = fetched.diverging
+            && fetched.snapshot.is_none()
+        {
             return self.diverged(diverging, now);
         }
         if !fetched.batches.is_empty() && fetched.snapshot.is_none() {

@@ -101,9 +101,10 @@ pub(super) fn check_unreferenced(
             let subject = reference.subject_from(&referrer.subject);
             let number = reference.version;
             if places.contains(&(subject.as_str(), number)) {
-                let first = match call.rights.sees(&referrer.subject) {
-                    true => format!("the schema with the id {}", referrer.id),
-                    false => "the schemas that refer to it".to_owned(),
+                let first = if call.rights.sees(&referrer.subject) {
+                    format!("the schema with the id {}", referrer.id)
+                } else {
+                    "the schemas that refer to it".to_owned()
                 };
                 return Err(Fault::new(
                     42206,

@@ -19,9 +19,10 @@ const ALL: usize = usize::MAX;
 
 /// Whether an item with this deletion state passes the query parameters `deleted` and `deletedOnly`.
 fn is_wanted(call: &Call<'_>, is_deleted: bool) -> bool {
-    match call.target.flag("deletedOnly") {
-        true => is_deleted,
-        false => !is_deleted || call.target.flag("deleted"),
+    if call.target.flag("deletedOnly") {
+        is_deleted
+    } else {
+        !is_deleted || call.target.flag("deleted")
     }
 }
 

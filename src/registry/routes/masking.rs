@@ -91,9 +91,10 @@ pub(super) fn check_registration(call: &Call<'_>, subject: &str) -> Result<(), F
             added = &added - &flaws(call.state)?;
         }
         if let Some((place, flaw)) = added.first() {
-            let why = match call.rights.sees(place) {
-                true => format!("the topic '{topic}'. {flaw}"),
-                false => "a topic whose schemas this user may not read.".to_owned(),
+            let why = if call.rights.sees(place) {
+                format!("the topic '{topic}'. {flaw}")
+            } else {
+                "a topic whose schemas this user may not read.".to_owned()
             };
             return Err(Fault::new(
                 409,
@@ -249,7 +250,9 @@ fn flaws_of(
     let mut found = Vec::from_iter(flaws::invalid(listing).filter(|_| !side.is_key));
     let latest = side.state.live(&version.subject).next_back();
     let is_latest = latest.is_some_and(|it| it.number == version.number);
-    if let Some(previous) = previous.filter(|_| !version.is_deleted) {
+    if let Some(previous) = previous
+        && !version.is_deleted
+    {
         found.extend(flaws::revealed(previous, listing, is_latest));
     }
     if !listing.ambiguous.is_empty() {

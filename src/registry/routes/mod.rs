@@ -280,9 +280,10 @@ impl Call<'_> {
     }
 
     fn check_writable(&self, owner: &str) -> Result<(), Fault> {
-        match self.state.mode_in_effect(owner).is_read_only() {
-            true => Err(Fault::not_permitted(format!("{} is in read-only mode", named(owner)))),
-            false => Ok(()),
+        if self.state.mode_in_effect(owner).is_read_only() {
+            Err(Fault::not_permitted(format!("{} is in read-only mode", named(owner))))
+        } else {
+            Ok(())
         }
     }
 

@@ -220,7 +220,9 @@ fn draft(call: &Call<'_>, subject: &str, sent: &Sent, settings: &Settings) -> Re
         return Ok(draft.keeping(&sent.content.text));
     }
     let latest = state.version(subject, LATEST, false).map(|version| &*version.content);
-    if let Some(latest) = latest.filter(|_| content.text.trim().is_empty()) {
+    if let Some(latest) = latest
+        && content.text.trim().is_empty()
+    {
         content = Content { metadata: content.metadata, rules: content.rules, ..latest.clone() };
     }
     complete(&mut content, settings, latest)?;
@@ -275,11 +277,12 @@ fn choose_id(call: &Call<'_>, subject: &str, sent: &Sent, draft: &Draft) -> Resu
             )));
         }
         let holder = state.with_id(id).iter().find(|version| version.context() == context);
-        return match holder.is_none_or(|holder| draft.find(call.scope, &[holder]).is_some()) {
-            true => Ok(id),
-            false => Err(Fault::not_permitted(format!(
+        return if holder.is_none_or(|holder| draft.find(call.scope, &[holder]).is_some()) {
+            Ok(id)
+        } else {
+            Err(Fault::not_permitted(format!(
                 "Overwrite new schema with id {id} is not permitted: another schema has this id"
-            ))),
+            )))
         };
     }
     let mut alike = state.with_guid(&draft.content.guid()).iter();
@@ -329,8 +332,9 @@ fn add(call: &mut Call<'_>, version: &Version) -> Result<(), Fault> {
 /// Builds the registration response: only the id for old clients, and all fields for those that use metadata or rules.
 fn show(call: &Call<'_>, version: &Version) -> Result<Value, Fault> {
     let content = &version.content;
-    match call.request.takes_new_fields || content.metadata.is_some() || content.rules.is_some() {
-        true => call.show(version, &["version", "id"]).map(Value::Object),
-        false => Ok(json!({"id": version.id})),
+    if call.request.takes_new_fields || content.metadata.is_some() || content.rules.is_some() {
+        call.show(version, &["version", "id"]).map(Value::Object)
+    } else {
+        Ok(json!({"id": version.id}))
     }
 }

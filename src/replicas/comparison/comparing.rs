@@ -94,15 +94,16 @@ impl Comparer {
         is_urgent: bool,
     ) -> Answer {
         loop {
-            let answer = match node == self.node_id {
-                true => self.answer(question).await,
-                false => self.peers.ask(node, &question.request()).await.map_or_else(
+            let answer = if node == self.node_id {
+                self.answer(question).await
+            } else {
+                self.peers.ask(node, &question.request()).await.map_or_else(
                     |code| Answer::Unknown(format!("it does not answer ({code})")),
                     |response| {
                         Answer::of(&response)
                             .unwrap_or_else(|why| Answer::Unknown(format!("it {why}")))
                     },
-                ),
+                )
             };
             if answer != Answer::Pending {
                 return answer;
@@ -148,7 +149,9 @@ impl<'a> Comparison<'a> {
             let before = self.found.clone();
             let stepped = self.step().await;
             // The rest may take hours, or be given up, so a difference is kept at once.
-            if let Some(difference) = self.found.clone().filter(|_| self.found != before) {
+            if let Some(difference) = self.found.clone()
+                && self.found != before
+            {
                 // Damage makes its replica leave the in-sync set.
                 if self.has_changed() && difference.kind != Kind::Damage {
                     return before.map(Answer::Different);

@@ -39,7 +39,9 @@ impl Comparer {
             led.rotate_left(first);
             for id in led {
                 sleep(PAUSE).await;
-                if let Some(replica) = self.table.get(&id).filter(|_| self.interval().is_some()) {
+                if let Some(replica) = self.table.get(&id)
+                    && self.interval().is_some()
+                {
                     tokio::select! {
                         biased;
                         answer = self.compare(&replica, false) => if let Answer::Unknown(why) = answer {

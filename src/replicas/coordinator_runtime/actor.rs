@@ -326,7 +326,9 @@ impl<M: Machine> Shard<M> {
         if let Some(offset) = redundant_before {
             self.hold(Deferred::Prune(offset));
         }
-        if let Some(transaction) = transaction.filter(|_| !records.is_empty()) {
+        if let Some(transaction) = transaction
+            && !records.is_empty()
+        {
             self.set_alarm(ctx);
             return self.append_in_transaction(records, replies, transaction, ctx);
         }
@@ -462,9 +464,10 @@ impl<M: Machine> Shard<M> {
             && let Some(timer) = self.timers.take_due(due)
         {
             let ShardPhase::Ready(machine) = &mut self.phase else { return };
-            let time = match M::expires(&timer) {
-                true => self.spec.deletions.expiry_time(&self.spec.clock),
-                false => Some(now),
+            let time = if M::expires(&timer) {
+                self.spec.deletions.expiry_time(&self.spec.clock)
+            } else {
+                Some(now)
             };
             let Some(time) = time else {
                 self.timers.set(timer, Some(due + PAUSED_CHECK_MS));

@@ -202,7 +202,9 @@ impl Diskless {
         let was_failing = std::mem::replace(&mut state.failure, noted).is_some();
         state.end(number, load, is_stored);
         drop(state);
-        if let Some(why) = failure.filter(|_| !was_failing) {
+        if let Some(why) = failure
+            && !was_failing
+        {
             tracing::warn!(
                 why,
                 "diskless topics cannot accept records: writing a shared object failed"

@@ -263,9 +263,10 @@ impl Compaction {
     async fn replace(&self, replacement: Arc<Replacement>, has_removed: bool) -> Result<(), Early> {
         let new = replacement.clone();
         let begin = move |log: &mut Log| log.begin_replacing(&new);
-        let marked = match has_removed {
-            true => self.replica.with_log_blocking(begin).await,
-            false => self.replica.with_log(begin).await,
+        let marked = if has_removed {
+            self.replica.with_log_blocking(begin).await
+        } else {
+            self.replica.with_log(begin).await
         };
         if !matches!(marked, Ok(Ok(true))) {
             discard(replacement).await;
@@ -293,9 +294,10 @@ impl Compaction {
             log.finish_replacing(&new, now)
         };
         // The final names are synced before the checkpoint is written.
-        match self.replica.with_log(finish).await?? {
-            true => sync_names(replacement).await,
-            false => Err(Early::Moot(ErrorCode::None)),
+        if self.replica.with_log(finish).await?? {
+            sync_names(replacement).await
+        } else {
+            Err(Early::Moot(ErrorCode::None))
         }
     }
 

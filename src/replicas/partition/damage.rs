@@ -85,9 +85,10 @@ impl Replica {
         let is_repairable = !self.settings().log.compact
             && damage.unrepaired.is_none_or(|(epoch, _)| epoch != self.leader_epoch())
             && self.standing().may_repair;
-        match is_repairable {
-            true => Some(Cure::Repair(damage.from)),
-            false => self.standing().may_recopy.then_some(Cure::Recopy(damage.from)),
+        if is_repairable {
+            Some(Cure::Repair(damage.from))
+        } else {
+            self.standing().may_recopy.then_some(Cure::Recopy(damage.from))
         }
     }
 
@@ -144,18 +145,20 @@ impl Replica {
             resigned_at: known.and_then(|known| known.resigned_at),
             unrepaired: damage.and_then(|known| known.unrepaired),
         };
-        let may_resign = match leads {
-            true => has_others && (self.standing().may_recopy || !known.is_unrepaired()),
-            false => self.cure(&known).is_some(),
+        let may_resign = if leads {
+            has_others && (self.standing().may_recopy || !known.is_unrepaired())
+        } else {
+            self.cure(&known).is_some()
         };
         if known.resigned_at.is_none() && may_resign && self.actor().try_send(Resign).is_ok() {
             known.resigned_at = Some(Instant::now());
         }
         *damage = Some(known);
         // `NOT_LEADER_OR_FOLLOWER` makes the client find the new leader; a corruption error is fatal to consumers.
-        match known.is_resigning() || is_under_repair {
-            true => ErrorCode::NotLeaderOrFollower,
-            false => error.code(),
+        if known.is_resigning() || is_under_repair {
+            ErrorCode::NotLeaderOrFollower
+        } else {
+            error.code()
         }
     }
 

@@ -359,7 +359,9 @@ fn finish(
         future.log.truncate_fully_and_start_at(source.log_start_offset(), now)?;
         return Ok(false);
     }
-    if let Some(gap) = source.gap().filter(|_| !source.view().is_leader()) {
+    if let Some(gap) = source.gap()
+        && !source.view().is_leader()
+    {
         // After the swap, the gap would be forgotten, and the leader would never resend the missing records.
         let text =
             format!("records from offset {gap} on may be missing until a leader has answered");

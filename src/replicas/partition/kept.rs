@@ -99,7 +99,8 @@ impl Review {
             let files = &**self.spec.logs.files();
             let is_compacted = replica.settings().log.compact;
             // A comparison reads the whole folder, so it is repeated less and less often.
-            if let Some(view) = replica.open_view().filter(|_| round.is_power_of_two())
+            if let Some(view) = replica.open_view()
+                && round.is_power_of_two()
                 && kept.is_back_in(files, &view, is_compacted).unwrap_or(false)
             {
                 self.remove(kept, "the log has them again");

@@ -192,11 +192,12 @@ impl Replica {
         let (leads, epoch) = log.view().leadership();
         let end = log.log_end_offset();
         let machine = self.machine.lock();
-        match leads && !machine.needs_begin(epoch) {
-            true => machine.has_lost(epoch, end, end_before),
+        if leads && !machine.needs_begin(epoch) {
+            machine.has_lost(epoch, end, end_before)
+        } else {
             // As a follower, this replica has reported the lost records to a leader, so they may be committed. If it
             // merely left the in-sync set, it could become an eligible leader (KIP-966).
-            false => self.may_be_elected() && end < end_before,
+            self.may_be_elected() && end < end_before
         }
     }
 

@@ -84,10 +84,13 @@ impl Surveyor {
         // An unusable log that is known to be the best must not be passed over without an operator.
         let is_useless = status == Status::Offline(Cause::Unusable) && !replica.may_be_elected();
         let holding = match asked {
-            Ok(Ok(end)) if !replica.is_offline() => match self.serves_all(replica) {
-                true => Holding::Log(end),
-                false => Holding::Unserved(end),
-            },
+            Ok(Ok(end)) if !replica.is_offline() => {
+                if self.serves_all(replica) {
+                    Holding::Log(end)
+                } else {
+                    Holding::Unserved(end)
+                }
+            }
             _ if is_missing || is_useless || replica.history().lacks_kept => Holding::Nothing,
             _ => Holding::Unknown,
         };

@@ -169,8 +169,9 @@ impl Upkeep {
                 logs.write_checkpoint(log_dir, CLEANER_OFFSETS);
                 // So recovery points move on, and no deleted record stays in an idle journal.
                 let journal = logs.dirs()[log_dir].journal();
-                if let Some(journal) =
-                    journal.filter(|_| name == RECOVERY_POINTS && logs.is_working(log_dir))
+                if let Some(journal) = journal
+                    && name == RECOVERY_POINTS
+                    && logs.is_working(log_dir)
                 {
                     journal.renew_or_warn();
                 }
@@ -448,13 +449,12 @@ fn take_turn(
         Some(as_of) => log.retain_as_of(as_of, now),
         None => Ok(Retained::default()),
     };
-    if let Some(as_of) = as_of.filter(|_| tasks.contains(&Task::Producers)) {
+    if let Some(as_of) = as_of
+        && tasks.contains(&Task::Producers)
+    {
         log.expire_producers(as_of);
     }
-    let keys = match tasks.contains(&Task::Retention) {
-        true => log.prepare_keys(),
-        false => Ok(None),
-    };
+    let keys = if tasks.contains(&Task::Retention) { log.prepare_keys() } else { Ok(None) };
     let remove = log.take_due(if needs_room { Millis::MAX } else { now });
     let flush = if tasks.contains(&Task::Flush) && log.is_flush_due(now) {
         log.prepare_flush(log.log_end_offset())

@@ -32,9 +32,10 @@ impl Wanted {
         let headers = split(batches).flatten().map(|batch| *batch.header());
         for header in headers.filter(|header| header.is_transactional()) {
             offsets.get_or_insert((header.base_offset, 0)).1 = header.next_offset();
-            match header.is_control() {
-                true => open.remove(&header.producer_id),
-                false => open.insert(header.producer_id),
+            if header.is_control() {
+                open.remove(&header.producer_id)
+            } else {
+                open.insert(header.producer_id)
             };
         }
         offsets.map(|(from, to)| Self { from, to, are_ended: open.is_empty() })

@@ -109,9 +109,10 @@ impl Remote {
                 let first = copies.chain(self.view.log_start_offset(), &epochs).next();
                 // At a hole among the remote segments, a consumer that resets would skip all later records, or read the
                 // earlier ones again and again.
-                let code = match first.is_some_and(|(_, offsets)| offsets.start < offset) {
-                    true => ErrorCode::KafkaStorageError,
-                    false => ErrorCode::OffsetOutOfRange,
+                let code = if first.is_some_and(|(_, offsets)| offsets.start < offset) {
+                    ErrorCode::KafkaStorageError
+                } else {
+                    ErrorCode::OffsetOutOfRange
                 };
                 let text = format!("no remote segment has the offset {offset}");
                 Err(ApiError::new(code, text).into())

@@ -277,9 +277,10 @@ fn fitting(batches: &[u8], up_to: Offset, max_bytes: usize, min_one: bool) -> us
 impl Records {
     /// The first batches that fit into `max_bytes`. With `min_one` the first batch fits whatever its size.
     pub fn first_batches(&self, max_bytes: usize, min_one: bool) -> Bytes {
-        match self.bytes.len() <= max_bytes {
-            true => self.bytes.clone(),
-            false => self.bytes.slice(..fitting(&self.bytes, Offset::MAX, max_bytes, min_one)),
+        if self.bytes.len() <= max_bytes {
+            self.bytes.clone()
+        } else {
+            self.bytes.slice(..fitting(&self.bytes, Offset::MAX, max_bytes, min_one))
         }
     }
 }

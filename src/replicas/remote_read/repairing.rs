@@ -36,9 +36,10 @@ struct Running {
 impl Drop for Running {
     fn drop(&mut self) {
         let (mut repairs, id) = (self.readers.repairs.lock(), self.remote.replica.id);
-        match self.is_whole {
-            true => repairs.remove(&id),
-            false => repairs.insert(id, Some(self.remote.tier.clock.monotonic())),
+        if self.is_whole {
+            repairs.remove(&id)
+        } else {
+            repairs.insert(id, Some(self.remote.tier.clock.monotonic()))
         };
     }
 }

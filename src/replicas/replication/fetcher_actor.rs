@@ -411,9 +411,10 @@ async fn change_log(
     errors: u32,
 ) -> Result<Position, Failure> {
     let repairs = matches!(task, Task::Locate) && replica.is_under_repair();
-    let damaged = match repairs {
-        true => Some(Box::pin(find_damage(&spec.clock, replica, leader_epoch)).await),
-        false => None,
+    let damaged = if repairs {
+        Some(Box::pin(find_damage(&spec.clock, replica, leader_epoch)).await)
+    } else {
+        None
     };
     // The records of a cut expire by its time, so a clock that is behind must not give that.
     let now = if task.truncates() || task.deletes() {
@@ -457,9 +458,10 @@ async fn change_log(
         let position = done.map_err(|error| failure(&owner, &error, errors))?;
         Ok((position, has_deleted, DueSync::begin(log, now)))
     };
-    let changed = match is_aside {
-        true => Box::pin(replica.with_log_blocking(work)).await,
-        false => replica.with_log(work).await,
+    let changed = if is_aside {
+        Box::pin(replica.with_log_blocking(work)).await
+    } else {
+        replica.with_log(work).await
     };
     let (position, has_deleted, sync) = changed.map_err(Failure::Refused)??;
     if let Some(sync) = sync {

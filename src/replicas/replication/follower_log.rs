@@ -47,9 +47,10 @@ pub(crate) fn position(log: &Log) -> Position {
 /// The epoch of the last record before `end`; −1 without records.
 fn last_epoch(log: &Log, end: Offset) -> LeaderEpoch {
     let view = log.view();
-    let latest = match end == log.log_end_offset() {
-        true => view.latest_epoch().map(|latest| latest.epoch),
-        false => view.epochs().epoch_for_offset(end - 1),
+    let latest = if end == log.log_end_offset() {
+        view.latest_epoch().map(|latest| latest.epoch)
+    } else {
+        view.epochs().epoch_for_offset(end - 1)
     };
     if let Some(epoch) = latest {
         return epoch;
@@ -207,10 +208,11 @@ fn cut_doubtful(
     // Retention may have removed all records from the damaged offset on in the meantime.
     if before.end < log.log_end_offset() {
         history.keeping(log, (before.end, Cut::Refetch), now, |log| {
-            match before.end == before.start {
+            if before.end == before.start {
                 // Avoids searching for the start offset in a batch that may be damaged.
-                true => log.truncate_fully_and_start_at(before.start, now),
-                false => cut(log, before.end, now),
+                log.truncate_fully_and_start_at(before.start, now)
+            } else {
+                cut(log, before.end, now)
             }
         })?;
     }
@@ -222,10 +224,7 @@ fn cut_doubtful(
 /// Syncs if that is due: the position tells the leader that this replica has the records, but an earlier sync may have
 /// failed on a full disk.
 pub(super) fn sync_if_due(log: &mut Log, now: Millis) -> Result<(), Error> {
-    match log.is_flush_due(now) {
-        true => log.flush(log.log_end_offset(), now),
-        false => Ok(()),
-    }
+    if log.is_flush_due(now) { log.flush(log.log_end_offset(), now) } else { Ok(()) }
 }
 
 /// Whether this log has uncommitted records of an earlier leader, and ends just where the leader's begins. The leader
@@ -336,17 +335,19 @@ fn repair(log: &mut Log, task: Task, before: &Position, start: LeaderStart) -> R
     match task {
         Task::Append { after, records, leader } => {
             start.adopt(log)?;
-            match (after.end, after.epoch) == (before.end, before.epoch) {
-                true => log.continue_repair(&records, leader.high_watermark, start.now),
-                false => Ok(()),
+            if (after.end, after.epoch) == (before.end, before.epoch) {
+                log.continue_repair(&records, leader.high_watermark, start.now)
+            } else {
+                Ok(())
             }
         }
         // The leader may have deleted the records that the repair needs next.
         Task::Realign(_) => {
             start.adopt(log)?;
-            match position(log).end > before.end {
-                true => Ok(()),
-                false => Err(without_effect("its offset range changes nothing")),
+            if position(log).end > before.end {
+                Ok(())
+            } else {
+                Err(without_effect("its offset range changes nothing"))
             }
         }
         Task::Truncate(_) | Task::Begin { .. } => {
@@ -419,9 +420,10 @@ fn truncate(log: &mut Log, offset: Offset, history: History, now: Millis) -> Res
 }
 
 fn cut(log: &mut Log, offset: Offset, now: Millis) -> Result<(), Error> {
-    match log.truncate_to(offset, now)? {
-        true => Ok(()),
-        false => Err(without_effect("the truncation removes nothing")),
+    if log.truncate_to(offset, now)? {
+        Ok(())
+    } else {
+        Err(without_effect("the truncation removes nothing"))
     }
 }
 

@@ -134,10 +134,11 @@ impl Cluster {
         let Broker { log, machine, answer: coming, .. } = &mut self.brokers[at];
         machine.wake(now);
         for job in machine.take_jobs() {
-            let result = match job.leader_epoch == epoch && !log.view().is_leader() {
-                true => carry_out(log, job.task, epoch, Default::default(), now)
-                    .map_err(|error| Failure::Refused(error.code())),
-                false => Err(Failure::Outdated(epoch)),
+            let result = if job.leader_epoch == epoch && !log.view().is_leader() {
+                carry_out(log, job.task, epoch, Default::default(), now)
+                    .map_err(|error| Failure::Refused(error.code()))
+            } else {
+                Err(Failure::Outdated(epoch))
             };
             machine.done(job.id, job.leader_epoch, result, 0, now);
         }

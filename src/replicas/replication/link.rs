@@ -186,9 +186,10 @@ impl Link {
             self.overtaken += 1;
             self.disconnect(machine);
         }
-        let waits = match machine.streams() {
-            true => self.deadline(machine).is_none_or(|due| now < due),
-            false => self.stepping.is_some() || self.address.is_empty(),
+        let waits = if machine.streams() {
+            self.deadline(machine).is_none_or(|due| now < due)
+        } else {
+            self.stepping.is_some() || self.address.is_empty()
         };
         if waits {
             return;

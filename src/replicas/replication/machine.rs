@@ -363,9 +363,10 @@ impl Machine {
         self.round += 1;
         self.has_new = false;
         let changed = std::mem::take(&mut self.changed);
-        let mut ids: Vec<_> = match self.session.is_full() {
-            true => self.partitions.keys().copied().collect(),
-            false => changed.into_iter().collect(),
+        let mut ids: Vec<_> = if self.session.is_full() {
+            self.partitions.keys().copied().collect()
+        } else {
+            changed.into_iter().collect()
         };
         for id in &ids {
             if let Some(partition) = self.partitions.get_mut(id) {

@@ -148,9 +148,10 @@ impl Clients {
                 .get()
                 .is_some_and(|(name, _)| vltava_client::identity::is_own(name))
             {
-                let mechanism = match session.principal().is_by_token() {
-                    true => "a delegation token",
-                    false => session.authentication.mechanism().map_or("", |it| it.name()),
+                let mechanism = if session.principal().is_by_token() {
+                    "a delegation token"
+                } else {
+                    session.authentication.mechanism().map_or("", |it| it.name())
                 };
                 usage.ways.lock().insert((session.listener.clone(), mechanism));
             }
@@ -190,9 +191,10 @@ impl Clients {
         if is_full(&table) {
             self.sweep(&mut table);
         }
-        let usage = match is_full(&table) {
-            true => self.others.clone(),
-            false => table.by_identity.entry(identity).or_default().clone(),
+        let usage = if is_full(&table) {
+            self.others.clone()
+        } else {
+            table.by_identity.entry(identity).or_default().clone()
         };
         usage.connections.fetch_add(1, Relaxed);
         Connected(usage)

@@ -72,7 +72,9 @@ pub(super) async fn validate_all<'a, R>(
         let own = id(resource);
         let kind = ResourceType(own.0);
         let once = check_once(&named, meant(own));
-        if let Some(ask) = loggers.filter(|_| kind == ResourceType::BROKER_LOGGER) {
+        if let Some(ask) = loggers
+            && kind == ResourceType::BROKER_LOGGER
+        {
             return check_granted(call, [ask; 3], own)
                 .await
                 .and(once)

@@ -247,9 +247,10 @@ async fn run(usage: &Usage, row: &'static Row, call: Call, body: Reader) -> Answ
         let took = began.elapsed();
         usage.worked(took);
         usage.long_ns.fetch_add(took.as_nanos().try_into().unwrap_or(0), Relaxed);
-        match polled.is_pending() && is_undecided.as_ref().is_some_and(|it| it.load(Relaxed)) {
-            true => Poll::Ready(Answer::Close),
-            false => polled,
+        if polled.is_pending() && is_undecided.as_ref().is_some_and(|it| it.load(Relaxed)) {
+            Poll::Ready(Answer::Close)
+        } else {
+            polled
         }
     })
     .await

@@ -262,9 +262,10 @@ fn find(context: &Context, is_wanted: impl Fn(&LogDir) -> bool) -> Vec<Problem> 
 
 fn of_directory(dir: &LogDir) -> Option<Problem> {
     let path = dir.path().display().to_string();
-    match dir.is_offline() {
-        true => Some(Problem::has_failed(&path)),
-        false => dir.room().was_full().then(|| Problem::no_room(&path)),
+    if dir.is_offline() {
+        Some(Problem::has_failed(&path))
+    } else {
+        dir.room().was_full().then(|| Problem::no_room(&path))
     }
 }
 

@@ -105,7 +105,9 @@ impl ResponseMemory {
         if !is_paid && !self.has_room(client, need) {
             return Err(need);
         }
-        if let Some(key) = key.filter(|_| shared.is_none()) {
+        if let Some(key) = key
+            && shared.is_none()
+        {
             known.retain(|_, charge| charge.strong_count() > 0);
             known.insert(key, Arc::downgrade(shared.insert(Arc::new(self.charge(None, key.1)))));
         }

@@ -203,7 +203,9 @@ impl Connection {
         let worked = self.work(cx, stopping, began.into());
         let (took, is_long) = watch.stop();
         self.session.usage.get().inspect(|usage| usage.worked(took));
-        if let Some(slot) = self.slot.filter(|_| is_long) {
+        if let Some(slot) = self.slot
+            && is_long
+        {
             self.context.metrics.held.add(slot.name(), self.context.clock.monotonic(), took);
             let is_node =
                 self.session.is_controllers() || self.session.by_follower.load(Ordering::Relaxed);

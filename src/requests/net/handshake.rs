@@ -75,9 +75,10 @@ pub(super) async fn greet(
                 return Ungreeted::Gone;
             }
             metrics.failed_handshake(&spec.name, cause.label());
-            match proxy_header::begins(first) {
-                true => proxy::UNEXPECTED.to_owned().into(),
-                false => tls::explain(&error).into(),
+            if proxy_header::begins(first) {
+                proxy::UNEXPECTED.to_owned().into()
+            } else {
+                tls::explain(&error).into()
             }
         })?;
         metrics.handshake(&spec.name);

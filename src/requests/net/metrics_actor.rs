@@ -244,9 +244,10 @@ async fn respond(head: &Head, spec: &MetricsSpec) -> Answer {
 
 /// The response to `GET /metrics`. It is rendered while it is sent, because the text may not fit in memory.
 async fn series(spec: &MetricsSpec) -> Answer {
-    let mut series = match spec.is_like_reporter {
-        true => spec.metrics.scrape_like_reporter(spec.clock.now()).await,
-        false => spec.metrics.scrape(spec.clock.now()).await,
+    let mut series = if spec.is_like_reporter {
+        spec.metrics.scrape_like_reporter(spec.clock.now()).await
+    } else {
+        spec.metrics.scrape(spec.clock.now()).await
     };
     let body = Body::in_pieces(move || {
         let mut piece = String::new();
@@ -259,9 +260,10 @@ async fn series(spec: &MetricsSpec) -> Answer {
 async fn health(check: &Check, is_text: bool) -> Answer {
     let causes = check().await;
     let (status, word) = if causes.is_empty() { (200, "ok") } else { (503, "failed") };
-    let content = match is_text {
-        true => causes.iter().fold(format!("{word}\n"), |text, cause| text + cause + "\n"),
-        false => format!("{}\n", json!({ "status": word, "causes": causes })),
+    let content = if is_text {
+        causes.iter().fold(format!("{word}\n"), |text, cause| text + cause + "\n")
+    } else {
+        format!("{}\n", json!({ "status": word, "causes": causes }))
     };
     Answer::whole(status, is_text, content)
 }
@@ -270,9 +272,12 @@ async fn status(tree: &StatusTree, is_text: bool) -> Answer {
     let tree = tree.clone();
     // Renders on the blocking pool: a node may have tens of thousands of partitions, and this thread serves other
     // connections.
-    let rendering = vltava_runtime::blocking::spawn_blocking(move || match is_text {
-        true => tree.snapshot().to_string(),
-        false => format!("{}\n", tree.snapshot().to_json()),
+    let rendering = vltava_runtime::blocking::spawn_blocking(move || {
+        if is_text {
+            tree.snapshot().to_string()
+        } else {
+            format!("{}\n", tree.snapshot().to_json())
+        }
     });
     match rendering.await {
         Ok(content) => Answer::whole(200, is_text, content),

@@ -141,9 +141,10 @@ impl Output {
         let head = chunks.by_ref().take(at).find_map(|it| it.bytes()).unwrap_or_default();
         let Some(Chunk::File(pieces)) = chunks.next() else { return Poll::Ready(Ok(0)) };
         let (piece, sent) = ready!(pieces.poll_next(stream.as_tcp().map(AsFd::as_fd), head, cx))?;
-        match pieces.is_done() {
-            true => self.chunks[at] = Chunk::Shared(piece),
-            false => self.chunks.insert(at, Chunk::Shared(piece)),
+        if pieces.is_done() {
+            self.chunks[at] = Chunk::Shared(piece);
+        } else {
+            self.chunks.insert(at, Chunk::Shared(piece));
         }
         Poll::Ready(Ok(sent))
     }

@@ -144,7 +144,8 @@ impl Encoder<'_> {
     }
 
     fn bytes(&self, this: &Type, value: &Value, size: Option<usize>) -> Result<Vec<u8>, Mismatch> {
-        if let Some(logical) = this.logical.filter(|_| !self.is_default)
+        if let Some(logical) = this.logical
+            && !self.is_default
             && let Some(bytes) =
                 logical.read_bytes(value, size, self.rounded).map_err(Mismatch::new)?
         {

@@ -122,7 +122,9 @@ impl Printer<'_> {
 
     fn field(&self, field: &Field, schema: Json) -> Json {
         let mut default = field.default.clone();
-        if let Some(default) = default.as_mut().filter(|_| self.is_normalized) {
+        if let Some(default) = default.as_mut()
+            && self.is_normalized
+        {
             self.normalize_numbers(field.id, default);
             default.sort();
         }

@@ -15,9 +15,10 @@ const DAY_MICROSECONDS: i64 = 86_400_000_000;
 
 impl AvroSchema {
     pub(crate) fn shape(&self, has_meanings: bool) -> Result<Shape, SchemaError> {
-        match self.is_bare_bytes() {
-            true => Ok(Shape::Scalar(Scalar::Binary)),
-            false => self.shape_of(self.root, &mut Walk::new(has_meanings)),
+        if self.is_bare_bytes() {
+            Ok(Shape::Scalar(Scalar::Binary))
+        } else {
+            self.shape_of(self.root, &mut Walk::new(has_meanings))
         }
     }
 

@@ -112,9 +112,10 @@ fn compare(old: &[&str], new: &[&str]) -> Vec<(Change, String)> {
     for row in (0..rows).rev() {
         for column in (0..new.len()).rev() {
             let at = row * width + column;
-            common[at] = match bare(old[row]) == bare(new[column]) {
-                true => common[at + width + 1] + 1,
-                false => common[at + width].max(common[at + 1]),
+            common[at] = if bare(old[row]) == bare(new[column]) {
+                common[at + width + 1] + 1
+            } else {
+                common[at + width].max(common[at + 1])
             };
         }
     }

@@ -235,8 +235,9 @@ impl Judge<'_> {
         // writer's branch would then take that one.
         let mut waiting = VecDeque::from([(start, None)]);
         let mut wanted: HashMap<usize, (usize, Option<usize>)> = HashMap::new();
-        while let Some((at, left)) =
-            waiting.pop_front().filter(|_| !free.is_empty() && self.run.spend(1))
+        while let Some((at, left)) = waiting.pop_front()
+            && !free.is_empty()
+            && self.run.spend(1)
         {
             let writer = writers[at].id;
             if let Some(found) = self.first_fit(free.iter().map(|free| (readers[*free].id, writer)))
@@ -251,7 +252,9 @@ impl Judge<'_> {
             }
             taken.retain(|place| {
                 let fits = self.run.fits(self.pair(readers[*place].id, writer));
-                if let Some(partner) = partners[*place].filter(|_| fits) {
+                if let Some(partner) = partners[*place]
+                    && fits
+                {
                     wanted.insert(*place, (at, left));
                     waiting.push_back((partner, Some(*place)));
                 }

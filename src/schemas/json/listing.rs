@@ -90,9 +90,10 @@ impl Walk<'_> {
             let mut matched = key.1.clone();
             let longer = format!("{path}.{name}");
             self.work.spend(16 + longer.len() + 8 * matched.len())?;
-            match self.paths.advance(&mut matched, &longer.as_bytes()[path.len()..]) {
-                true => self.hide(inner, &longer, is_required == Some(true)),
-                false => self.value(&(inner, matched), &longer, is_required == Some(true))?,
+            if self.paths.advance(&mut matched, &longer.as_bytes()[path.len()..]) {
+                self.hide(inner, &longer, is_required == Some(true))
+            } else {
+                self.value(&(inner, matched), &longer, is_required == Some(true))?
             }
             if is_required.is_some() && !self.found.tagged.contains(&longer) {
                 self.found.clear.insert(longer);

@@ -229,7 +229,9 @@ impl<'a> Loader<'a> {
             let keys = values.iter().map(|value| self.key(value)).collect::<Loaded<_>>()?;
             parts.push(self.part("enum", Kind::Enum(keys)));
         }
-        if let Some(value) = json.get("const").filter(|_| self.draft != Draft::Four) {
+        if let Some(value) = json.get("const")
+            && self.draft != Draft::Four
+        {
             let key = self.key(value)?;
             parts.push(self.part("const", Kind::Const(key)));
         }

@@ -95,7 +95,9 @@ impl JsonPlan {
         let outcome = Outcome::default();
         let mut run = Run { plan: self, rest, out, scratch, steps_left, outcome };
         let root = &self.states[self.root];
-        if let Some(tag) = run.pseudonym(root, false).filter(|_| root.is_hidden) {
+        if let Some(tag) = run.pseudonym(root, false)
+            && root.is_hidden
+        {
             run.hash(tag, root)?;
         } else if root.is_hidden {
             run.pass(0)?;
@@ -187,10 +189,10 @@ impl<'a> Run<'a, '_> {
         let value = self.scalar()?;
         let pseudonyms = &mut self.out.pseudonyms[tag];
         if let [b'"', text @ .., b'"'] = value {
-            let hashed = match text.contains(&b'\\') {
-                true => unescape(text, &mut self.scratch.name)
-                    .map(|()| pseudonyms.text(&self.scratch.name)),
-                false => Some(pseudonyms.text(text)),
+            let hashed = if text.contains(&b'\\') {
+                unescape(text, &mut self.scratch.name).map(|()| pseudonyms.text(&self.scratch.name))
+            } else {
+                Some(pseudonyms.text(text))
             };
             self.out.bytes.push(b'"');
             self.out.bytes.extend(hashed.ok_or(NOT_JSON)?);

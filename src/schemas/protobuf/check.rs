@@ -160,7 +160,9 @@ pub(super) fn numbers(file: &File) -> Result<()> {
             Some(_) => {}
         }
         let alias = twice(constants.iter().map(|constant| constant.number));
-        if let Some(number) = alias.filter(|_| word(options, "allow_alias") != Some("true")) {
+        if let Some(number) = alias
+            && word(options, "allow_alias") != Some("true")
+        {
             return invalid(format!(
                 "two constants of the enum '{name}' are {number}: change one, or set allow_alias"
             ));

@@ -171,7 +171,9 @@ fn field(fields: &Fields<'_>, is_proto3: bool) -> Result<Field> {
         None => Type::Named(name(fields, 6)?),
     };
     let mut options = option_bytes::read(Owner::Field, &fields.merged(8))?;
-    if let Some(default) = fields.text(7)?.filter(|_| !is_proto3) {
+    if let Some(default) = fields.text(7)?
+        && !is_proto3
+    {
         let default = match kind {
             Type::Scalar(Scalar::Bytes) => {
                 Cursor::new(&format!("\"{default}\""), 0, Reading::Exact).string_value()?

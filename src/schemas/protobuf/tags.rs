@@ -224,7 +224,8 @@ impl ProtobufSchema {
                 {
                     ambiguous.insert((index, at));
                 }
-                if let Some(column) = slot.column.filter(|_| shown.is_none())
+                if let Some(column) = slot.column
+                    && shown.is_none()
                     && scope.table().required.binary_search(&at).is_ok()
                 {
                     put_empty(scope, column, 0, &mut layout.blank, work)?;

@@ -46,10 +46,11 @@ async fn book(
     }
     let commits = client.random.below(5) < 3;
     let number = commits.then(|| client.shared.ledger.borrow_mut().decide(entries));
-    let next = match commits || client.random.below(4) > 0 {
-        true => transactions::end(client, &transactions::ending(client, producer, commits)).await?,
+    let next = if commits || client.random.below(4) > 0 {
+        transactions::end(client, &transactions::ending(client, producer, commits)).await?
+    } else {
         // Initializes the producer again, as after a client restart, so the coordinator aborts the transaction.
-        false => transactions::begin(client).await?,
+        transactions::begin(client).await?
     };
     if let Some(number) = number {
         client.shared.ledger.borrow_mut().confirm(number);

@@ -29,9 +29,10 @@ pub(super) async fn run(mut client: Client, place: TopicPartition, committed: bo
             Ok((found, next)) => {
                 let mut known = client.shared.known.borrow_mut();
                 for (offset, value) in &found {
-                    match committed {
-                        true => known.learn_committed(&place, *offset, value, "consumed"),
-                        false => known.learn(&place, *offset, value, "consumed"),
+                    if committed {
+                        known.learn_committed(&place, *offset, value, "consumed")
+                    } else {
+                        known.learn(&place, *offset, value, "consumed")
                     }
                 }
                 position = next;

@@ -126,7 +126,9 @@ fn creation(
     let mut request = create(topic, count, &settings);
     let created = &mut request.topics[0];
     created.replication_factor = if client.shared.site.features.single_node { 1 } else { replicas };
-    if let Some(node) = client.shared.site.sole_keeper.filter(|_| topic == PLUMS) {
+    if let Some(node) = client.shared.site.sole_keeper
+        && topic == PLUMS
+    {
         created.num_partitions = -1;
         created.replication_factor = -1;
         created.assignments = assignments([(0, vec![node])]);

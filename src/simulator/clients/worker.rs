@@ -69,9 +69,10 @@ pub(super) async fn run(client: Client) {
             next_heartbeat = Instant::now() + HEARTBEAT;
         }
         let place = worker.client.random.one(&worker.places).clone();
-        match worker.is_assigned && worker.work(&place).await.is_ok() {
-            true => worker.client.succeeded(),
-            false => worker.client.cluster.forget_leader(&place),
+        if worker.is_assigned && worker.work(&place).await.is_ok() {
+            worker.client.succeeded()
+        } else {
+            worker.client.cluster.forget_leader(&place)
         }
     }
 }

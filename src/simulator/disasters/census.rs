@@ -57,9 +57,10 @@ impl Census {
                         is_whole = false;
                     }
                     next = offset + 1;
-                    match is_whole {
-                        true => census.in_logs.insert(value),
-                        false => census.behind_damage.insert(value),
+                    if is_whole {
+                        census.in_logs.insert(value)
+                    } else {
+                        census.behind_damage.insert(value)
                     };
                 }
             }
@@ -87,9 +88,12 @@ fn intact(mut bytes: &[u8]) -> Vec<(i64, String)> {
 pub(super) fn files_below(files: &dyn Files, directory: &Path) -> Vec<PathBuf> {
     let mut entries = files.list(directory).unwrap_or_default();
     entries.sort_by_key(|entry| (entry.is_dir, entry.name.clone()));
-    let below = entries.into_iter().flat_map(|entry| match entry.is_dir {
-        true => files_below(files, &directory.join(entry.name)),
-        false => vec![directory.join(entry.name)],
+    let below = entries.into_iter().flat_map(|entry| {
+        if entry.is_dir {
+            files_below(files, &directory.join(entry.name))
+        } else {
+            vec![directory.join(entry.name)]
+        }
     });
     below.collect()
 }

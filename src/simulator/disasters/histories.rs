@@ -197,7 +197,9 @@ impl Disaster {
         for node in voters.iter().cycle().take(voters.len() * (1 + usize::from(is_careless))) {
             self.expect(self.run_recover(*node, survivors, &copies))?;
         }
-        if let Some(second) = others.first().filter(|_| is_careless) {
+        if let Some(second) = others.first()
+            && is_careless
+        {
             self.expect(self.run_recover(*second, survivors, &copies))?;
             self.run_two_quorums([voters[0], *second]).await?;
             rejoining = self.others(voters);

@@ -271,10 +271,7 @@ impl Disaster {
 
     /// Stops or kills a node.
     async fn end(&mut self, node: usize) {
-        match self.one_in(2) {
-            true => self.world.stop_node(node).await,
-            false => self.world.kill_node(node),
-        }
+        if self.one_in(2) { self.world.stop_node(node).await } else { self.world.kill_node(node) }
     }
 
     /// Stops or kills all nodes.

@@ -64,9 +64,10 @@ impl Receipts {
     pub(crate) fn give_up(&self, place: &TopicPartition, producer: i64, code: ErrorCode) {
         let own = format!("{producer}/");
         let text = format!("producer {producer} got {code:?} for {place}");
-        match self.all.iter().any(|one| one.duty < Duty::Serve && one.value.starts_with(&own)) {
-            true => self.event_log.note(text),
-            false => self.event_log.find(text),
+        if self.all.iter().any(|one| one.duty < Duty::Serve && one.value.starts_with(&own)) {
+            self.event_log.note(text)
+        } else {
+            self.event_log.find(text)
         }
     }
 

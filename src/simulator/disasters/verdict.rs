@@ -21,7 +21,9 @@ impl Disaster {
             .map_err(|error| world.event_log.find(error))
             .ok()?;
         problems.iter().for_each(|it| self.note(format!("node {} reports: {}", it.node, it.text)));
-        if let Some(problem) = problems.first().filter(|_| self.kind == Kind::Refusals) {
+        if let Some(problem) = problems.first()
+            && self.kind == Kind::Refusals
+        {
             world.event_log.find(format!("a false alarm: {}", problem.text));
         }
         let aside = Census::of(&world.homes).aside;

@@ -246,9 +246,10 @@ impl World {
         let mut new =
             Self::new(self.random.next_u64(), features, self.event_log.with_prefix("new: "));
         (0..new.homes.len()).for_each(|node| new.start(node));
-        match new.gather().await {
-            true => new.restore(&self.operator.backups, self.random.one(&saved)).await,
-            false => new.event_log.find("a new cluster does not serve"),
+        if new.gather().await {
+            new.restore(&self.operator.backups, self.random.one(&saved)).await
+        } else {
+            new.event_log.find("a new cluster does not serve")
         }
     }
 

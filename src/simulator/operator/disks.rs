@@ -161,9 +161,10 @@ pub(crate) fn copy_directory(
     for entry in from.list(source)? {
         let old = source.join(&entry.name);
         let new = target.join(&entry.name);
-        match entry.is_dir {
-            true => copy_directory((from, &old), (to, &new))?,
-            false => replace(to, &new, &from.read(&old)?, Durability::Content)?,
+        if entry.is_dir {
+            copy_directory((from, &old), (to, &new))?
+        } else {
+            replace(to, &new, &from.read(&old)?, Durability::Content)?
         }
     }
     to.fsync_dir(target)

@@ -128,7 +128,9 @@ impl Regions {
         self.destination.look();
         self.note_images();
         for (partition, stored) in self.stored().into_iter().enumerate() {
-            if let Some(why) = stored.failure.filter(|_| !self.may_fail) {
+            if let Some(why) = stored.failure
+                && !self.may_fail
+            {
                 self.destination.event_log.find(format!("{TOPIC}-{partition} has failed: {why}"));
             }
         }
@@ -249,9 +251,10 @@ impl Regions {
             }
             let open = open_transactions(&bytes_of(&view, 0..stop.at.offset));
             // Compaction removes the records that stopping the mirror has aborted.
-            let is_named = match self.story.is_compacted {
-                true => open.iter().all(|(id, _)| stop.aborted.iter().any(|named| named.0 == *id)),
-                false => open == stop.aborted && open.len() == stop.aborted_count,
+            let is_named = if self.story.is_compacted {
+                open.iter().all(|(id, _)| stop.aborted.iter().any(|named| named.0 == *id))
+            } else {
+                open == stop.aborted && open.len() == stop.aborted_count
             };
             if !is_named {
                 event_log.find(format!("{name} had the open transactions {open:?} at {stop:?}"));

@@ -184,9 +184,10 @@ impl Regions {
         // No node may lose records until the cluster is healthy again.
         source.node_with_loss = None;
         for node in 0..source.homes.len() {
-            match source.site.is_durable {
-                true => source.take_power(node),
-                false => source.homes[node].kill(&source.network),
+            if source.site.is_durable {
+                source.take_power(node)
+            } else {
+                source.homes[node].kill(&source.network)
             }
         }
         self.writers.drain(..).for_each(|writer| writer.abort());

@@ -78,14 +78,13 @@ impl Regions {
         task::spawn(async move {
             let tell = |line: &str| event_log.note(format!("the command: {line}"));
             let mut switcher = Switcher::new(&mut source, &mut destination, &tell);
-            match cancels {
-                true => {
-                    tell(&format!("{:?}", timeout(life, Box::pin(switcher.cancel(serial))).await))
-                }
-                false => tell(&format!(
+            if cancels {
+                tell(&format!("{:?}", timeout(life, Box::pin(switcher.cancel(serial))).await))
+            } else {
+                tell(&format!(
                     "{:?}",
                     timeout(life, Box::pin(switcher.run(&order, PATIENCE))).await
-                )),
+                ))
             }
         })
     }

@@ -42,9 +42,10 @@ impl Layout {
         next.place_all(&mut fields, members, &mut sources);
         next.schema.fields = fields;
         // A row with only the writer's struct must always fit.
-        match members.len() > 1 && next.last_id > COLUMNS_MAX.max(self.last_id) {
-            true => Err(format!("the table would have more than {COLUMNS_MAX} columns")),
-            false => Ok((next, sources)),
+        if members.len() > 1 && next.last_id > COLUMNS_MAX.max(self.last_id) {
+            Err(format!("the table would have more than {COLUMNS_MAX} columns"))
+        } else {
+            Ok((next, sources))
         }
     }
 

@@ -159,9 +159,10 @@ impl Manifest {
     /// The files in the manifest's bytes. One that is cut off at the end of a block would still be valid Avro.
     pub(crate) fn read<F: DeserializeOwned>(&self, bytes: &[u8]) -> Result<Vec<Listed<F>>> {
         let files: Vec<Listed<F>> = container::read(bytes)?;
-        match files.iter().filter(|file| file.status != DELETED).count() == self.living() {
-            true => Ok(files),
-            false => Err("it has other files than its list says".into()),
+        if files.iter().filter(|file| file.status != DELETED).count() == self.living() {
+            Ok(files)
+        } else {
+            Err("it has other files than its list says".into())
         }
     }
 

@@ -149,9 +149,10 @@ impl Registry {
             outcome = match endpoint.call(&message, [TIMEOUT, ANSWER_WAIT]).await {
                 Ok(response) => catalog::answer(response.status, &response.body),
                 Err(why) => {
-                    let hint = match why.why.contains("certificate") {
-                        true => ". Its settings for TLS begin with schema.registry.ssl.",
-                        false => "",
+                    let hint = if why.why.contains("certificate") {
+                        ". Its settings for TLS begin with schema.registry.ssl."
+                    } else {
+                        ""
                     };
                     let origin = endpoint.url.origin();
                     let message = format!("the registry at {origin} does not answer: {why}{hint}");

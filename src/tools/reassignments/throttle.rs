@@ -151,9 +151,10 @@ async fn alter(
             "Warning: cannot change the throttles of broker{ending} {list}: no answer.\n"
         ));
     }
-    match others.is_empty() {
-        true => Ok(()),
-        false => cluster.call(&alter_request(others)).await.map(drop).map_err(Exception::from),
+    if others.is_empty() {
+        Ok(())
+    } else {
+        cluster.call(&alter_request(others)).await.map(drop).map_err(Exception::from)
     }
 }
 

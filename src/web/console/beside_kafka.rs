@@ -78,11 +78,12 @@ fn settings(node: &Node, login: &Login, caller: &Caller) -> Option<Settings> {
     let config = node.registry.context().config.load_full();
     let name = &node.gate.listener;
     let protocol = config.security_protocol(name)?;
-    let login = match protocol.has_sasl() {
-        true => Some(login.password().map(|(by, user, password)| {
+    let login = if protocol.has_sasl() {
+        Some(login.password().map(|(by, user, password)| {
             Arc::new(sasl::Login::with_password(by, user.to_owned(), password.to_owned()))
-        })?),
-        false => None,
+        })?)
+    } else {
+        None
     };
     // Without SASL, omit the node's certificate: it would authenticate the client as the node itself.
     let is_own = |key: &str| key.starts_with("ssl.key") && !protocol.has_sasl();

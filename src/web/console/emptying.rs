@@ -74,11 +74,10 @@ async fn delete(
     let outcome = |(place, end): &(TopicPartition, Offset)| {
         let result = results.get(&place.partition);
         result.map_or(Ok(()), |result| check(result.error_code, None))?;
-        match result.is_some_and(|result| result.low_watermark >= *end) {
-            true => Ok(()),
-            false => {
-                Err(Fault::unavailable(format!("A replica of {place} may still have records.")))
-            }
+        if result.is_some_and(|result| result.low_watermark >= *end) {
+            Ok(())
+        } else {
+            Err(Fault::unavailable(format!("A replica of {place} may still have records.")))
         }
     };
     ends.iter().map(outcome).collect()

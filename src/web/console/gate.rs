@@ -75,11 +75,10 @@ pub fn listener(config: &Config) -> Result<&Listener, String> {
             all.iter().find(|one| one.name.eq_ignore_ascii_case(named)).copied().ok_or_else(
                 || format!("console.broker.listener={named} is not a listener of this broker"),
             )?;
-        return match Gate::new(config, found).needs_login() || !asks(config, found) {
-            true => Ok(found),
-            false => Err(format!(
-                "console.broker.listener={named} has no users with passwords or tokens"
-            )),
+        return if Gate::new(config, found).needs_login() || !asks(config, found) {
+            Ok(found)
+        } else {
+            Err(format!("console.broker.listener={named} has no users with passwords or tokens"))
         };
     }
     let passwords = first(|gate| gate.takes_passwords);

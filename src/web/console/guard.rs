@@ -12,12 +12,13 @@ pub(super) const TOKEN: &str = "X-Console-Token";
 
 /// Refuses a request whose `Host` is not a name of this console. IP addresses and `localhost` are always accepted.
 pub(super) fn check_host(request: &Head, names: &[String]) -> Result<(), Fault> {
-    match request.has_own_host(names) {
-        true => Ok(()),
-        false => Err(Fault::foreign(format!(
+    if request.has_own_host(names) {
+        Ok(())
+    } else {
+        Err(Fault::foreign(format!(
             "{:?} is not a name of this console: add it to console.host.names",
             request.host()
-        ))),
+        )))
     }
 }
 

@@ -101,9 +101,10 @@ async fn bounds(cluster: &mut Cluster, asked: &Search) -> Result<Bounds, Fault> 
     let both = places()
         .filter_map(|place| Some((place.partition, (*begins.get(&place)?, *ends.get(&place)?))));
     let both: Bounds = both.collect_map();
-    match both.is_empty() {
-        true => Err(Fault::unknown("No partition of the topic can be read.")),
-        false => Ok(both),
+    if both.is_empty() {
+        Err(Fault::unknown("No partition of the topic can be read."))
+    } else {
+        Ok(both)
     }
 }
 

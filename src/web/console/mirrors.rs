@@ -62,10 +62,8 @@ async fn link_sync(cluster: &mut Cluster, link: &str) -> Value {
 
 pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
     let links = mirrors::list(cluster).await?;
-    let topics = match links.is_empty() {
-        true => Vec::new(),
-        false => mirrors::describe(cluster, None).await?,
-    };
+    let topics =
+        if links.is_empty() { Vec::new() } else { mirrors::describe(cluster, None).await? };
     let mut rows = Vec::new();
     for link in &links {
         let own: Vec<_> =

@@ -94,9 +94,10 @@ pub(super) async fn grant_preset(cluster: &mut Cluster, asked: &Grant) -> Result
     let wrong = |why: &str| Fault::wrong(format!("{} {why}.", preset.name));
     let is_granted = |named: &String| preset.grants.iter().any(|(it, _)| it.spelled() == named);
     if preset.is_for_all != asked.names.is_empty() {
-        return Err(wrong(match preset.is_for_all {
-            true => "is for the whole cluster: name no resource",
-            false => "needs a topic, a group or a transactional id",
+        return Err(wrong(if preset.is_for_all {
+            "is for the whole cluster: name no resource"
+        } else {
+            "needs a topic, a group or a transactional id"
         }));
     }
     if let Some(kind) = asked.names.keys().find(|named| !is_granted(named)) {

@@ -10,9 +10,10 @@ use vltava_schemas::catalog::{Source as _, escaped};
 
 /// A subject as a part of a path. An empty one would lead to another route.
 fn in_path(subject: &str) -> Result<String, Fault> {
-    match subject.trim().is_empty() {
-        true => Err(Fault::wrong("A subject needs a name.")),
-        false => Ok(escaped(subject)),
+    if subject.trim().is_empty() {
+        Err(Fault::wrong("A subject needs a name."))
+    } else {
+        Ok(escaped(subject))
     }
 }
 

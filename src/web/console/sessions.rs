@@ -116,9 +116,10 @@ impl Session {
             // Without an idle client for this address, one for another address is dropped.
             (!idle.is_empty()).then(|| idle.remove(at.unwrap_or(0)).2).filter(|_| at.is_some())
         };
-        let client_id = match caller.principal == Principal::anonymous() {
-            true => "console".to_owned(),
-            false => format!("console-{}", caller.address),
+        let client_id = if caller.principal == Principal::anonymous() {
+            "console".to_owned()
+        } else {
+            format!("console-{}", caller.address)
         };
         let mut cluster = known.unwrap_or_else(|| registry.cluster(caller, client_id));
         let done = work(&mut cluster).await;

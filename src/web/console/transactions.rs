@@ -53,12 +53,11 @@ fn hangs(one: &Open, owner: Option<&TransactionState>, now: Millis) -> bool {
 
 pub(super) async fn list(cluster: &mut Cluster, now: Millis) -> Result<Value, Fault> {
     let open = open(cluster).await?;
-    let known = match open.is_empty() {
-        true => BTreeMap::new(),
-        false => {
-            transactions::of_producers(cluster, open.iter().map(|one| one.producer_id).collect())
-                .await?
-        }
+    let known = if open.is_empty() {
+        BTreeMap::new()
+    } else {
+        transactions::of_producers(cluster, open.iter().map(|one| one.producer_id).collect())
+            .await?
     };
     let has_unlisted = open.iter().any(|one| !known.contains_key(&one.producer_id));
     let sees_all = has_unlisted && sees_all_transactions(cluster).await?;

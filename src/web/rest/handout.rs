@@ -158,9 +158,12 @@ fn content(
     bytes_max: usize,
 ) -> Result<String, Refusal> {
     let Some((header, data)) = framed(record, part) else { return Ok("null".to_owned()) };
-    let check = |bytes: usize| match bytes <= bytes_max {
-        true => Ok(()),
-        false => Err(Refusal::invalid(format!("its JSON has more than {} MiB", bytes_max >> 20))),
+    let check = |bytes: usize| {
+        if bytes <= bytes_max {
+            Ok(())
+        } else {
+            Err(Refusal::invalid(format!("its JSON has more than {} MiB", bytes_max >> 20)))
+        }
     };
     // Allow for escaping: a control character takes six bytes in a JSON string.
     let may_be_text =

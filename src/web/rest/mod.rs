@@ -121,9 +121,10 @@ impl Rest {
         let shared = &self.0;
         let body = Vec::new();
         let mut call = Call { shared, head, ticket, caller, login, base_url: &base_url, body };
-        let outcome = match self.0.config.rest_enable() {
-            true => Box::pin(route(&mut call, upload)).await,
-            false => Err(Failure::new(404, "Records over HTTP are off here: rest.enable=false.")),
+        let outcome = if self.0.config.rest_enable() {
+            Box::pin(route(&mut call, upload)).await
+        } else {
+            Err(Failure::new(404, "Records over HTTP are off here: rest.enable=false."))
         };
         outcome.unwrap_or_else(Answer::from).into_reply(media_type, Some(call.ticket))
     }

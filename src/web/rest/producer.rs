@@ -86,12 +86,13 @@ impl<'a> Target<'a> {
     }
 
     pub(super) fn check_partition(&self, partition: PartitionId) -> Result<PartitionId, Failure> {
-        match u32::try_from(partition).is_ok_and(|partition| partition < self.partitions) {
-            true => Ok(partition),
-            false => Err(Failure::new(
+        if u32::try_from(partition).is_ok_and(|partition| partition < self.partitions) {
+            Ok(partition)
+        } else {
+            Err(Failure::new(
                 40402,
                 format!("The topic {} has no partition {partition}.", self.name),
-            )),
+            ))
         }
     }
 }

@@ -13,9 +13,12 @@ use vltava_protocol::wire::records::BatchHeader;
 
 /// Checks the `files` of the log directory `dir`. All their names are relative to `root`.
 pub(super) fn check(root: &Path, dir: &Path, files: &Files) -> Result<(), Error> {
-    let require = |name: &Path| match files.contains_key(name) {
-        true => Ok(()),
-        false => refuse(format!("{} is missing", name.display())),
+    let require = |name: &Path| {
+        if files.contains_key(name) {
+            Ok(())
+        } else {
+            refuse(format!("{} is missing", name.display()))
+        }
     };
     require(&dir.join("meta.properties"))?;
     let mut ends = BTreeMap::new();

@@ -27,10 +27,8 @@ fn step(current: &Current, target: &Tasks, owned: Option<&Tasks>, taken: &[i32])
     let mine = |task: &TaskId| {
         current.assigned.active.contains_key(task) || current.revoking.active.contains_key(task)
     };
-    let owner = |task: &TaskId| match taken.contains(task) {
-        true => Some(false),
-        false => mine(task).then_some(true),
-    };
+    let owner =
+        |task: &TaskId| if taken.contains(task) { Some(false) } else { mine(task).then_some(true) };
     let process = [current];
     Reconciler { current, target_epoch: 2, target, owned, owner: &owner, process: &process }
         .step()

@@ -378,9 +378,10 @@ impl Credentials {
             let is_refusal = is_refusal(response.status, text(["error", "errorCode"]));
             let is_final = FINAL.contains(&response.status)
                 && !TEMPORARY.contains(&text(["error", "errorCode"]));
-            match is_refusal {
-                true => self.dependency.refused(credential, PAUSE, &error),
-                false => self.dependency.unavailable(&error),
+            if is_refusal {
+                self.dependency.refused(credential, PAUSE, &error)
+            } else {
+                self.dependency.unavailable(&error)
             }
             return Err((error, is_final));
         }
@@ -403,9 +404,10 @@ pub(super) fn is_refusal(status: u16, error: &str) -> bool {
 /// Checks that a token can be sent and has a readable expiration time.
 fn checked(token: &str) -> Result<String, String> {
     let has_end = Jwt::parse(token)?.time_ms("exp")?.is_some();
-    match has_end && is_token(token) {
-        true => Ok(token.to_owned()),
-        false => Err("the token has no expiration time".to_owned()),
+    if has_end && is_token(token) {
+        Ok(token.to_owned())
+    } else {
+        Err("the token has no expiration time".to_owned())
     }
 }
 

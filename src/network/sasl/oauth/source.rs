@@ -74,11 +74,12 @@ pub(super) fn allowed_file(settings: Lookup<'_>, key: &str) -> Result<PathBuf, S
         || allowed_urls(settings)
             .iter()
             .any(|url| url.strip_prefix("file:").is_some_and(|rest| file_path(rest) == path));
-    match is_allowed {
-        true => Ok(path.into()),
-        false => Err(format!(
+    if is_allowed {
+        Ok(path.into())
+    } else {
+        Err(format!(
             "{key} names the file {path}, which is not allowed. Add file://{path} to {ALLOWED_URLS}"
-        )),
+        ))
     }
 }
 

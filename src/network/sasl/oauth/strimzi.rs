@@ -118,12 +118,11 @@ impl Options<'_> {
                 "oauth.{key} is not supported, and without it the listener could accept tokens that Kafka refuses"
             ));
         }
-        match self.flag("access.token.is.jwt", true)? && !self.flag("tokens.not.jwt", false)? {
-            true => Ok(()),
-            false => {
-                Err("oauth.access.token.is.jwt=false is not supported: tokens must be signed JWTs"
-                    .to_owned())
-            }
+        if self.flag("access.token.is.jwt", true)? && !self.flag("tokens.not.jwt", false)? {
+            Ok(())
+        } else {
+            Err("oauth.access.token.is.jwt=false is not supported: tokens must be signed JWTs"
+                .to_owned())
         }
     }
 

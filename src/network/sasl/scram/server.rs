@@ -98,9 +98,12 @@ impl Keys {
         // Derive a separate key: signatures by the server key are what authenticates the server to clients.
         let key = mechanism.hmac(&like.server_key, b"salts of unknown users");
         let random = mechanism.hmac(&key, name.as_bytes());
-        let salt = random.iter().cycle().take(like.salt.len()).map(|byte| match is_text {
-            true => b"0123456789abcdefghijklmnopqrstuvwxyz"[usize::from(*byte) % 36],
-            false => *byte,
+        let salt = random.iter().cycle().take(like.salt.len()).map(|byte| {
+            if is_text {
+                b"0123456789abcdefghijklmnopqrstuvwxyz"[usize::from(*byte) % 36]
+            } else {
+                *byte
+            }
         });
         ScramCredential {
             salt: salt.collect(),

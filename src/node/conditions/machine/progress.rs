@@ -126,9 +126,10 @@ impl Track {
     fn stuck(&self) -> Option<String> {
         // The time after the last member has left proves nothing.
         let stands_ms = self.read_at? - self.stands_since?;
-        let cause = match self.unread.is_in_transaction {
-            true => "behind an open transaction",
-            false => "although records wait",
+        let cause = if self.unread.is_in_transaction {
+            "behind an open transaction"
+        } else {
+            "although records wait"
         };
         (stands_ms >= (2 * self.stood_ms).clamp(STUCK_MS, 2 * HOUR_MS)).then(|| {
             format!(

@@ -192,9 +192,10 @@ impl Drop for Running {
     fn drop(&mut self) {
         let mut state = self.cache.state.lock();
         state.end_download(&self.key, self.number);
-        match self.has_turn {
-            true => state.counts.downloads_running -= 1,
-            false => state.counts.downloads_waiting -= 1,
+        if self.has_turn {
+            state.counts.downloads_running -= 1;
+        } else {
+            state.counts.downloads_waiting -= 1;
         }
     }
 }

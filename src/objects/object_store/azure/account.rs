@@ -123,8 +123,9 @@ impl Account {
 fn sas_token(text: &str, name: &str) -> Result<Access, String> {
     let token = text.split_once('?').map_or(text, |(_, token)| token);
     let is_query = token.bytes().all(|one| one.is_ascii_graphic() && !b"#\"'<>".contains(&one));
-    match is_query && parameter(token, "sig").is_some() {
-        true => Ok(Access::Sas(token.to_owned())),
-        false => Err(format!("{name} must have a SAS token such as sv=…&sig=…, without quotes")),
+    if is_query && parameter(token, "sig").is_some() {
+        Ok(Access::Sas(token.to_owned()))
+    } else {
+        Err(format!("{name} must have a SAS token such as sv=…&sig=…, without quotes"))
     }
 }

@@ -119,9 +119,12 @@ pub(super) fn endpoint(url: Url, authorities: Option<&str>) -> Result<Endpoint, 
 impl Address {
     fn route(&self, region: &str) -> Result<Route, String> {
         let address = self.endpoint.clone().unwrap_or_else(|| amazon("s3", region));
-        let wrong = || match address.contains('@') {
-            true => "the store's address must not have a user or a password".to_owned(),
-            false => format!("{address} is not a valid address"),
+        let wrong = || {
+            if address.contains('@') {
+                "the store's address must not have a user or a password".to_owned()
+            } else {
+                format!("{address} is not a valid address")
+            }
         };
         let mut url = Url::parse(&address).ok_or_else(wrong)?;
         let bucket = &self.bucket;
@@ -311,9 +314,10 @@ impl Link {
             checksum => checksum.unwrap_or(Checksum::None),
         };
         let content = body.clone().unwrap_or_default();
-        let (hash, header) = match content.len() <= HASHED_HERE_MAX {
-            true => checksums(&content, checksum),
-            false => aside(move || Ok(checksums(&content, checksum))).await?,
+        let (hash, header) = if content.len() <= HASHED_HERE_MAX {
+            checksums(&content, checksum)
+        } else {
+            aside(move || Ok(checksums(&content, checksum))).await?
         };
         let url = &route.endpoint.url;
         let method = call.method;

@@ -49,9 +49,10 @@ async fn a_pod_gets_new_keys_with_its_current_token_when_the_store_refuses_the_o
         }
         assert_eq!(head.header("x-amz-security-token"), Some("t"));
         std::fs::write(&path, "second").expect("written");
-        match proof.contains("=second/") {
-            true => (200, "abc".to_owned()),
-            false => (400, "<Code>ExpiredToken</Code>".to_owned()),
+        if proof.contains("=second/") {
+            (200, "abc".to_owned())
+        } else {
+            (400, "<Code>ExpiredToken</Code>".to_owned())
         }
     };
     with_server(&rule, async |address| {

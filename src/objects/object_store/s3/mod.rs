@@ -220,9 +220,10 @@ impl Backend for S3 {
             call.body = Some(((body + "</CompleteMultipartUpload>").into(), Checksum::None));
             let answer = self.link.succeed(call).await?;
             // S3 sends the status before the work is done, so an error may come with status 200.
-            match String::from_utf8_lossy(&answer.body).contains("<CompleteMultipartUploadResult") {
-                true => Ok(()),
-                false => Err(Error::Unavailable(self.link.refusal(&answer)).into()),
+            if String::from_utf8_lossy(&answer.body).contains("<CompleteMultipartUploadResult") {
+                Ok(())
+            } else {
+                Err(Error::Unavailable(self.link.refusal(&answer)).into())
             }
         })
     }

@@ -68,9 +68,10 @@ impl Identity {
             let identity = self.clone();
             let variables = variables.clone();
             Box::pin(async move {
-                match is_allowed {
-                    true => identity.token(origins, &variables, &host).await,
-                    false => Err(format!("{host} is not among the broker's mirror.aws.hosts.")),
+                if is_allowed {
+                    identity.token(origins, &variables, &host).await
+                } else {
+                    Err(format!("{host} is not among the broker's mirror.aws.hosts."))
                 }
             })
         })))

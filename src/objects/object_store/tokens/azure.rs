@@ -124,9 +124,10 @@ impl AzureIdentity {
 
     pub(super) fn source(&self, variables: &Variables) -> Result<Source, String> {
         let variable = |name| Named::variable(variables, name);
-        let choice = match self.choice.is_made() {
-            true => self.choice.clone(),
-            false => Choice::of_environment(variables)?,
+        let choice = if self.choice.is_made() {
+            self.choice.clone()
+        } else {
+            Choice::of_environment(variables)?
         };
         let client = self.client.clone().or_else(|| variable("AZURE_CLIENT_ID"));
         let proof = match choice {
@@ -184,11 +185,12 @@ fn token_endpoint(authority: Option<Named>, tenant: &Named) -> Result<Server, St
 /// Reads `{"access_token": …}`, the output of `az account get-access-token`, or a bare token.
 fn token_in(file: &Named) -> Result<Token, String> {
     let text = file.read()?;
-    let token = match text.starts_with('{') {
-        true => serde_json::from_str::<Value>(&text).ok().and_then(|json| {
+    let token = if text.starts_with('{') {
+        serde_json::from_str::<Value>(&text).ok().and_then(|json| {
             Token::new(field(&json, "access_token").or_else(|| field(&json, "accessToken"))?)
-        }),
-        false => Token::new(&text),
+        })
+    } else {
+        Token::new(&text)
     };
     token.ok_or_else(|| {
         format!("the file of {} must have a token, or {{\"access_token\": \"TOKEN\"}}", file.name)

@@ -90,13 +90,16 @@ impl<T: PartialEq + Send + Sync + 'static> Cache<T> {
             let has_expired = state.expiry.is_some_and(|expiry| expiry <= now);
             (state.current.is_ok() && !has_expired, state.expiry.is_none())
         };
-        let turn = match is_valid {
-            true => self.turn.clone().try_lock_owned().ok(),
-            false => Some(self.turn.clone().lock_owned().await),
+        let turn = if is_valid {
+            self.turn.clone().try_lock_owned().ok()
+        } else {
+            Some(self.turn.clone().lock_owned().await)
         };
         let renewal = turn.and_then(|turn| self.renew_if_due(turn));
         // A file is read quickly, and its old content may have expired long ago.
-        if let Some(renewal) = renewal.filter(|_| !is_valid || is_local) {
+        if let Some(renewal) = renewal
+            && (!is_valid || is_local)
+        {
             renewal.await.map_err(|_| not_renewed())?;
         }
         self.state.lock().current.clone()

@@ -207,7 +207,9 @@ fn needed<'a>(json: &'a Value, name: &str) -> Result<&'a str, String> {
 
 impl Plan {
     fn read(json: &Value) -> Result<Self, String> {
-        if let Some(token) = field(json, "access_token").filter(|_| json["type"].is_null()) {
+        if let Some(token) = field(json, "access_token")
+            && json["type"].is_null()
+        {
             let token = Token::new(token).ok_or("the field access_token is not a token")?;
             let credential = Fingerprint::of(&[token.secret()]);
             return Ok(Self { first: First::Token(token), impersonation: None, credential });

@@ -54,9 +54,12 @@ impl Named {
         let name = &self.name;
         let path = self.value();
         let mut bytes = Vec::new();
-        let wrong = |why: &str| match path.len() > PATH_SHOWN_MAX || path.contains(['{', '\n']) {
-            true => format!("{name} must be the path of a file, not its content: the file {why}"),
-            false => format!("the file {path} of {name} {why}"),
+        let wrong = |why: &str| {
+            if path.len() > PATH_SHOWN_MAX || path.contains(['{', '\n']) {
+                format!("{name} must be the path of a file, not its content: the file {why}")
+            } else {
+                format!("the file {path} of {name} {why}")
+            }
         };
         File::open(path)
             .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))

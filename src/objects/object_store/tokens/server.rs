@@ -47,9 +47,10 @@ impl Server {
         if url.origin().starts_with("https:") {
             return Ok(server);
         }
-        match is_private(url) {
-            true => Ok(Self { endpoint: server.endpoint.direct(), ..server }),
-            false => Err(format!("{} must begin with https://: it is sent secrets", server.name)),
+        if is_private(url) {
+            Ok(Self { endpoint: server.endpoint.direct(), ..server })
+        } else {
+            Err(format!("{} must begin with https://: it is sent secrets", server.name))
         }
     }
 
@@ -96,9 +97,10 @@ impl Server {
         let why = format!("it answers {}{comma}{why}", answer.status);
         let is_busy =
             matches!(answer.status, 408 | 429 | 500..) || self.busy.contains(&answer.status);
-        match is_busy || why.contains("temporarily_unavailable") {
-            true => Err((Setback::Busy, self.about(&why))),
-            false => Err((Setback::Refused, self.about(&format!("{why}. {}", self.advice)))),
+        if is_busy || why.contains("temporarily_unavailable") {
+            Err((Setback::Busy, self.about(&why)))
+        } else {
+            Err((Setback::Refused, self.about(&format!("{why}. {}", self.advice))))
         }
     }
 

@@ -169,11 +169,10 @@ async fn topics_in(archive: &Archive, parsed: &Parsed) -> Result<Topics, Failure
             topics.entry(name).or_default().entry(id).or_default().insert(partition);
         }
     }
-    match topics.is_empty() {
-        true => Err(Failure::new(
-            "the store has no remote segments of such topics under its key.prefix",
-        )),
-        false => Ok(topics),
+    if topics.is_empty() {
+        Err(Failure::new("the store has no remote segments of such topics under its key.prefix"))
+    } else {
+        Ok(topics)
     }
 }
 
@@ -431,9 +430,10 @@ async fn verify(
         for partition in partitions {
             let at = TopicPartition::new(name.clone(), *partition);
             let survey = Survey::read(archive, &at, *id, newest_bytes).await?;
-            let problem = match cluster.has(&at) {
-                true => proof::problem_in_cluster(&mut cluster, &at, archive, &survey).await?,
-                false => Some("the cluster has no such partition".to_owned()),
+            let problem = if cluster.has(&at) {
+                proof::problem_in_cluster(&mut cluster, &at, archive, &survey).await?
+            } else {
+                Some("the cluster has no such partition".to_owned())
             };
             is_whole &= problem.is_none();
             tell(format!(

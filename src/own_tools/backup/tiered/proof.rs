@@ -87,9 +87,10 @@ pub(super) async fn is_filled(
     let mut is_there = false;
     scan(dir, wanted.base_offset, |header| {
         is_there = is_same(header, &wanted);
-        match header.base_offset < wanted.base_offset {
-            true => ControlFlow::Continue(()),
-            false => ControlFlow::Break(()),
+        if header.base_offset < wanted.base_offset {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
         }
     })?;
     Ok(is_there)

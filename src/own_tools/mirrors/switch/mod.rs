@@ -224,16 +224,10 @@ async fn cancel(
     if !parsed.has("execute") {
         return end(parsed, "unfinished", &format!("The switch can be taken back.\n{DRY}"));
     }
-    match Box::pin(Switcher::new(source, cluster, &tell).cancel(serial))
-        .await
-        .map_err(Failure::new)?
-    {
-        true => end(
-            parsed,
-            "cancelled",
-            "The switch is taken back: the source takes writes as before.\n",
-        ),
-        false => Err(late()),
+    if Box::pin(Switcher::new(source, cluster, &tell).cancel(serial)).await.map_err(Failure::new)? {
+        end(parsed, "cancelled", "The switch is taken back: the source takes writes as before.\n")
+    } else {
+        Err(late())
     }
 }
 

@@ -146,15 +146,13 @@ fn new_link(
 fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, is_chosen: bool) {
     let left = sides.left_behind(&order.topics);
     if !left.is_empty() {
-        let (level, next) = match is_chosen {
-            true => (
+        let (level, next) = if is_chosen {
+            (
                 Level::Difference,
                 "restart the clients of the moved topics with this cluster's address",
-            ),
-            false => (
-                Level::Obstacle,
-                "mirror or delete them; --topics moves a part, without its clients",
-            ),
+            )
+        } else {
+            (Level::Obstacle, "mirror or delete them; --topics moves a part, without its clients")
         };
         findings.add(
             level,

@@ -225,9 +225,10 @@ fn pid_of(parsed: &Parsed) -> Result<Option<u32>, Failure> {
 /// The cluster of `--bootstrap-server`.
 fn named_cluster(parsed: &Parsed) -> Result<Option<Cluster>, Failure> {
     if !parsed.has("bootstrap-server") {
-        return match parsed.has("command-config") {
-            true => Err(Failure::misread("--command-config is for --bootstrap-server")),
-            false => Ok(None),
+        return if parsed.has("command-config") {
+            Err(Failure::misread("--command-config is for --bootstrap-server"))
+        } else {
+            Ok(None)
         };
     }
     let cluster = tool::cluster_of(parsed, parsed.value("command-config"))

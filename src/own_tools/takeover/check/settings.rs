@@ -53,9 +53,8 @@ impl Written {
     pub(crate) fn read(path: &Path, overrides: &[String]) -> Result<Self, Failure> {
         let unread =
             |why: &str| Failure::misread(format!("{} cannot be read: {why}", path.display()));
-        let bytes = user_file::read(path).map_err(|thrown| match path.exists() {
-            true => unread(&thrown.message),
-            false => unread("there is no such file"),
+        let bytes = user_file::read(path).map_err(|thrown| {
+            if path.exists() { unread(&thrown.message) } else { unread("there is no such file") }
         })?;
         // Errors are ignored here: the configuration loader reports a mistake in the file.
         let mut settings: Settings =

@@ -155,10 +155,7 @@ impl<'a> Records<'a> {
             see(cursor.partial(&self.base)?);
         }
         self.at = cursor.at;
-        match self.ended {
-            true => Ok(()),
-            false => self.end().map_or(Ok(()), |end| end.map(|_| ())),
-        }
+        if self.ended { Ok(()) } else { self.end().map_or(Ok(()), |end| end.map(|_| ())) }
     }
 
     /// Calls `see` for the remaining records.
@@ -170,10 +167,7 @@ impl<'a> Records<'a> {
             self.left -= 1;
             see(&Record::parse(&self.base, self.data, &mut self.at)?);
         }
-        match self.ended {
-            true => Ok(()),
-            false => self.end().map_or(Ok(()), |end| end.map(|_| ())),
-        }
+        if self.ended { Ok(()) } else { self.end().map_or(Ok(()), |end| end.map(|_| ())) }
     }
 
     fn end(&mut self) -> Option<Result<Record<'a>, RecordsError>> {

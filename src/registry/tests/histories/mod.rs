@@ -88,9 +88,10 @@ impl History {
     ) -> Result<(), (String, String)> {
         let (model, own) = &self.versions[version];
         // With use.latest.version or use.schema.id, only Avro's serializers write by the schema that they name.
-        let named = match model.format != Format::Avro && dice.one_in(2) {
-            true => &self.versions[dice.below(self.versions.len())].1,
-            false => own,
+        let named = if model.format != Format::Avro && dice.one_in(2) {
+            &self.versions[dice.below(self.versions.len())].1
+        } else {
+            own
         };
         let mut root = 0;
         let mut indexes = Vec::new();
@@ -108,9 +109,10 @@ impl History {
             };
         }
         let guid = u128::from_str_radix(&named["guid"].as_str().unwrap().replace('-', ""), 16);
-        let prefix = match dice.one_in(3) {
-            true => [&[1][..], &guid.unwrap().to_be_bytes(), &indexes].concat(),
-            false => [&named["id"].as_u64().unwrap().to_be_bytes()[3..], &indexes].concat(),
+        let prefix = if dice.one_in(3) {
+            [&[1][..], &guid.unwrap().to_be_bytes(), &indexes].concat()
+        } else {
+            [&named["id"].as_u64().unwrap().to_be_bytes()[3..], &indexes].concat()
         };
         let header = dice.one_in(3).then_some(&prefix[..]);
         let mut writer = Writer { model, secrets: &self.secrets, dice, markers: Vec::new() };

@@ -79,9 +79,10 @@ impl Model {
             text += &format!(r#"import "s{LOCAL}"; import "s{LEAF}";"#);
         }
         let all: String = declared.iter().map(|at| self.message(*at)).collect();
-        match root == 0 && self.is_nested {
-            true => format!("{text} message Outer {{ map<string, string> m = 1; {all} }}"),
-            false => text + &all,
+        if root == 0 && self.is_nested {
+            format!("{text} message Outer {{ map<string, string> m = 1; {all} }}")
+        } else {
+            text + &all
         }
     }
 

@@ -75,17 +75,17 @@ fn avro(field: &Field, values: Vec<Vec<u8>>, states_size: bool) -> Vec<u8> {
             (b'a'..).zip(values).flat_map(|(key, it)| [vec![2, key], it].concat()).collect()
         }
     };
-    match states_size {
-        true => [varint(2 * count - 1), varint(2 * block.len()), block, vec![0]].concat(),
-        false => [varint(2 * count), block, vec![0]].concat(),
+    if states_size {
+        [varint(2 * count - 1), varint(2 * block.len()), block, vec![0]].concat()
+    } else {
+        [varint(2 * count), block, vec![0]].concat()
     }
 }
 
 fn protobuf(field: &Field, values: Vec<Vec<u8>>) -> Vec<u8> {
     let is_enum = field.holds == Some(LEAF);
-    let put = |number: usize, value: Vec<u8>| match is_enum {
-        true => [varint(number << 3), value].concat(),
-        false => delimited(number, &value),
+    let put = |number: usize, value: Vec<u8>| {
+        if is_enum { [varint(number << 3), value].concat() } else { delimited(number, &value) }
     };
     let entry = |(key, it)| delimited(field.number, &[delimited(1, &[key]), put(2, it)].concat());
     match field.shape {

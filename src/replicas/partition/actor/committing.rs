@@ -71,9 +71,10 @@ impl Uncommitted {
         while self.waiting.front().is_some_and(is_committed)
             && let Some(next) = self.waiting.pop_front()
         {
-            let result = match has_enough || next.acks == Acks::AllWhenEnough {
-                true => Ok(next.appended),
-                false => Err(ErrorCode::NotEnoughReplicasAfterAppend.into()),
+            let result = if has_enough || next.acks == Acks::AllWhenEnough {
+                Ok(next.appended)
+            } else {
+                Err(ErrorCode::NotEnoughReplicasAfterAppend.into())
             };
             let _ = next.reply.send(result);
         }

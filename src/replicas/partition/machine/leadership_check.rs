@@ -31,10 +31,11 @@ impl RoundTrips {
             return;
         }
         self.last = (id, number);
-        let is_next = match number > 0 {
-            true => id == last_id && number > last_number,
+        let is_next = if number > 0 {
+            id == last_id && number > last_number
+        } else {
             // A follower without fetch sessions sends only full fetches, one after the other.
-            false => last_number <= 0,
+            last_number <= 0
         };
         self.count += u64::from(is_next);
     }

@@ -161,7 +161,9 @@ impl Undo {
         } else {
             replica.with_log(note).await
         };
-        if let Some(code) = noted.err().filter(|_| stays) {
+        if let Some(code) = noted.err()
+            && stays
+        {
             tracing::warn!(partition = %replica.name, %code, "a deleted topic's records cannot be kept");
         }
     }

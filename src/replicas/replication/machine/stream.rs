@@ -128,7 +128,9 @@ impl Machine {
             (partition.position.end, partition.position.epoch) != (goal.end, goal.epoch),
             "a log does not end where the leader expects",
         );
-        if let Some((data, goal)) = next.filter(|_| self.doubt.0.is_none()) {
+        if let Some((data, goal)) = next
+            && self.doubt.0.is_none()
+        {
             self.write(id, PartitionData { records: Some(records.into()), ..data }, goal, now);
         }
     }

@@ -153,9 +153,10 @@ impl World {
         own.start += lost;
         own.ordered = 0;
         own.is_out = !own.leads;
-        match own.leads {
-            true => self.replicas.iter_mut().for_each(Replica::begin_epoch),
-            false => own.begin_epoch(),
+        if own.leads {
+            self.replicas.iter_mut().for_each(Replica::begin_epoch)
+        } else {
+            own.begin_epoch()
         }
     }
 

@@ -432,9 +432,10 @@ impl Shard {
     /// the session id.
     fn remove_dead(&mut self, is_short: bool, now: Millis) {
         self.sessions.retain(|_, session| {
-            let is_dead = match is_short {
-                true => session.is_abandoned() || now - session.last_used > self.eviction_ms,
-                false => session.is_abandoned() && session.privileged,
+            let is_dead = if is_short {
+                session.is_abandoned() || now - session.last_used > self.eviction_ms
+            } else {
+                session.is_abandoned() && session.privileged
             };
             if is_dead {
                 self.weight.fetch_sub(session.weight, Ordering::Relaxed);

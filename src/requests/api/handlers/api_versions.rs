@@ -82,9 +82,10 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     }
     let asked = request.unknown_tags;
     let is_of_node = [tag::REFUSALS, tag::EVENTS].into_iter().any(|tag| asked.get(tag).is_some());
-    Ok(match is_of_node && call.session.is_controllers() {
-        true => Box::pin(for_node(call, asked, response)),
-        false => answered(call.head(), &response),
+    Ok(if is_of_node && call.session.is_controllers() {
+        Box::pin(for_node(call, asked, response))
+    } else {
+        answered(call.head(), &response)
     })
 }
 
@@ -92,7 +93,9 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
 async fn for_node(call: Call, asked: UnknownTags, mut response: ApiVersionsResponse) -> Answer {
     let is_node = call.session.authentication.is_open(tokio::time::Instant::now())
         && call.check_cluster(&permissions::BROKER_HEARTBEAT).await.is_ok();
-    if let Some(question) = asked.get(tag::REFUSALS).filter(|_| is_node) {
+    if let Some(question) = asked.get(tag::REFUSALS)
+        && is_node
+    {
         let answer = dependency::answer_node(&String::from_utf8_lossy(question));
         response.unknown_tags.push(tag::REFUSALS, answer.as_bytes());
     }

@@ -41,9 +41,10 @@ fn check_client(call: &Call) -> Result<(), ErrorCode> {
             Some(SecurityProtocol::Ssl) => *caller != Principal::anonymous(),
             Some(SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl) => true,
         };
-    match is_proved && !caller.is_by_token() {
-        true => Ok(()),
-        false => Err(ErrorCode::DelegationTokenRequestNotAllowed),
+    if is_proved && !caller.is_by_token() {
+        Ok(())
+    } else {
+        Err(ErrorCode::DelegationTokenRequestNotAllowed)
     }
 }
 
@@ -64,9 +65,10 @@ pub(crate) async fn create(
             return Err(ErrorCode::InvalidPrincipalType);
         }
         let mut renewers = request.renewers.iter();
-        match renewers.all(|renewer| renewer.principal_type == Principal::USER) {
-            true => Ok(()),
-            false => Err(ErrorCode::InvalidPrincipalType),
+        if renewers.all(|renewer| renewer.principal_type == Principal::USER) {
+            Ok(())
+        } else {
+            Err(ErrorCode::InvalidPrincipalType)
         }
     };
     let answer = match checked.await {

@@ -43,13 +43,14 @@ pub(crate) async fn handle(
             false => ErrorCode::UnsupportedEndpointType,
         };
         let word = |kind| if kind == BROKERS { "BROKER" } else { "CONTROLLER" };
-        let why = match known {
-            true => format!(
+        let why = if known {
+            format!(
                 "The request was sent to an endpoint of type {}, but we wanted an endpoint of type {}",
                 word(served),
                 word(endpoint_type)
-            ),
-            false => format!("Unsupported endpoint type {endpoint_type}"),
+            )
+        } else {
+            format!("Unsupported endpoint type {endpoint_type}")
         };
         return Err(ApiError::new(code, why));
     }

@@ -168,9 +168,12 @@ impl View<'_> {
     fn entries(&self, kind: ResourceType, name: &str) -> Result<Vec<Entry>, ApiError> {
         let none = Settings::new();
         let settings = self.image.configs.get(kind, name).map_or(&none, |settings| settings);
-        let named = |what: &str| match name.is_empty() {
-            true => Err(invalid_request(format!("{what} must not be empty"))),
-            false => Ok(()),
+        let named = |what: &str| {
+            if name.is_empty() {
+                Err(invalid_request(format!("{what} must not be empty")))
+            } else {
+                Ok(())
+            }
         };
         match kind {
             ResourceType::TOPIC => {
@@ -234,10 +237,7 @@ fn invalid_request(why: String) -> ApiError {
 }
 
 fn shown(entry: Entry, request: &DescribeConfigsRequest) -> DescribeConfigsResourceResult {
-    let synonyms = match request.include_synonyms {
-        true => entry.synonyms,
-        false => Vec::new(),
-    };
+    let synonyms = if request.include_synonyms { entry.synonyms } else { Vec::new() };
     let synonym = |synonym: describe::Synonym| DescribeConfigsSynonym {
         name: synonym.name,
         value: synonym.value,

@@ -43,9 +43,10 @@ pub(crate) async fn handle(
     for name in listed(&image, request.topics, &first_topic) {
         // Yields to other tasks, because there may be a million topics.
         pause_if_due().await;
-        match call.may(&permissions::DESCRIBE_TOPICS, &name).await {
-            true => names.push(name),
-            false => hidden.push(name),
+        if call.may(&permissions::DESCRIBE_TOPICS, &name).await {
+            names.push(name)
+        } else {
+            hidden.push(name)
         }
     }
     let limit = call

@@ -150,7 +150,9 @@ fn answer(call: &Call, topic: &FetchTopic, data: PartitionData) -> FetchResponse
         // Versions before 12 lack the diverging epoch and snapshot id: such fetchers get no records, and retry.
         (data.diverging_epoch, data.snapshot_id) = Default::default();
     }
-    if let Some((node_id, host, port)) = leader_endpoint(call).filter(|_| call.version >= 16) {
+    if let Some((node_id, host, port)) = leader_endpoint(call)
+        && call.version >= 16
+    {
         node_endpoints =
             vec![NodeEndpoint { node_id, host, port: port.into(), ..Default::default() }];
     }

@@ -328,10 +328,10 @@ pub(in crate::api) async fn decrypted(mut reads: Vec<Read>) -> Vec<Read> {
             Ok(slices) => read.slices = slices,
             Err(error) => {
                 // A key that Vault has not given is reported once, and not for each retry of each client.
-                match error.code() == ErrorCode::KafkaStorageError && matches!(error, Error::Api(_))
-                {
-                    true => tracing::debug!(%error, "the log cannot be read"),
-                    false => tracing::error!(%error, "the log cannot be read"),
+                if error.code() == ErrorCode::KafkaStorageError && matches!(error, Error::Api(_)) {
+                    tracing::debug!(%error, "the log cannot be read")
+                } else {
+                    tracing::error!(%error, "the log cannot be read")
                 }
                 let traffic = read.traffic.take();
                 *read = Read::failed(read.data.partition_index, error.code());
@@ -434,9 +434,10 @@ async fn try_read(
         read.data.aborted_transactions = Some(aborted(replica, &found, from).await?);
     }
     let is_cut = found.next_offset < up_to;
-    read.counted = match is_cut {
-        true => found.len().max(usize::try_from(wanted.max_bytes).unwrap_or(0)),
-        false => found.len(),
+    read.counted = if is_cut {
+        found.len().max(usize::try_from(wanted.max_bytes).unwrap_or(0))
+    } else {
+        found.len()
     };
     read.is_behind = is_cut
         && !found.slices.is_empty()
@@ -445,7 +446,9 @@ async fn try_read(
     read.gap_end = if found.is_empty() { found.next_offset } else { NONE.into() };
     read.sent = limits.streams().then(|| sent(&view, found.next_offset));
     read.next_offset = found.next_offset;
-    if let Some(follower) = limits.follower.filter(|_| !found.is_empty()) {
+    if let Some(follower) = limits.follower
+        && !found.is_empty()
+    {
         follower.explain_gaps(replica, from, found.compacted_to, read);
     }
     read.slices = found.slices;

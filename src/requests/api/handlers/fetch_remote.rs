@@ -139,11 +139,10 @@ impl RemoteReads {
         let waiting = self.0.get_or_insert_with(|| Box::new(Waiting::new(call)));
         if let Source::Damaged(error) = &read.source {
             let is_repaired = remote.is_ok_and(|remote| context.readers.repair(remote, from));
-            return match is_repaired {
-                true => failed(read, ErrorCode::ReplicaNotAvailable),
-                false => {
-                    Read::refused(replica, wanted.partition, replica.report_damage(from, error))
-                }
+            return if is_repaired {
+                failed(read, ErrorCode::ReplicaNotAvailable)
+            } else {
+                Read::refused(replica, wanted.partition, replica.report_damage(from, error))
             };
         }
         let max_bytes =

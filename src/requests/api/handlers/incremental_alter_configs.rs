@@ -53,9 +53,10 @@ pub(crate) async fn handle(
     let config = config_changes::current_config(&call.context, &image);
     let resources = &request.resources;
     let validates_broker_settings = config_changes::validates_broker_settings(&call);
-    let loggers = match validates_broker_settings {
-        true => &permissions::INCREMENT_CONFIGS,
-        false => &permissions::INCREMENT_LOGGERS,
+    let loggers = if validates_broker_settings {
+        &permissions::INCREMENT_CONFIGS
+    } else {
+        &permissions::INCREMENT_LOGGERS
     };
     let judge = |resource: &_| judge(&config, &image, resource, validates_broker_settings);
     let judged =

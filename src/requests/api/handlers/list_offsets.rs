@@ -78,9 +78,10 @@ pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffse
     let mut remote = Vec::new();
     for topic in &request.topics {
         let repeated = repeated.get(&*topic.name);
-        let granted = match call.is_table_writer() {
-            true => call.check_cluster(&permissions::LIST_FOR_TABLE).await,
-            false => call.check(&permissions::LIST_OFFSETS, &topic.name).await,
+        let granted = if call.is_table_writer() {
+            call.check_cluster(&permissions::LIST_FOR_TABLE).await
+        } else {
+            call.check(&permissions::LIST_OFFSETS, &topic.name).await
         };
         let topic_id = call.context.image().topics.id(&topic.name).unwrap_or(Uuid::ZERO);
         let mut partitions = Vec::with_capacity(topic.partitions.len());

@@ -164,9 +164,10 @@ async fn some_topics(
         let name = topic.name.as_deref().filter(|_| topic.topic_id.is_zero());
         if seen.insert((topic.topic_id, name)) {
             // Checked before a topic is created, so that a hidden topic cannot be created by asking for it.
-            match may_describe(call, &image, topic).await {
-                true => visible.push(topic),
-                false => hidden.push(topic),
+            if may_describe(call, &image, topic).await {
+                visible.push(topic)
+            } else {
+                hidden.push(topic)
             }
         }
     }

@@ -54,9 +54,10 @@ pub struct SharedMetadata(Mutex<Vec<(Basis, Body)>>);
 
 /// Whether the `body` of a request has null for its topics, or in version 0 none.
 pub(in crate::api) fn is_asked(version: i16, body: &Reader) -> bool {
-    match MetadataRequest::is_flexible(version) {
-        true => body.clone().uvarint().is_ok_and(|count| count == 0),
-        false => body.clone().i32().is_ok_and(|count| count < 0 || count == 0 && version == 0),
+    if MetadataRequest::is_flexible(version) {
+        body.clone().uvarint().is_ok_and(|count| count == 0)
+    } else {
+        body.clone().i32().is_ok_and(|count| count < 0 || count == 0 && version == 0)
     }
 }
 

@@ -31,15 +31,14 @@ pub(crate) async fn handle(call: Call, mut request: OffsetCommitRequest) -> Offs
     if reason.is_some_and(|json| decode::<Restoring>(json).is_err()) {
         return request.refused(ErrorCode::InvalidRequest);
     }
-    let mut response = match restores {
+    let mut response = if restores {
         // The topic may not exist yet.
-        true => match call.check_cluster(&permissions::UNDO_OFFSETS).await {
+        match call.check_cluster(&permissions::UNDO_OFFSETS).await {
             Ok(()) => OffsetCommitResponse::default(),
             Err(code) => return request.refused(code),
-        },
-        false => {
-            remove_refused(&call, &mut request, &permissions::OFFSET_COMMIT_TOPIC, has_ids).await
         }
+    } else {
+        remove_refused(&call, &mut request, &permissions::OFFSET_COMMIT_TOPIC, has_ids).await
     };
     if request.topics.is_empty() {
         return response;
@@ -66,9 +65,8 @@ pub(in crate::api) async fn remove_refused<R: CommitRequest>(
     has_ids: bool,
 ) -> R::Response {
     let image = call.context.image();
-    let names = request.topics().filter_map(|(name, id)| match has_ids {
-        true => image.topics.by_id(id).map(|topic| &*topic.name),
-        false => Some(name),
+    let names = request.topics().filter_map(|(name, id)| {
+        if has_ids { image.topics.by_id(id).map(|topic| &*topic.name) } else { Some(name) }
     });
     let denied = call.denied(permission, names).await;
     request.remove_refused(|name, id| {

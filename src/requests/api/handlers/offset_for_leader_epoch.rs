@@ -23,10 +23,8 @@ pub(crate) async fn handle(
     let mut response = OffsetForLeaderEpochResponse::default();
     let is_node = call.may_cluster(&permissions::EPOCH_END_AS_FOLLOWER).await;
     for topic in request.topics {
-        let granted = match is_node {
-            true => Ok(()),
-            false => call.check(&permissions::EPOCH_END, &topic.topic).await,
-        };
+        let granted =
+            if is_node { Ok(()) } else { call.check(&permissions::EPOCH_END, &topic.topic).await };
         let topic_id = call.context.image().topics.id(&topic.topic).unwrap_or(Uuid::ZERO);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in topic.partitions {

@@ -211,9 +211,10 @@ fn start(
     let mut late = Vec::new();
     for (at, topic) in request.topic_data.iter_mut().enumerate() {
         let granted = grants.map(|grants| grants.topics[at]);
-        match slice.is_over() {
-            true => late.push((std::mem::take(topic), granted)),
-            false => topics.push(start_topic(&call, &image, terms, granted, topic, &mut slice)),
+        if slice.is_over() {
+            late.push((std::mem::take(topic), granted))
+        } else {
+            topics.push(start_topic(&call, &image, terms, granted, topic, &mut slice))
         }
     }
     if bytes >= OWN_MEMORY_FROM || call.session.collected.load(Ordering::Relaxed) > 0 {
@@ -489,7 +490,9 @@ fn send(
     append.may_overtake = terms.acks != 0
         && !vltava_runtime::faults::is_planted("disaster-batch-overtakes")
         && sequence.is_some_and(|batch| refused_batches::may_overtake(call, place, batch));
-    if let Some(id) = terms.transactional_id.filter(|_| checked.header.is_transactional()) {
+    if let Some(id) = terms.transactional_id
+        && checked.header.is_transactional()
+    {
         verify(call, id, &replica, &checked.header, &mut append);
     }
     let sent = match replica.is_diskless().then(|| call.context.partitions.diskless()) {

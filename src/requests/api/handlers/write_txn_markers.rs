@@ -37,9 +37,10 @@ const COMMIT_WAIT: Duration = Duration::from_secs(5);
 
 /// Serves a request of another coordinator, or of an administrator who aborts a hanging transaction.
 pub(crate) async fn handle(call: Call, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
-    let granted = match call.may_cluster(&permissions::ABORT_TRANSACTION).await {
-        true => Ok(()),
-        false => call.check_cluster(&permissions::WRITE_TXN_MARKERS).await,
+    let granted = if call.may_cluster(&permissions::ABORT_TRANSACTION).await {
+        Ok(())
+    } else {
+        call.check_cluster(&permissions::WRITE_TXN_MARKERS).await
     };
     // Only the client id tells a coordinator, also one of Kafka, from an administrator.
     let is_by_hand = request.markers.iter().all(|marker| !marker.transaction_result)

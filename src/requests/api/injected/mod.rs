@@ -137,9 +137,10 @@ impl Subject {
                 continue;
             }
             // A client that has gone would never see the fault, so it gets no hit.
-            let applies = match peer::has_gone(&self.call.session) && errors::is_answered(self) {
-                true => rule.times.is_none(),
-                false => hit.count(),
+            let applies = if peer::has_gone(&self.call.session) && errors::is_answered(self) {
+                rule.times.is_none()
+            } else {
+                hit.count()
             };
             if applies {
                 return Some(Verdict::Hit(hit));

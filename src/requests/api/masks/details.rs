@@ -105,10 +105,11 @@ async fn keys_of(
     let before = fingerprint()?;
     let keys = tags.iter().map(key).collect();
     let after = fingerprint()?;
-    match before == after && known() == Some(after) {
-        true => keys,
-        false => Err(format!(
+    if before == after && known() == Some(after) {
+        keys
+    } else {
+        Err(format!(
             "this broker's master key {secret} is not the one that has made the pseudonyms so far"
-        )),
+        ))
     }
 }

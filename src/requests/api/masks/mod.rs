@@ -114,12 +114,11 @@ impl Call {
         let Some(settings) = masks::settings_of(&image, topic) else { return Ok(None) };
         let mut hidden = Vec::new();
         for tag in masks::tags_in(settings) {
-            let may_see = match self.is_table_writer() {
-                true => {
-                    unmasked_in(settings).any(|it| it == tag)
-                        && self.may_cluster(&permissions::FETCH_AS_FOLLOWER).await
-                }
-                false => self.may_see_tag(permission, tag, topic).await,
+            let may_see = if self.is_table_writer() {
+                unmasked_in(settings).any(|it| it == tag)
+                    && self.may_cluster(&permissions::FETCH_AS_FOLLOWER).await
+            } else {
+                self.may_see_tag(permission, tag, topic).await
             };
             if !may_see {
                 hidden.push(tag.to_owned());
@@ -274,7 +273,9 @@ impl Mask {
         done: Rewritten,
     ) -> Result<Served, ErrorCode> {
         let topic = &self.topic;
-        if let Some(why) = done.problem.filter(|_| EMPTIED.passes()) {
+        if let Some(why) = done.problem
+            && EMPTIED.passes()
+        {
             tracing::info!(topic, why, "a reader of masked fields gets empty values");
         }
         // The next read begins with the batch that has stopped this one, and gets the error.

@@ -51,10 +51,7 @@ impl Call {
 
     /// The listener that the policy sees.
     fn shown_listener<'a>(&'a self, controllers: Option<&'a str>) -> &'a str {
-        match self.session.is_on_behalf {
-            true => HTTP,
-            false => controllers.unwrap_or(&self.session.listener),
-        }
+        if self.session.is_on_behalf { HTTP } else { controllers.unwrap_or(&self.session.listener) }
     }
 
     fn policy_key(&self, policy: &Policy, question: &Question<'_>, is_forwarded: bool) -> Key {

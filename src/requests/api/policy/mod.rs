@@ -254,9 +254,10 @@ impl Policy {
     /// Asks the server, and reports its state. A failure that concerns this question alone may become a denial.
     async fn decide(&self, input: &str, open: &Open) -> Asked<bool> {
         let was_allowed = self.state.lock().cache.allows(open.key, self.clock.monotonic());
-        let outcome = match open.is_about_tag {
-            true => self.server.ask_about_tag(input, was_allowed).await,
-            false => self.server.ask(input, was_allowed).await,
+        let outcome = if open.is_about_tag {
+            self.server.ask_about_tag(input, was_allowed).await
+        } else {
+            self.server.ask(input, was_allowed).await
         };
         match &outcome {
             Ok(_) | Err((Failure::Undefined, _)) => self.dependency.answered(),

@@ -306,9 +306,10 @@ pub(super) async fn route(
         instances.open.borrow_mut().remove(&key);
     }
     // Commands with `cannot_be_late` run even if the wait times out, so a timeout counts as success.
-    match cannot_be_late {
-        true => timeout(BUSY_MAX, answer).await.unwrap_or(Ok(Answer::done())),
-        false => answer.await,
+    if cannot_be_late {
+        timeout(BUSY_MAX, answer).await.unwrap_or(Ok(Answer::done()))
+    } else {
+        answer.await
     }
 }
 

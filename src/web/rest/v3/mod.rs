@@ -18,9 +18,10 @@ use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::messages::describe_cluster::DescribeClusterBroker;
 
 pub(super) fn check_cluster(call: &Call<'_>, id: &str) -> Result<(), Failure> {
-    match id == call.shared.registry.cluster_id() {
-        true => Ok(()),
-        false => Err(Failure::missing(format!("The cluster {id}"))),
+    if id == call.shared.registry.cluster_id() {
+        Ok(())
+    } else {
+        Err(Failure::missing(format!("The cluster {id}")))
     }
 }
 

@@ -300,9 +300,10 @@ fn judge(status: u16, body: &[u8], hidden: &[&str]) -> Result<Value, NoTokens> {
     }
     let why: String =
         why.trim().chars().filter(|letter| !letter.is_control()).take(ERROR_CHARS_MAX).collect();
-    match is_refusal(status, error) {
-        true => Err(NoTokens::Refused(why)),
-        false => Err(NoTokens::Unavailable(format!("status {status}: {why}"))),
+    if is_refusal(status, error) {
+        Err(NoTokens::Refused(why))
+    } else {
+        Err(NoTokens::Unavailable(format!("status {status}: {why}")))
     }
 }
 

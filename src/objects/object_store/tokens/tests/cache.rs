@@ -24,9 +24,10 @@ fn cache() -> (Arc<Issuer>, Cache<u32>) {
         async move {
             let number = issuer.requests.fetch_add(1, SeqCst) + 1;
             sleep(ANSWER_TIME).await;
-            match issuer.is_away.load(SeqCst) {
-                true => Err(away()),
-                false => Ok(Issued::expiring(number, Some(MINUTE * 60))),
+            if issuer.is_away.load(SeqCst) {
+                Err(away())
+            } else {
+                Ok(Issued::expiring(number, Some(MINUTE * 60)))
             }
         }
     };

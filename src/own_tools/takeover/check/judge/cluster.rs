@@ -131,19 +131,20 @@ fn topic_settings(facts: &Facts, findings: &mut Findings) {
     }
     for ((is_known, text), topics) in wrong {
         let place = format!("topic {}", some(topics));
-        match is_known {
-            true => findings.obstacle(
+        if is_known {
+            findings.obstacle(
                 "topic-setting",
                 place,
                 format!("{text}; Vltava would use the default instead"),
                 "correct it with `kafka-configs.sh --alter`",
-            ),
-            false => findings.difference(
+            )
+        } else {
+            findings.difference(
                 "topic-setting",
                 place,
                 format!("like Kafka 4.4, Vltava ignores {text}"),
                 "nothing, if you can do without it",
-            ),
+            )
         }
     }
 }
@@ -250,7 +251,9 @@ pub(crate) fn judge_node(
             "correct the node's certificate, trust store or login",
         );
     }
-    if let Some(defaults) = facts.defaults.get(&id).filter(|_| way == Way::In) {
+    if let Some(defaults) = facts.defaults.get(&id)
+        && way == Way::In
+    {
         other_defaults(defaults, config, findings);
     }
     if let Some(layout) = &facts.layout {

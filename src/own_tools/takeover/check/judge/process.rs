@@ -23,15 +23,16 @@ pub(crate) fn judge(
     findings: &mut Findings,
 ) {
     let Some(process) = process else {
-        let (cause, next) = match is_locked {
-            true => (
+        let (cause, next) = if is_locked {
+            (
                 "its directories are locked by a process that cannot be seen from here",
                 "run the check beside it, or name it by --pid",
-            ),
-            false => (
+            )
+        } else {
+            (
                 "no process runs with these directories or this file",
                 "run the check while the node runs, or name it by --pid",
-            ),
+            )
         };
         return findings.unchecked(
             "process",
@@ -134,17 +135,18 @@ fn monitoring(line: &CommandLine, has_metrics: bool, findings: &mut Findings) {
             continue;
         }
         let port = line.exporter_port().unwrap_or(9404);
-        let (level, cause, next) = match has_metrics {
-            false => (
-                Level::Obstacle,
-                "Prometheus gets no metrics without it",
-                format!("add {METRICS}=:{port} to the file, which Kafka ignores"),
-            ),
-            true => (
+        let (level, cause, next) = if has_metrics {
+            (
                 Level::Difference,
                 "Vltava answers Prometheus itself, without the agent's rules",
                 "compare your alerts with docs/metrics.md".to_owned(),
-            ),
+            )
+        } else {
+            (
+                Level::Obstacle,
+                "Prometheus gets no metrics without it",
+                format!("add {METRICS}=:{port} to the file, which Kafka ignores"),
+            )
         };
         findings.add(level, "agent", place, cause, next);
     }

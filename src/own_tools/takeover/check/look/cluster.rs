@@ -231,14 +231,19 @@ fn brokers_of(config: &Config, image: Option<&Image>) -> Vec<String> {
     let name = config.inter_broker_listener_name();
     let serving =
         image.iter().flat_map(|image| image.cluster.brokers.values()).filter(|it| !it.fenced);
-    let endpoints = serving.filter_map(|broker| match config.is_broker() {
-        true => broker.endpoint(&name),
-        false => broker.listeners.iter().find(|endpoint| endpoint.security_protocol == 0),
+    let endpoints = serving.filter_map(|broker| {
+        if config.is_broker() {
+            broker.endpoint(&name)
+        } else {
+            broker.listeners.iter().find(|endpoint| endpoint.security_protocol == 0)
+        }
     });
     let mut all: Vec<_> =
         endpoints.map(|endpoint| host_port(&endpoint.host, endpoint.port)).collect();
     let own = config.advertised_broker_listeners().find(|listener| listener.name == name);
-    if let Some(own) = own.filter(|_| all.is_empty()) {
+    if let Some(own) = own
+        && all.is_empty()
+    {
         let host =
             if own.host.is_empty() { vltava_runtime::host_name::host_name() } else { &own.host };
         all.push(host_port(host, own.port));

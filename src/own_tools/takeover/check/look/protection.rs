@@ -90,9 +90,10 @@ pub(crate) fn key_folders(config: &Config) -> impl Iterator<Item = &String> {
 /// The settings with a private key in PEM, each with the text that has it.
 pub(crate) fn keys_in_pem(config: &Config) -> Vec<(String, String)> {
     let text = |(name, value): (&String, &String)| {
-        let text = match name.ends_with("ssl.keystore.location") {
-            true => user_file::read_text(value).ok(),
-            false => name.ends_with("ssl.keystore.key").then(|| value.clone()),
+        let text = if name.ends_with("ssl.keystore.location") {
+            user_file::read_text(value).ok()
+        } else {
+            name.ends_with("ssl.keystore.key").then(|| value.clone())
         };
         Some((name.clone(), text?))
     };

@@ -82,9 +82,10 @@ fn scan(segment: &Segment<'_>, share: u64, records: &mut Records) -> io::Result<
     let file = Disk::open_to_read(&segment.path)?;
     // Compaction may have replaced the file since it was listed.
     let end = file.len()?;
-    let mut scanner = match share >= LARGE_BYTES {
-        true => Scanner::batches(&*file, 0, end, segment.base),
-        false => Scanner::headers(&*file, 0, end, segment.base),
+    let mut scanner = if share >= LARGE_BYTES {
+        Scanner::batches(&*file, 0, end, segment.base)
+    } else {
+        Scanner::headers(&*file, 0, end, segment.base)
     };
     let (position, bad) = loop {
         let position = scanner.position();
