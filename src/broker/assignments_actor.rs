@@ -149,7 +149,7 @@ impl Assignments {
             known.is_none_or(|known| {
                 let ends_eligibility =
                     directory == DIRECTORY_LOST && known.is_eligible_beside_leader(node);
-                known.is_replica(node) && known.directory(node) != Some(directory)
+                (known.is_replica(node) && known.directory(node) != Some(directory))
                     || ends_eligibility
             })
         });

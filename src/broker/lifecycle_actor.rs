@@ -281,7 +281,7 @@ impl LifecycleActor {
     /// Whether the replicas without a leader may be others than with the topics `before`. A survey looks at all.
     pub(crate) fn may_need_survey(&self, before: &TopicsImage, now: &TopicsImage) -> bool {
         let mut changed = now.unlike(before).flat_map(|topic| topic.partitions.iter());
-        !self.log_ends.is_empty() && !now.is_same(before)
+        (!self.log_ends.is_empty() && !now.is_same(before))
             || changed.any(|(_, it)| it.leader().is_none() && it.is_replica(self.spec.node_id))
     }
 

@@ -39,7 +39,7 @@ impl SnapshotSchedule {
     /// Whether a snapshot is due. If so, counting starts again.
     pub(crate) fn take(&mut self, now: Millis) -> bool {
         let waited = self.interval_ms.is_some_and(|interval| now - self.last >= interval);
-        let due = self.bytes >= self.bytes_max || waited && self.bytes > 0;
+        let due = self.bytes >= self.bytes_max || (waited && self.bytes > 0);
         if due {
             self.bytes = 0;
             self.last = now;

@@ -43,7 +43,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     };
     let names_node = has(&["--address", "--config", "-c"]);
     let names_cluster =
-        has(&["-b", "--bootstrap-server", "--profile"]) || profiles::is_chosen() && !names_node;
+        has(&["-b", "--bootstrap-server", "--profile"]) || (profiles::is_chosen() && !names_node);
     let of_dev = match profiles::dev::meant() {
         _ if names_node || names_cluster => None,
         Ok(dev) => dev.map(|dev| dev.status),

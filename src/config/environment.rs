@@ -118,7 +118,7 @@ fn is_setting(name: &str) -> bool {
         || name == "super.users"
         || name == "allow.everyone.if.no.acl.found"
         || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-        || keys::removed(name).is_some() && name != "port"
+        || (keys::removed(name).is_some() && name != "port")
 }
 
 /// A line for each variable that is no setting, but nearly has the name of one.

@@ -80,8 +80,9 @@ pub(crate) fn choose(all: &[Candidate], election: Election) -> Option<NodeId> {
         None => serving.len() == 1,
         Some(_) => end(&best).is_some() && serving.iter().all(|one| one.holding.is_some()),
     };
-    let may_lose = election == Election::Forced || election == Election::Unclean && best.has_waited;
-    (all.len() == 1 || is_best_of_all || may_lose && is_best_serving).then_some(best.id)
+    let may_lose =
+        election == Election::Forced || (election == Election::Unclean && best.has_waited);
+    (all.len() == 1 || is_best_of_all || (may_lose && is_best_serving)).then_some(best.id)
 }
 
 impl Machine {
@@ -93,7 +94,7 @@ impl Machine {
     ) -> Option<Vec<Candidate>> {
         let candidate = |&node: &NodeId| {
             let epoch = self.broker(node).map(|broker| broker.epoch);
-            if epoch.is_some() && !RECOVERY.is_on_broker(self.image(), node)
+            if (epoch.is_some() && !RECOVERY.is_on_broker(self.image(), node))
                 || faults::is_planted("disaster-last-leader-leads")
             {
                 return None;

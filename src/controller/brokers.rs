@@ -258,7 +258,7 @@ impl Machine {
         let gone =
             |node: NodeId| happening.removed == Some(node) || happening.unclean == Some(node);
         let serves = |node: NodeId| {
-            !gone(node) && (happening.added == Some(node) || self.is_active(node))
+            (!gone(node) && (happening.added == Some(node) || self.is_active(node)))
                 || faults::is_planted("fenced-broker-leads")
         };
         for id in partitions {

@@ -309,10 +309,10 @@ impl<'a> Change<'a> {
         // Without eligible leader replicas, the last in-sync replica stays in the set even if its broker is dead,
         // because the set is the only record of which replica has the data. If that replica may have lost records, or
         // is removed, the logs must be compared instead.
-        let is_in_doubt = self.incomplete.is_some() && self.replicas.len() > 1
+        let is_in_doubt = (self.incomplete.is_some() && self.replicas.len() > 1)
             || !contains_all(&self.replicas, &self.partition.isr);
         let may_be_empty =
-            self.rules.elr || !self.isr.is_empty() || is_in_doubt && self.compares_logs();
+            self.rules.elr || !self.isr.is_empty() || (is_in_doubt && self.compares_logs());
         if record.isr.is_none() && may_be_empty && self.isr != self.partition.isr {
             record.isr = Some(self.isr.clone());
         }

@@ -283,7 +283,7 @@ impl Machine {
         let mut seen = BTreeSet::new();
         let mut room = Room::of(self.image());
         for resource in all {
-            let fits = all.len() == 1 || are_reports || are_topics && records.len() < RECORDS_MAX;
+            let fits = all.len() == 1 || are_reports || (are_topics && records.len() < RECORDS_MAX);
             // Two new topics whose names differ only in `.` and `_` would collide.
             let is_first = seen.insert(resource.resource_name.replace('.', "_"))
                 && entry_of(resource, "new.id").is_none_or(|id| seen.insert(format!("id {id}")));

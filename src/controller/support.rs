@@ -19,7 +19,8 @@ impl Machine {
         let mut reasons = Vec::new();
         for ability in support::ALL {
             let Ability { rule, lacked_by, harm, remedy, .. } = ability;
-            let refuses = *rule == Rule::RefusesNodes || is_broker && *rule == Rule::RefusesBrokers;
+            let refuses =
+                *rule == Rule::RefusesNodes || (is_broker && *rule == Rule::RefusesBrokers);
             if refuses
                 && !features.iter().any(|name| ability.is_proved_by(name))
                 && let Some(user) = ability.user(self.image(), &self.settings.config)

@@ -77,7 +77,8 @@ pub(super) fn follow(image: &Image, id: TopicId, resource: &AlterConfigsResource
     let fence = switches::fence_of(image, id);
     let is_early =
         fence.as_ref().is_some_and(|it| switches::in_stage(image, it, &[Stage::Leaving]).is_some());
-    if is_early || entry_of(resource, SWITCH).is_some() && fence != Some(entry(resource, SWITCH)?) {
+    if is_early || (entry_of(resource, SWITCH).is_some() && fence != Some(entry(resource, SWITCH)?))
+    {
         return Err(outdated());
     }
     Ok(Vec::from_iter(fence.map(|_| set(fence_key(id), None))))

@@ -372,7 +372,7 @@ impl ClassicGroup {
         generation: i32,
     ) -> Result<(), ErrorCode> {
         if generation < 0
-            && (self.state == State::Empty || member_id.is_empty() && instance_id.is_none())
+            && (self.state == State::Empty || (member_id.is_empty() && instance_id.is_none()))
         {
             return Ok(());
         }

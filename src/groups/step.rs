@@ -52,7 +52,7 @@ impl Step {
     pub(super) fn is_full(&self) -> bool {
         const RECORDS_MAX: usize = 4_096;
         let records = self.out.records.len();
-        records >= RECORDS_MAX || records > 0 && self.bytes >= self.settings.batch_bytes_max / 2
+        records >= RECORDS_MAX || (records > 0 && self.bytes >= self.settings.batch_bytes_max / 2)
     }
 
     /// Whether the records exceed one batch. The caller must then remove those it added ([`Step::go_back_to`]).
@@ -72,8 +72,8 @@ impl Step {
         let most = self.settings.batch_bytes_max;
         let bytes: usize = records.clone().map(StoredRecord::bytes).sum();
         bytes + BATCH_HEADER_BYTES <= most
-            || bytes <= UNPACKED_BYTES_MAX
-                && batch(records, self.settings.codec, self.now).len() <= most
+            || (bytes <= UNPACKED_BYTES_MAX
+                && batch(records, self.settings.codec, self.now).len() <= most)
     }
 
     pub(super) fn record(&mut self, record: StoredRecord) {

@@ -58,7 +58,7 @@ pub async fn run(context: Arc<Context>) {
     let shared = context.healer.clone();
     loop {
         let interval_ms = settings_of(&context).interval_ms;
-        let is_soon = is_busy || epoch.is_some() && shared.status.lock().is_none();
+        let is_soon = is_busy || (epoch.is_some() && shared.status.lock().is_none());
         let pause_ms = if is_soon { interval_ms.min(BUSY_MS) } else { interval_ms };
         tokio::time::sleep(Duration::from_millis(pause_ms.unsigned_abs())).await;
         let settings = settings_of(&context);

@@ -56,7 +56,7 @@ async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let is_wanted = |group: &ListedGroup| {
         let is = |kind: &str| group.group_type.eq_ignore_ascii_case(kind);
         let of_consumers = is("consumer")
-            || is("classic") && ["", "consumer"].contains(&group.protocol_type.as_str());
+            || (is("classic") && ["", "consumer"].contains(&group.protocol_type.as_str()));
         let passes = |option: &str, passes: bool| !given.has(option) || passes;
         passes("consumer", of_consumers)
             && passes("share", is("share"))

@@ -48,7 +48,7 @@ pub fn is_same_batch(one: &BatchHeader, other: &BatchHeader, is_compacted: bool)
     let is_sealed = is_encrypted(one) || is_encrypted(other);
     origin(one) == origin(other)
         && (is_rewritten
-            || one.max_timestamp == other.max_timestamp && (is_sealed || one.crc == other.crc))
+            || (one.max_timestamp == other.max_timestamp && (is_sealed || one.crc == other.crc)))
 }
 
 impl LogManager {

@@ -188,7 +188,7 @@ impl CheckpointedOffsets {
         was_clean: bool,
     ) -> Option<Offset> {
         let entry = self.logs.get(at)?;
-        let is_closed = entry.used == Use::Closed || entry.used == Use::None && was_clean;
+        let is_closed = entry.used == Use::Closed || (entry.used == Use::None && was_clean);
         let synced = entry.offsets[RECOVERY_POINT];
         let is_whole = is_closed && synced == entry.offsets[HIGH_WATERMARK];
         Some(synced).filter(|synced| is_whole && *synced >= 0)

@@ -172,7 +172,7 @@ pub(super) fn doubtful(loaded: &Loaded, options: &OpenOptions) -> Unsynced {
     // A closed segment's indexes may be unsynced: they are only synced with later records, or were just rebuilt.
     let synced = loaded.segments.partition_point(|one| one.base_offset() < loaded.recovery_point);
     for (at, segment) in loaded.segments.iter().enumerate() {
-        if segment.has_written_indexes() || !is_known && at + 1 >= synced {
+        if segment.has_written_indexes() || (!is_known && at + 1 >= synced) {
             unsynced.indexes_stored(segment);
         }
     }

@@ -268,7 +268,9 @@ impl Log {
             let last = segments.iter().rfind(|it| keeps_last && it.size() > 0);
             let kept_from = last.map_or(Offset::MAX, |it| it.base_offset());
             count = ends
-                .take_while(|end| *end <= start || *end <= kept_from && self.is_copied_up_to(*end))
+                .take_while(|end| {
+                    *end <= start || (*end <= kept_from && self.is_copied_up_to(*end))
+                })
                 .count();
         }
         // While older segments wait for their upload, rolling more would only make more small objects.

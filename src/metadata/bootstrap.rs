@@ -79,7 +79,7 @@ fn has_begun(files: &dyn Files, log_dir: &Path) -> bool {
     let entries = files.list(log_dir).unwrap_or_default();
     entries.iter().any(|entry| {
         let is_log = names::offset(&entry.name, names::LOG).is_some();
-        is_log && files.len(&log_dir.join(&entry.name)).is_ok_and(|len| len > 0)
+        (is_log && files.len(&log_dir.join(&entry.name)).is_ok_and(|len| len > 0))
             || SnapshotId::parse(&entry.name).is_some_and(|id| id != SnapshotId::BOOTSTRAP)
     })
 }

@@ -475,7 +475,7 @@ fn may_lose_records(before: &PartitionRegistration, record: &PartitionChangeReco
     let elected = record.leader;
     // The end of a reassignment may bring a replica in sync and elect it in one step.
     let was_in_sync = before.is_in_sync(elected) || before.adding_replicas.contains(&elected);
-    let is_complete = before.elr.contains(&elected) || before.leader().is_some() && was_in_sync;
+    let is_complete = before.elr.contains(&elected) || (before.leader().is_some() && was_in_sync);
     let recovers = record.leader_recovery_state == LeaderRecoveryState::Recovering.code();
     elected >= 0 && (recovers || !is_complete)
 }

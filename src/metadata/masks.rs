@@ -46,9 +46,9 @@ pub fn lifted<'a>(before: &'a ConfigMap, after: &ConfigMap) -> Vec<&'a str> {
     let is_new = |item: &&str| *item != "none" && !shown.contains(item);
     // Other subjects may lack the tags.
     let lifts_all = strategies(before) != strategies(after)
-        || !shown.is_empty()
-            && (listed(after, EXCEPT).is_empty() || listed(after, EXCEPT).iter().any(is_new))
-        || !key_tag.is_empty() && key_tag != listed(after, KEY_TAG);
+        || (!shown.is_empty()
+            && (listed(after, EXCEPT).is_empty() || listed(after, EXCEPT).iter().any(is_new)))
+        || (!key_tag.is_empty() && key_tag != listed(after, KEY_TAG));
     tags_in(before).filter(|tag| lifts_all || tags_in(after).all(|it| it != *tag)).collect()
 }
 

@@ -306,7 +306,7 @@ impl Ability {
     pub fn is_proved_by(&self, name: &str) -> bool {
         // Releases up to 568dc3d6 register only these two.
         let is_earlier = || [feature::GROUPS, feature::MASKS].contains(&name);
-        name == self.feature || self.feature == feature::NODE && is_earlier()
+        name == self.feature || (self.feature == feature::NODE && is_earlier())
     }
 
     fn is_among(&self, features: &SupportedFeatures) -> bool {

@@ -15,10 +15,11 @@ use vltava_protocol::undo::{Act, Dated};
 pub fn is_unreadable(image: &Image, key: &str) -> bool {
     let Some(text) = image.configs.copies().get(key) else { return false };
     let is_mirror = key.strip_prefix(MIRROR).is_some_and(|rest| rest.starts_with("topic:"));
-    key.starts_with(UNDO) && decode::<Act>(text).is_err()
-        || key.starts_with(TABLE) && decode_all::<Entry>(text).is_err()
-        || is_mirror && Mirror::decode(text).is_none()
-        || key.starts_with(&crate::switches::switch_key("")) && decode_all::<Switch>(text).is_err()
+    (key.starts_with(UNDO) && decode::<Act>(text).is_err())
+        || (key.starts_with(TABLE) && decode_all::<Entry>(text).is_err())
+        || (is_mirror && Mirror::decode(text).is_none())
+        || (key.starts_with(&crate::switches::switch_key(""))
+            && decode_all::<Switch>(text).is_err())
 }
 
 /// The unreadable entries whose keys begin with `prefix`, and whose texts contain `word`.

@@ -47,10 +47,10 @@ pub(super) fn shared(stored: &Stored) -> Point {
 /// epoch clears the deduplication state. So after a marker of epoch 0 without a coordinator epoch, no batch is a
 /// duplicate and no producer is fenced. Replicas, recovery and Kafka brokers all reach that state.
 pub(super) fn forgetting(entry: &ProducerEntry) -> Vec<i16> {
-    if entry.txn_first_offset.is_none()
-        && vltava_runtime::faults::is_planted("mirror-remembers-producers")
-        || entry.txn_first_offset.is_some()
-            && vltava_runtime::faults::is_planted("mirror-leaves-transactions")
+    if (entry.txn_first_offset.is_none()
+        && vltava_runtime::faults::is_planted("mirror-remembers-producers"))
+        || (entry.txn_first_offset.is_some()
+            && vltava_runtime::faults::is_planted("mirror-leaves-transactions"))
     {
         return Vec::new();
     }

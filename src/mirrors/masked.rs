@@ -33,7 +33,7 @@ pub(super) async fn check(
 ) -> Result<(), Halt> {
     // Other mirrors never unpack their batches.
     let has_tags = masks::settings_of(&shared.context.image(), &led.replica.name.topic).is_some();
-    if !has_tags && shared.copies_tags || is_noted(led) {
+    if (!has_tags && shared.copies_tags) || is_noted(led) {
         return Ok(());
     }
     let records = records.clone();

@@ -89,7 +89,7 @@ impl Start {
         if start > self.decided {
             let has_moved = self.found.is_some_and(|found| start > found);
             if is_planted("mirror-adopts-start")
-                || has_moved && policies.follows(context, connection, led).await?
+                || (has_moved && policies.follows(context, connection, led).await?)
             {
                 self.allowed = start;
             } else if led.link(context).is_on(FOLLOW_LOSSES)
@@ -152,7 +152,8 @@ impl Start {
         }
         let halt = if is_empty
             || is_planted("mirror-adopts-start")
-            || self.found.is_some() && Policies::default().follows(context, connection, led).await?
+            || (self.found.is_some()
+                && Policies::default().follows(context, connection, led).await?)
         {
             led.move_end(context, start).await
         } else if needs_all {

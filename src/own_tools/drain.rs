@@ -176,7 +176,7 @@ fn conclude(
     let is_safe = harm.is_empty() && leads == 0 && !seen.lacks_controller();
     // The broker may have got new replicas meanwhile: topics get created, and not every broker can be cordoned.
     let is_emptied = !parsed.has("replicas") || replicas == 0;
-    let code = if undo || is_safe && is_emptied { 0 } else { FAILED };
+    let code = if undo || (is_safe && is_emptied) { 0 } else { FAILED };
     if parsed.has("json") {
         let harm: Vec<_> = harm.iter().map(ToString::to_string).collect();
         let mut result = json!({"broker": id, "leads": leads, "replicas": replicas, "safe": is_safe, "stuck": stuck, "harm": harm});

@@ -36,7 +36,7 @@ async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
         return Err(Failure::misread("--cancel goes with neither --execute nor --wait"));
     }
     let raises = parsed.has("replication-factor");
-    if raises != parsed.has("topic") || raises && (parsed.has("add") || parsed.has("remove")) {
+    if raises != parsed.has("topic") || (raises && (parsed.has("add") || parsed.has("remove"))) {
         return Err(Failure::misread(
             "--topic and --replication-factor go together, without --add or --remove",
         ));

@@ -165,7 +165,7 @@ async fn take_back(cluster: &mut Cluster, parsed: &Parsed) -> Result<i32, Failur
         line("Nothing is left to undo.");
         return Ok(0);
     }
-    if has_warnings && !parsed.has("force") || !parsed.has("execute") {
+    if (has_warnings && !parsed.has("force")) || !parsed.has("execute") {
         let options = if has_warnings {
             "--execute --force accepts the warnings, and does"
         } else {

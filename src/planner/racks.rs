@@ -107,7 +107,7 @@ impl Racks {
     /// Whether `shift` leaves the replicas as evenly spread over racks: the rule for moves that only balance load.
     pub(super) fn keeps_spread(&self, shift: Shift<'_>) -> bool {
         self.is_empty()
-            || self.is_even(shift.replicas, shift.from, shift.to) && self.is_even_in_sync(shift)
+            || (self.is_even(shift.replicas, shift.from, shift.to) && self.is_even_in_sync(shift))
     }
 
     /// Whether no rack has more than `limit` replicas afterwards: the rule for a replica that is lost, or must leave.
@@ -115,7 +115,7 @@ impl Racks {
         let Shift { replicas, from, to, .. } = shift;
         let is_within = || self.beside_at_worst(replicas, from, to) < limit;
         self.is_empty()
-            || (self.is_even(replicas, from, to) || is_within()) && self.is_even_in_sync(shift)
+            || ((self.is_even(replicas, from, to) || is_within()) && self.is_even_in_sync(shift))
     }
 
     /// Whether the rack rules allow a move in progress to complete.

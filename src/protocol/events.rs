@@ -267,7 +267,7 @@ impl Event {
         let partitions =
             topics.iter().flat_map(|(name, all)| all.iter().map(move |it| format!("{name}-{it}")));
         let partitions = Vec::from_iter(partitions);
-        if !partitions.is_empty() || self.more > 0 && self.members.is_empty() {
+        if !partitions.is_empty() || (self.more > 0 && self.members.is_empty()) {
             return Some(self.some(&partitions, "partition"));
         }
         let names = Vec::from_iter(topics.into_iter().map(|(name, _)| name.clone()));

@@ -290,7 +290,7 @@ impl Problem {
     pub fn would_strand(&self, node: NodeId) -> bool {
         // Earlier releases send only the code of a key that a restart would lose.
         let is_own = self.strands.is_some() || self.code == Code::MasterKeyUnconfirmed;
-        self.strands == Some(Strands::All) || is_own && self.node == node
+        self.strands == Some(Strands::All) || (is_own && self.node == node)
     }
 
     /// The problem of a full log directory.

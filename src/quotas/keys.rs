@@ -52,7 +52,7 @@ pub fn is_address(name: &str) -> bool {
         !label.is_empty() && label.len() <= 63 && label.chars().all(legal)
     };
     let numeric = name.chars().all(|c| c.is_ascii_digit() || c == '.');
-    name.parse::<std::net::IpAddr>().is_ok() || !numeric && name.split('.').all(is_label)
+    name.parse::<std::net::IpAddr>().is_ok() || (!numeric && name.split('.').all(is_label))
 }
 
 /// Checks a quota for an address, or for a user or client id.

@@ -128,7 +128,7 @@ impl Sensors {
             self.sweep(now);
         }
         let most = if found.limit.is_some() { 2 * SENSORS_MAX } else { SENSORS_MAX };
-        if found.is_explicit || self.len() < most && client_id.len() <= CLIENT_ID_BYTES_MAX {
+        if found.is_explicit || (self.len() < most && client_id.len() <= CLIENT_ID_BYTES_MAX) {
             return Some(self.make(user, client_id, now));
         }
         Some(self.make(OTHERS, &found.limit?.to_string(), now))

@@ -45,7 +45,7 @@ impl Expected {
     /// Whether this batch is the expected one. If so, advances to the next.
     fn accepts(&mut self, header: &BatchHeader) -> bool {
         let epoch = header.partition_leader_epoch;
-        let is_led = |last: LeaderEpoch| epoch == last || epoch > last && header.is_control();
+        let is_led = |last: LeaderEpoch| epoch == last || (epoch > last && header.is_control());
         let is_expected = header.base_offset == self.offset
             && header.last_offset_delta >= 0
             && self.last_epoch.is_none_or(is_led);
@@ -280,7 +280,7 @@ fn begin_at(
 fn cut(files: &dyn Files, dir: &Path, segments: &[Segment], damage: &Damage) -> Result<(), Error> {
     let first = segments.first().map_or(0, |(base, _)| *base);
     for (base, path) in segments.iter().rev().take_while(|(base, _)| *base >= damage.segment) {
-        if *base > damage.segment || damage.position == 0 && *base > first {
+        if *base > damage.segment || (damage.position == 0 && *base > first) {
             remove(files, dir, *base)?;
             continue;
         }

@@ -53,7 +53,7 @@ impl Presence {
         if node.connections.iter().any(known) {
             return;
         }
-        let was_lost = node.refuses || !node.connections.is_empty() && !node.is_connected();
+        let was_lost = node.refuses || (!node.connections.is_empty() && !node.is_connected());
         node.returns += u64::from(was_lost);
         node.refuses = false;
         node.connections.retain(|connection| connection.strong_count() > 0);

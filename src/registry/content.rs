@@ -87,7 +87,9 @@ impl Content {
     pub(super) fn mentions_tags(&self) -> bool {
         self.metadata.as_ref().is_some_and(|metadata| !metadata.tags.is_empty())
             || self.text.contains("confluent:tags")
-            || self.kind == "PROTOBUF" && self.text.contains("_meta") && self.text.contains("tags")
+            || (self.kind == "PROTOBUF"
+                && self.text.contains("_meta")
+                && self.text.contains("tags"))
     }
 
     pub(super) fn property(&self, name: &str) -> Option<&str> {

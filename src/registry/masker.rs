@@ -263,7 +263,7 @@ impl<'a> Masker<'a> {
         if header.is_some() || !plans.is_empty() {
             let served = if is_changed { &out[start..] } else { data };
             if plans.iter().any(|plan| self.trial.objects(plan, &frame, data, served))
-                || header.is_some() && self.prefix_objects(data, served)
+                || (header.is_some() && self.prefix_objects(data, served))
             {
                 out.truncate(start);
                 return self.empty(AMBIGUOUS);
@@ -331,7 +331,7 @@ impl<'a> Masker<'a> {
         if side.holders(&frame).is_empty() {
             let id_max = side.state.highest_id(names::DEFAULT).saturating_add(NEW_IDS_MAX);
             let is_near = matches!(frame.id, SchemaId::Id(id) if (1..=id_max).contains(&id));
-            if header.is_none() && (data.len() == 8 || !is_near && !is_expected()) {
+            if header.is_none() && (data.len() == 8 || (!is_near && !is_expected())) {
                 return self.is_key_subject_tagged();
             }
             self.has_missed = true;
@@ -341,7 +341,7 @@ impl<'a> Masker<'a> {
         let is_syncing = side.origin.is_some_and(|it| it.progress == Progress::Syncing);
         if let Err(Unusable::NotYet(why)) = &meaning.own
             && (meaning.foreign.is_none()
-                || side.holders(&frame).is_empty() && (is_syncing || is_expected()))
+                || (side.holders(&frame).is_empty() && (is_syncing || is_expected())))
         {
             self.withhold(why.clone());
             return true;
@@ -357,7 +357,7 @@ impl<'a> Masker<'a> {
         self.trial
             .key(meaning.plans(side, &frame), header, data, is_certain)
             .unwrap_or_else(may_hide)
-            || header.is_some() && self.key_prefix_hides(data)
+            || (header.is_some() && self.key_prefix_hides(data))
     }
 
     /// The pseudonyms of the tag with this index in [`Details::pseudonyms`].

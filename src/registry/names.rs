@@ -78,7 +78,7 @@ pub(super) fn check(name: &str, has_schemas: bool) -> Result<(), Fault> {
     let (context, bare) = split(name);
     let is_reserved = matches!(bare, "__GLOBAL" | "__EMPTY")
         || context == ANY
-        || has_schemas && (bare.is_empty() || name.starts_with(GLOBAL));
+        || (has_schemas && (bare.is_empty() || name.starts_with(GLOBAL)));
     if is_reserved || name.chars().any(char::is_control) {
         Err(Fault::new(42208, format!("The specified subject {name:?} is not valid.")))
     } else {

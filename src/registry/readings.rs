@@ -233,7 +233,7 @@ impl<'a> Side<'a> {
                 it.id == id && it.context() == names::context_of(subject) && !missing.is(it)
             };
             let counts = version.is_some_and(is_rival)
-                || missing.affects_others && family.has_subject(subject);
+                || (missing.affects_others && family.has_subject(subject));
             if counts && !missing.has_arrived(self.state) {
                 return Err(format!(
                     "the schema {id} of '{subject}' in the cluster {cluster} is missing, or is another one here"
@@ -258,7 +258,7 @@ impl<'a> Side<'a> {
             (_, SchemaId::Id(id)) => {
                 (1..=NEXT_IDS_MAX).contains(&id.saturating_sub(state.highest_id(context)))
                     || self.comparison().is_some_and(|it| it.missing.iter().any(|it| it.id == id))
-                    || self.is_uncompared(context, id) && !self.holders(frame).is_empty()
+                    || (self.is_uncompared(context, id) && !self.holders(frame).is_empty())
             }
         }
     }

@@ -81,7 +81,7 @@ impl Settings {
     /// Takes the missing fields from the settings of a wider scope. An alias is never inherited.
     pub(super) fn inherit(&mut self, wider: &Self) {
         let has_own = VALIDATE_NEW.iter().any(|name| self.0.contains_key(*name));
-        let is_kept_out = |name: &str| name == "alias" || has_own && VALIDATE_NEW.contains(&name);
+        let is_kept_out = |name: &str| name == "alias" || (has_own && VALIDATE_NEW.contains(&name));
         for (name, value) in wider.0.iter().filter(|(name, _)| !is_kept_out(name)) {
             self.0.entry(name).or_insert_with(|| value.clone());
         }

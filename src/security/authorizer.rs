@@ -364,7 +364,7 @@ fn both<'a>(rules: &'a Rules, principal: &str) -> impl Iterator<Item = &'a Acl> 
 }
 
 pub(crate) fn is_host(acl: &Acl, host: &str) -> bool {
-    acl.host == WILDCARD || acl.host == host || acl.host.contains('/') && is_in_range(acl, host)
+    acl.host == WILDCARD || acl.host == host || (acl.host.contains('/') && is_in_range(acl, host))
 }
 
 fn is_in_range(acl: &Acl, host: &str) -> bool {

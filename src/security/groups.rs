@@ -169,7 +169,7 @@ impl Membership {
     /// One principal of this login for each operation that `rules` allow or deny it.
     fn deciding_in(&self, rules: &Rules) -> Box<[String]> {
         let applies = |acl: &&Acl| {
-            self.has(&acl.principal) || is_denial(acl) && self.might_have(&acl.principal)
+            self.has(&acl.principal) || (is_denial(acl) && self.might_have(&acl.principal))
         };
         let mut seen = BTreeSet::new();
         let all = rules.of_kind(GROUP).chain(rules.of_kind(ROLE)).filter(applies);

@@ -225,7 +225,7 @@ fn find(
     let former = former_master_key(image, topic).and_then(master_key);
     Ok(Some(Queue {
         is_encrypted: settings.encryption_key.is_some()
-            || former.is_some() && !settings.encryption_off,
+            || (former.is_some() && !settings.encryption_off),
         topic: topic.to_owned(),
         place: TopicIdPartition { topic_id: found.id, partition },
         leader: leader.ok_or(ErrorCode::LeaderNotAvailable)?,

@@ -162,7 +162,7 @@ impl World {
     pub(super) fn may_lose(&self, node: usize) -> bool {
         !self.site.features.single_node
             && self.node_with_damage.is_none_or(|node_with_damage| node_with_damage == node)
-            && (self.is_whole() || self.node_with_loss == Some(node) && self.site.has_elr)
+            && (self.is_whole() || (self.node_with_loss == Some(node) && self.site.has_elr))
     }
 
     /// Marks a node as about to lose records. No other node may then die of an earlier fault.

@@ -166,7 +166,7 @@ impl Run {
             let led = self.stored(at).filter(|_| role == Some("leader"));
             self.led.extend(led.map(|(id, _)| id));
         }
-        if ids.len() > 1 || !self.is_reckless && self.led.len() > 1 {
+        if ids.len() > 1 || (!self.is_reckless && self.led.len() > 1) {
             self.event_log.find(format!("two clusters: {ids:?} on disks, {:?} led", self.led));
         }
         if self.wiped.is_some() && self.is_complete() {

@@ -128,7 +128,7 @@ impl Replicas {
         let name = view.topic_partition();
         // Compaction rewrites a batch when it removes some of its records.
         let is_compacted =
-            is_compacted || name.topic.starts_with("__") && name.topic != METADATA_TOPIC;
+            is_compacted || (name.topic.starts_with("__") && name.topic != METADATA_TOPIC);
         let from = self.compared.entry((incarnation, id)).or_default();
         *from = view.local_start_offset().max(*from);
         let committed = self.committed.entry(id).or_default();

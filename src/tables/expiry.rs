@@ -93,8 +93,8 @@ impl<E: Entries> Table<'_, E> {
         for manifest in self.folder.manifests(snapshot).await? {
             let is_apart = shared.is_some_and(|it| !it.contains(&manifest.manifest_path));
             if is_apart
-                || manifest.added_snapshot_id == snapshot.snapshot_id
-                    && manifest.deleted_files_count > 0
+                || (manifest.added_snapshot_id == snapshot.snapshot_id
+                    && manifest.deleted_files_count > 0)
             {
                 let all = self.folder.files::<AnyFile>(&manifest).await?.into_iter();
                 let gone = all.filter(|file| is_apart || file.status == DELETED);

@@ -69,7 +69,7 @@ impl Job {
 }
 
 fn is_fixed(name: &str) -> bool {
-    name.starts_with("vltava.") && ![DAYS, MERGES].contains(&name)
+    (name.starts_with("vltava.") && ![DAYS, MERGES].contains(&name))
         || ["", "format-version", ENCRYPTION].contains(&name)
 }
 

@@ -290,7 +290,7 @@ impl Rows {
         let key = self.find(at, record, true)?;
         let value = self.find(at, record, false)?;
         let is_bytes =
-            self.schemas.is_none() || record.value.is_some() && matches!(value, Ok(None));
+            self.schemas.is_none() || (record.value.is_some() && matches!(value, Ok(None)));
         // Decoded first, so that bytes which only look like a schema id add no columns.
         let mut key_error = None;
         let mut error = None;

@@ -124,7 +124,7 @@ impl Schemas {
             Some(None) if is_last && data.starts_with(BARE_EVENT) => (BARE_EVENT, None, data),
             Some(None) if !is_key => (&[][..], None, data),
             Some(None) => return Ok(None),
-            None if !is_expected && (is_key || is_last && !matches!(data, [0 | 1, ..])) => {
+            None if !is_expected && (is_key || (is_last && !matches!(data, [0 | 1, ..]))) => {
                 return Ok(None);
             }
             None => {

@@ -97,7 +97,7 @@ pub(crate) async fn run(shared: Rc<Shared>, topic_id: TopicId) {
         match (order, &writer.report.failure) {
             (Some(order), _)
                 if !matches!(order.task, Task::Erase { .. })
-                    || failing_since.is_none() && !writer.has_more =>
+                    || (failing_since.is_none() && !writer.has_more) =>
             {
                 writer.job.advance(&shared, &writer.name, &order).await;
                 writer.known = None;

@@ -192,7 +192,7 @@ impl Tiering {
             let Ok(number) = name.parse() else { continue };
             let object = ObjectId { number, ..*first };
             let is_running = first.run == unsettled.run;
-            if needs.has(object) || is_running && number >= unsettled.number {
+            if needs.has(object) || (is_running && number >= unsettled.number) {
                 continue;
             }
             if ledger.covers(object) || is_adopted {

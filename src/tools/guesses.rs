@@ -95,7 +95,7 @@ pub(crate) fn action(
 ) -> Option<&'static Opt> {
     let is_action = |it: &&Opt| {
         it.group == Some("action")
-            || it.group.is_none() && it.is_required && it.takes() == Takes::Nothing
+            || (it.group.is_none() && it.is_required && it.takes() == Takes::Nothing)
     };
     if is_kafkas() || program.all_options().filter(is_action).any(|it| has(it.name())) {
         return None;
@@ -141,7 +141,7 @@ pub fn with_ports(brokers: &str) -> String {
         let whole = format!("{host}:{DEFAULT_PORT}");
         // A number alone is rather a port.
         let is_host = host.ends_with(']')
-            || !host.contains(':') && !host.bytes().all(|it| it.is_ascii_digit());
+            || (!host.contains(':') && !host.bytes().all(|it| it.is_ascii_digit()));
         if is_host && !is_kafkas() && Address::parse(&whole).is_ok() {
             whole
         } else {

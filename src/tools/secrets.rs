@@ -93,8 +93,8 @@ fn in_free_value(name: &str, value: &str) -> String {
         shown = format!("{scheme}://{host}/{HIDDEN}");
     }
     // These are parameters, a key, or the next line of a file after a backslash too many.
-    let has_more = shown.contains('=') && !has_principals
+    let has_more = (shown.contains('=') && !has_principals)
         || shown.contains("-----")
-        || value.contains('@') && value.contains("://") && value.contains([' ', '"']);
+        || (value.contains('@') && value.contains("://") && value.contains([' ', '"']));
     if has_more { HIDDEN.to_owned() } else { shown }
 }

@@ -297,8 +297,8 @@ fn decide_raising(known: &Transaction, end: &End) -> Verdict {
     let is_present = producer_epoch == known.producer_epoch;
     let is_complete = matches!(known.status, Status::CompleteCommit | Status::CompleteAbort);
     let is_valid = is_present
-        || is_complete && (after_rise || after_rotation)
-        || after_rise && faults::is_planted("end-applied-twice");
+        || (is_complete && (after_rise || after_rotation))
+        || (after_rise && faults::is_planted("end-applied-twice"));
     if known.producer_id != producer_id && !after_rotation {
         return Verdict::Refused(ErrorCode::InvalidProducerIdMapping);
     }

@@ -364,7 +364,7 @@ impl Delivery {
             let (partition, leader_epoch) = self.shard;
             let leads = self.spec.shards.leads_in(partition, leader_epoch);
             // Keep running while a marker is in flight, so that a restarted shard does not have it sent again.
-            if self.is_done() || !leads && self.leader_answers.is_empty() {
+            if self.is_done() || (!leads && self.leader_answers.is_empty()) {
                 return;
             }
             let without_leader = if leads { self.send_to_leaders() } else { 0 };

@@ -196,7 +196,7 @@ fn check_browser(head: &Head, spec: &HttpListenerSpec, logs_in: bool) -> Result<
     // DNS rebinding fails with TLS or a login: a foreign name has neither this certificate nor the browser's password
     // for this listener.
     let is_exposed = spec.tls.is_none() && !logs_in;
-    if is_foreign || is_exposed && head.is_by_foreign_name(&spec.host_names) {
+    if is_foreign || (is_exposed && head.is_by_foreign_name(&spec.host_names)) {
         let name = head.origin().filter(|_| is_foreign).unwrap_or(head.host());
         let why = format!(
             "Browsers may not use the host name {name:?}: add it to schema.registry.host.names"

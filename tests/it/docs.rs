@@ -87,7 +87,7 @@ fn files_and_modules_in_the_documentation_exist() {
                 && !name.starts_with("vltava::");
             // README's first command leaves this folder in the checkout.
             let is_data = name.starts_with("vltava-data/");
-            if is_module || is_path(name) && !is_data {
+            if is_module || (is_path(name) && !is_data) {
                 checked += 1;
                 if !(if is_module { is_item(name) } else { exists(name) }) {
                     complaints.push(format!("{page}:{number}: there is no {name}"));
@@ -118,7 +118,7 @@ fn links_between_pages_lead_somewhere() {
                         .replace(' ', "-")
                         == anchor
             };
-            if !target.exists() || !anchor.is_empty() && !read(target).lines().any(heading) {
+            if !target.exists() || (!anchor.is_empty() && !read(target).lines().any(heading)) {
                 complaints.push(format!("{page}: {link}"));
             }
         }

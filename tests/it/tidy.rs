@@ -218,7 +218,7 @@ fn the_log_has_no_notation_of_rust() {
             let mut parts = call.split('"');
             let is_wrong = |field: &str| {
                 let is_path = field.chars().all(|it| it.is_alphanumeric() || "%._".contains(it));
-                field.starts_with('?') || field.contains("= ?") || is_path && field.contains('.')
+                field.starts_with('?') || field.contains("= ?") || (is_path && field.contains('.'))
             };
             let mut fields = parts.next().unwrap_or_default().split(',').map(str::trim);
             if fields.any(is_wrong) || parts.next().is_some_and(|message| message.contains("?}")) {

@@ -116,7 +116,7 @@ fn endpoint(node: &DescribeClusterBroker, settings: &[Setting]) -> Result<String
     }
     // On this machine that port would be another node's.
     let is_taken = devs.iter().any(|dev| dev.status == Some(host_port("127.0.0.1", port)));
-    if port == 0 || is_local(host) && (is_taken || !is_local(&node.host)) {
+    if port == 0 || (is_local(host) && (is_taken || !is_local(&node.host))) {
         return Err(format!(
             "{host}:{port} does not lead there from here; add --metrics HOST:PORT"
         ));
@@ -158,7 +158,7 @@ pub(super) fn file(report: &mut Report, number: usize, path: &str) {
 
 /// The name of a setting, unless it may be a line of a secret.
 fn shown_name(name: &str, value: &str) -> String {
-    let is_name =
-        secrets::kind_of(name).is_some() || name.contains('.') && secrets::is_setting(name, value);
+    let is_name = secrets::kind_of(name).is_some()
+        || (name.contains('.') && secrets::is_setting(name, value));
     (if is_name { name } else { HIDDEN }).to_owned()
 }

@@ -168,8 +168,8 @@ pub async fn ask<R: Request>(
     request: &R,
 ) -> Result<R::Response, ClientError> {
     let of_controllers = cluster.is_of_controllers();
-    let is_own =
-        kind == LOGGERS || kind == BROKER && (!of_controllers || R::KEY == ApiKey::DescribeConfigs);
+    let is_own = kind == LOGGERS
+        || (kind == BROKER && (!of_controllers || R::KEY == ApiKey::DescribeConfigs));
     let Some(id) = name.parse().ok().filter(|_| is_own) else { return cluster.ask(request).await };
     match cluster.node(id).await {
         // Controllers need not be registered. The controller that gets the request checks whether the id is its own.

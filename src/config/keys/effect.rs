@@ -193,7 +193,7 @@ const IDLE: Reasons = &[
 pub fn effect(name: &str) -> Effect {
     let name = listener_key(name).unwrap_or(name);
     let reason = |reasons: Reasons| {
-        let names = |key: &&str| name == *key || key.ends_with('.') && name.starts_with(*key);
+        let names = |key: &&str| name == *key || (key.ends_with('.') && name.starts_with(*key));
         reasons.iter().find(|(_, keys)| keys.iter().any(&names)).map(|(why, _)| *why)
     };
     match (reason(REFUSED), reason(IDLE)) {

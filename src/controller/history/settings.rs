@@ -105,7 +105,7 @@ pub(super) fn changed(
     }
     // A URL may carry a password or a token.
     let hide = |value: String| {
-        if is_secret || value.contains("://") && value.contains(['@', '?']) {
+        if is_secret || (value.contains("://") && value.contains(['@', '?'])) {
             HIDDEN.to_owned()
         } else {
             value

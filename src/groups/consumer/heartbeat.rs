@@ -152,10 +152,10 @@ impl ConsumerGroup {
         // A member that joins, or sends all its fields because it has lost a response, gets its whole assignment.
         // Others get it only after a change.
         let is_full = request.member_epoch == 0
-            || request.rebalance_timeout_ms != -1
+            || (request.rebalance_timeout_ms != -1
                 && (request.subscribed_topic_names.is_some()
                     || request.subscribed_topic_regex.is_some())
-                && request.topic_partitions.is_some();
+                && request.topic_partitions.is_some());
         let has_changed = member.current.assigned != before.current.assigned;
         Ok(ConsumerGroupHeartbeatResponse {
             member_id: Some(member_id.as_ref().into()),

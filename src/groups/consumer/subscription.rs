@@ -63,7 +63,7 @@ impl ConsumerGroup {
             None => later != Some(expression),
             Some(known) => {
                 step.now >= known.timestamp.saturating_add(refresh_ms)
-                    || !self.is_fresh && known.version < inputs.image.provenance.offset
+                    || (!self.is_fresh && known.version < inputs.image.provenance.offset)
             }
         };
         let due: Vec<String> = self

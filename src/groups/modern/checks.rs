@@ -96,7 +96,7 @@ impl<P: Protocol> GroupOf<P> {
         if epoch != 0 {
             let current = &self.find(sender)?.current;
             let is_late = epoch < current.epoch && epoch == current.previous_epoch;
-            if epoch == current.epoch || is_late && claims_only_own(&current.assigned) {
+            if epoch == current.epoch || (is_late && claims_only_own(&current.assigned)) {
                 return Ok(None);
             }
             return Err(fenced(P::KIND, epoch, current.epoch, current.previous_epoch));

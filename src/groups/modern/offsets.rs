@@ -58,7 +58,7 @@ pub(crate) fn check_commit<'a>(
         return Err(ErrorCode::UnsupportedVersion);
     }
     let had = |read| group.reads_since(by.member_id, read).is_some_and(|since| by.epoch >= since);
-    if by.epoch == member.epoch || by.epoch < member.epoch && partitions.all(had) {
+    if by.epoch == member.epoch || (by.epoch < member.epoch && partitions.all(had)) {
         Ok(())
     } else {
         Err(member.stale())

@@ -145,7 +145,7 @@ impl ShareGroup {
         let stateless = self.stateless(inputs, step.now);
         let must_bump = has_changed
             || self.was_asked_about(&stateless)
-            || is_settled && self.has_unassigned(inputs.image, step.now);
+            || (is_settled && self.has_unassigned(inputs.image, step.now));
         let has_bumped = self.bump_if(must_bump, inputs.image, step);
         self.assign_if_due(inputs, step);
         self.reconcile(&before.id, has_bumped, inputs.image, step);

@@ -94,7 +94,7 @@ impl States {
     pub(crate) fn forget_deleted(&mut self, before: &Image, image: &Image) -> bool {
         let is_old = image.topics.id(OFFSETS_TOPIC).is_none();
         let exists = |id: &TopicId| {
-            image.topics.by_id(*id).is_some() || is_old && before.topics.by_id(*id).is_none()
+            image.topics.by_id(*id).is_some() || (is_old && before.topics.by_id(*id).is_none())
         };
         let before = self.initializing.len() + self.initialized.len() + self.deleting.len();
         self.initializing.retain(|id, _| exists(id));

@@ -41,7 +41,8 @@ pub(super) fn answer(
     let member = group.member(&request.member_id)?;
     let has_moved = member.current.assigned != outcome.before.current.assigned;
     let has_new_endpoint = member.profile.endpoint != outcome.before.profile.endpoint;
-    if has_new_endpoint || (has_moved || outcome.is_replaced) && member.profile.endpoint.is_some() {
+    if has_new_endpoint || ((has_moved || outcome.is_replaced) && member.profile.endpoint.is_some())
+    {
         group.volatile.endpoint_epoch = group.volatile.endpoint_epoch.wrapping_add(1);
     }
     let member = group.member(&request.member_id)?;

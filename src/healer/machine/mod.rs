@@ -243,7 +243,7 @@ impl Healer {
         let failed = self.failed(settings, lines);
         let is_whole = self.gone.is_empty() && failed.is_empty();
         let is_healthy = is_whole && self.relieving.is_empty() && self.filling.is_empty();
-        if limit == 0 || is_healthy && !is_uneven {
+        if limit == 0 || (is_healthy && !is_uneven) {
             return Vec::new();
         }
         let mut chooser = Chooser::new(view, settings, &self.memory, disks, limit);

@@ -100,7 +100,7 @@ impl Formatter {
         let has_schemas = format_of(class, "MessageFormatter").is_some();
         let plain =
             Self::new(if has_schemas { "DefaultMessageFormatter" } else { class }, properties);
-        let has_schemas = has_schemas || is_json && registry::is_named(properties);
+        let has_schemas = has_schemas || (is_json && registry::is_named(properties));
         let printed = [plain.key || is_json, plain.value || is_json];
         let decoding = Decoding::new(has_schemas, printed, properties)?;
         Ok(Self { is_json, decoding, ..plain })

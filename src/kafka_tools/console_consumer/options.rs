@@ -54,7 +54,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     let named = group(&given, &consumer, "consumer.config")?;
     let range = Range::of(&given, named.is_some())?;
     let from_beginning =
-        from_beginning || range.is_some() && property(&consumer, "auto.offset.reset").is_none();
+        from_beginning || (range.is_some() && property(&consumer, "auto.offset.reset").is_none());
     let has_no_group = named.is_none() && range.is_some();
     let missing = |name: &str| property(&consumer, name).is_none();
     let has_no_id = missing("client.id");

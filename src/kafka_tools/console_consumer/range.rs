@@ -82,7 +82,7 @@ impl Range {
             last: given.value("last")?.map(count).transpose()?,
             since,
             until,
-            exits_at_end: given.has("exit-at-end") || searches && !given.has("until"),
+            exits_at_end: given.has("exit-at-end") || (searches && !given.has("until")),
             follows: given.has("follow"),
         }))
     }
@@ -172,7 +172,7 @@ async fn partitions(
     for found in cluster.metadata(named, false).await?.topics {
         let name = found.name.unwrap_or_default();
         if let Some(list) = &list
-            && (!list.includes(&name)? || found.is_internal && settings.exclude_internal_topics)
+            && (!list.includes(&name)? || (found.is_internal && settings.exclude_internal_topics))
         {
             continue;
         }

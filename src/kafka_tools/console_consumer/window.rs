@@ -87,7 +87,7 @@ impl Source for Part<'_> {
         let mut is_over = false;
         let next = self.chunk.records(|header, record| {
             let is_late = until.is_some_and(|until| record.timestamp >= until);
-            is_over = record.offset >= self.end || is_late && stops_at_until;
+            is_over = record.offset >= self.end || (is_late && stops_at_until);
             if is_over {
                 ControlFlow::Break(())
             } else if is_late || since.is_some_and(|since| record.timestamp < since) {

@@ -161,7 +161,7 @@ impl JsonReader {
     ) -> Result<Bytes, String> {
         let Content { json, base64, schema_id, is_other_message } = content;
         let name = part.name();
-        let has_schema = schema_id.is_some() || part == Part::Value && self.format.is_some();
+        let has_schema = schema_id.is_some() || (part == Part::Value && self.format.is_some());
         match (json, base64) {
             (Some(json), Some(base64)) if schema_id.is_some() => {
                 let bytes = from_base64(name, &base64)?;

@@ -40,7 +40,7 @@ impl Candidate {
 
     /// Whether the log should be compacted now.
     pub fn is_due(&self, settings: &LogSettings) -> bool {
-        self.overdue_ms > 0 && self.cleanable_bytes > 0
+        (self.overdue_ms > 0 && self.cleanable_bytes > 0)
             || self.ratio() > settings.min_cleanable_dirty_ratio
     }
 }

@@ -43,7 +43,7 @@ pub(super) fn fill(
             let mut found = vec![0; bytes.len()];
             let read = file.read_at(&mut found, *position)?;
             let is_lost = || found.iter().zip(bytes).all(|(found, it)| found == it || *found == 0);
-            is_right = found[..read] == *bytes || may_write && is_lost();
+            is_right = found[..read] == *bytes || (may_write && is_lost());
         }
         if !is_right {
             fits = *is_after_tear;

@@ -100,7 +100,7 @@ impl Log {
             if head >= tail { [start..end, 0..0] } else { [start..head, tail.max(start)..end] };
         // A truncation empties the segment in place in which it begins. A mirror begins a new log instead, and so
         // does a caller that keeps all records as the head.
-        let all_leave = kind == Kind::Mirror && tail <= start || head == Offset::MAX;
+        let all_leave = (kind == Kind::Mirror && tail <= start) || head == Offset::MAX;
         let segments = self.view.segments();
         let mut pieces = Vec::new();
         for (at, segment) in segments.iter().enumerate() {

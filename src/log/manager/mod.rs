@@ -425,7 +425,8 @@ impl LogManager {
         for entry in self.files.list(&path)? {
             let waits = entry.name.ends_with(names::DELETED) && entry.name != names::REMOVALS;
             if waits
-                || entry.name.ends_with(names::LOG) && self.files.len(&path.join(&entry.name))? > 0
+                || (entry.name.ends_with(names::LOG)
+                    && self.files.len(&path.join(&entry.name))? > 0)
             {
                 return Ok(true);
             }

@@ -236,7 +236,7 @@ impl Producers {
                 // A marker of a later epoch ends `was_away`, though the epoch's batches went to the namesake.
                 entry.may_leave_gap |= entry.epoch == NO_PRODUCER_EPOCH
                     || was_away
-                    || marker.aborted && entry.epoch == header.producer_epoch;
+                    || (marker.aborted && entry.epoch == header.producer_epoch);
                 let first = entry.end_transaction(header, epoch, version, candidate.origin)?;
                 self.completed.extend(first.map(|first_offset| CompletedTxn {
                     producer_id: id,
@@ -250,7 +250,7 @@ impl Producers {
             None => {
                 self.check_verification_guard(candidate, &entry)?;
                 let is_unknown = entry.epoch == NO_PRODUCER_EPOCH;
-                let may_skip = is_unknown || was_away && !candidate.may_overtake;
+                let may_skip = is_unknown || (was_away && !candidate.may_overtake);
                 match entry.append(header, candidate.origin, self.verifications.get(id), may_skip) {
                     // The producer must retry in order, as one that the log does not know.
                     Err(error) if was_away && error.code == ErrorCode::OutOfOrderSequenceNumber => {

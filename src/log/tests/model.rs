@@ -398,7 +398,7 @@ impl Model {
             log.recovery_point(),
             log.gap()
         );
-        if !power_lost || IS_JOURNALED.get() && !self.has_failed {
+        if !power_lost || (IS_JOURNALED.get() && !self.has_failed) {
             let known = |batch: &Written| {
                 batch.1 < self.start || self.batches.contains(batch) || self.pending.contains(batch)
             };

@@ -36,7 +36,7 @@ async fn wanted_acls(round: &mut Round<'_>) -> Result<(Vec<Acl>, Vec<Acl>, bool)
     let has_groups = round.context.config.load().authorizer_groups_enable();
     let names_groups = theirs.iter().any(|acl| is_group_or_role(&acl.principal));
     let groups_count =
-        has_groups || names_groups && Box::pin(may_have_groups(&mut round.source)).await?;
+        has_groups || (names_groups && Box::pin(may_have_groups(&mut round.source)).await?);
     let image = round.context.image();
     let filter = round.link.filter("acls");
     let mut wanted = Vec::new();

@@ -286,7 +286,7 @@ fn changes_of(
         if scope.is_back && last == Some(one.offset) {
             continue;
         }
-        let is_copy = last == ours && !scope.is_back || has_handed_over;
+        let is_copy = (last == ours && !scope.is_back) || has_handed_over;
         if let Some(next) = machine::offset_to_commit(&one, ours, is_copy, *arrived) {
             changes.insert(place, next);
         } else if ours == Some(one.offset) {

@@ -115,7 +115,7 @@ pub(super) fn narrows(denial: &Acl, grant: &Acl, has_groups: bool) -> bool {
     };
     // Anybody may be in a group.
     let is_of_all =
-        |acl: &Acl| acl.principal == "User:*" || has_groups && is_group_or_role(&acl.principal);
+        |acl: &Acl| acl.principal == "User:*" || (has_groups && is_group_or_role(&acl.principal));
     denial.resource_type == grant.resource_type
         && (covers(denial, grant) || covers(grant, denial))
         && (denial.principal == grant.principal || is_of_all(denial) || is_of_all(grant))

@@ -239,7 +239,7 @@ impl<'a> LinkSync<'a> {
     fn is_at_rest(&self, image: &Image) -> bool {
         let mut own = mirrors::mirrors(image).filter(|it| it.1.link == self.link.name).peekable();
         switches::arriving(image, &self.link.name).is_some()
-            || own.peek().is_some() && own.all(|(_, mirror)| mirror.handover.is_some())
+            || (own.peek().is_some() && own.all(|(_, mirror)| mirror.handover.is_some()))
     }
 
     /// Runs a sync round at each interval, for ever.
@@ -404,7 +404,8 @@ impl<'a> LinkSync<'a> {
             let ended = until(end, Box::pin(self.copy(part, &mut round, topics))).await;
             let mut outcome = std::mem::take(&mut round.outcome);
             outcome.problem = ended.err().or(outcome.problem);
-            let holds_up = part == Part::Groups && outcome.problem.is_some() || round.lacks_consent;
+            let holds_up =
+                (part == Part::Groups && outcome.problem.is_some()) || round.lacks_consent;
             self.note(part, outcome);
             if holds_up && occasion == RoundReason::GracefulStop {
                 return false;

@@ -37,7 +37,7 @@ impl Head {
         self.header("User-Agent").is_some_and(is_of_browser)
             || has("Sec-Fetch-Site")
             || has("Origin")
-            || has("Accept-Language") && !has("Sec-Fetch-Mode")
+            || (has("Accept-Language") && !has("Sec-Fetch-Mode"))
     }
 
     /// Whether a browser uses a host name that a foreign page may control. Other clients may use any name.
@@ -68,7 +68,7 @@ impl Head {
         // address for which the browser marks the request as same-origin.
         whole.is_some_and(|(_, from)| from.eq_ignore_ascii_case(host))
             || is_listed(name, names)
-            || site.is_some() && is_own_name(name, names)
+            || (site.is_some() && is_own_name(name, names))
     }
 }
 

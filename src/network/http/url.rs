@@ -31,7 +31,7 @@ impl Url {
     pub fn parse(text: &str) -> Option<Self> {
         let (protocol, rest) = text.split_once("://")?;
         let is_secure = protocol.eq_ignore_ascii_case("https");
-        if !is_secure && !protocol.eq_ignore_ascii_case("http")
+        if (!is_secure && !protocol.eq_ignore_ascii_case("http"))
             || !text.bytes().all(|byte| byte.is_ascii_graphic())
         {
             return None;

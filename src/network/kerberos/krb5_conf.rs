@@ -86,7 +86,7 @@ impl Krb5Conf {
                 name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
             };
             let is_configuration =
-                !name.starts_with('.') && name.ends_with(".conf") || is_plain(&name);
+                (!name.starts_with('.') && name.ends_with(".conf")) || is_plain(&name);
             if is_configuration && path.is_file() {
                 self.read(&path, depth)?;
             }
@@ -129,7 +129,7 @@ impl Krb5Conf {
                 let value = value.trim();
                 let is_brace = |text: &str| text.split('#').next().map(str::trim) == Some("{");
                 let opens = is_brace(value)
-                    || value.is_empty() && lines.next_if(|(_, next)| is_brace(next)).is_some();
+                    || (value.is_empty() && lines.next_if(|(_, next)| is_brace(next)).is_some());
                 if !opens {
                     let within = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
                     let bare = within('"').or_else(|| within('\''));

@@ -197,7 +197,7 @@ impl Login {
         let is_usable = tickets.granting.as_ref().is_some_and(|ticket| now_ms < ticket.ends_at_ms);
         let is_fresh =
             tickets.granting.as_ref().is_some_and(|ticket| self.is_fresh(ticket, now_ms));
-        if is_fresh || is_usable && now_ms < tickets.paused_until_ms {
+        if is_fresh || (is_usable && now_ms < tickets.paused_until_ms) {
             return Ok(());
         }
         let found = match &self.source {

@@ -415,7 +415,7 @@ impl Directory {
         // Without a password, so that nodes that have no users add nothing to the failures of the account.
         let is_held_back = self.servers.dependency.is_refusing() && self.servers.check().is_err();
         if is_held_back
-            || due.is_empty() && probed.is_none_or(|at| at.elapsed() >= self.settings.refresh)
+            || (due.is_empty() && probed.is_none_or(|at| at.elapsed() >= self.settings.refresh))
         {
             *probed = Some(Instant::now());
             drop(self.servers.attempts(&self.settings).connect(None).await);

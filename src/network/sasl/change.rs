@@ -23,7 +23,7 @@ pub fn check_change(
     let old = old.and_then(|old| read(old).ok()).unwrap_or_default();
     let (Some(old), Some(new)) = (plain(&old), plain(&new)) else { return Ok(()) };
     // The change is also allowed if nodes could not log in to each other with the old users either.
-    if !admits(old, old) || admits(new, old) && admits(old, new) {
+    if !admits(old, old) || (admits(new, old) && admits(old, new)) {
         return Ok(());
     }
     Err("nodes with the old users and nodes with the new ones could not log in to each other. First add a second user \

@@ -194,7 +194,7 @@ impl<'a> Tokens<'a> {
         c.is_ascii_alphabetic()
             || matches!(c, '_' | '$' | '-')
             || c >= '\u{a0}'
-            || c == '*' && self.has_stars
+            || (c == '*' && self.has_stars)
     }
 
     fn skip_line(&mut self) {
@@ -222,7 +222,7 @@ impl<'a> Tokens<'a> {
             return Token::Sign('-');
         }
         let mut has_point = first == '.';
-        while let Some(c) = self.rest.next_if(|c| c.is_ascii_digit() || *c == '.' && !has_point) {
+        while let Some(c) = self.rest.next_if(|c| c.is_ascii_digit() || (*c == '.' && !has_point)) {
             has_point |= c == '.';
         }
         Token::Number

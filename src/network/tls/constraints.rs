@@ -104,7 +104,7 @@ fn is_within(name: &Element<'_>, limit: &[u8], in_part: bool) -> Option<bool> {
 fn is_in_domain(host: &str, domain: &str, in_part: bool) -> bool {
     let mut labels = host.trim_end_matches('.').rsplit('.');
     let mut wanted = domain.rsplit('.').filter(|label| !label.is_empty());
-    let fits = |label: &str, wanted: &str| label == wanted || in_part && label.contains('*');
+    let fits = |label: &str, wanted: &str| label == wanted || (in_part && label.contains('*'));
     wanted.all(|wanted| labels.next().is_some_and(|label| fits(label, wanted)))
         && (!domain.starts_with('.') || labels.next().is_some())
 }

@@ -84,7 +84,7 @@ impl Outlook {
             let text = self.ending(&one)?;
             // Nodes and Java ignore the dates of a root, of what the trust store has, and of what no path needs.
             let is_harmless = (one.not_before..=one.not_after).contains(&self.now_s)
-                || bytes != own && one.is_self_issued()
+                || (bytes != own && one.is_self_issued())
                 || trust.check(peer, own, others, now).is_ok();
             Some((
                 if is_harmless { Code::CertificateExpires } else { Code::CertificateInvalid },

@@ -64,7 +64,7 @@ impl Signed<'_> {
     pub(super) fn is_by(&self, key: &[u8]) -> bool {
         let named = self.algorithm.content;
         // Authorities write the same parameters of PSS in several ways. Only the right hash fits the signature.
-        let is_named = |id: &[u8]| id == named || id.starts_with(PSS) && named.starts_with(PSS);
+        let is_named = |id: &[u8]| id == named || (id.starts_with(PSS) && named.starts_with(PSS));
         let mut algorithms =
             ALGORITHMS.all.iter().filter(|known| is_named(known.signature_alg_id().as_ref()));
         algorithms.any(|algorithm| is_valid(*algorithm, key, self.body.whole, self.signature))

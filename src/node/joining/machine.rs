@@ -98,7 +98,7 @@ impl Machine {
             });
             let is_trusted = self.expected.is_some()
                 || agreeing > round.len() / 2
-                || agreeing == members.len() && is_listed;
+                || (agreeing == members.len() && is_listed);
             let why = match &self.expected {
                 Some(expected) if expected != id => format!("but this node's id is {expected}"),
                 _ if voters.iter().any(is_me) => return Some(Step::Join(id.clone(), Some(voters))),

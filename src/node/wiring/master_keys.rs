@@ -63,7 +63,7 @@ async fn run(config: Arc<Config>, keys: MasterKeys) {
         if due.iter().all(|key| key.problem.is_none()) {
             backoff.reset();
         }
-        due.retain(|key| now >= all_at || key.is_new || key.problem.is_some() && now >= retry_at);
+        due.retain(|key| now >= all_at || key.is_new || (key.problem.is_some() && now >= retry_at));
         if now >= all_at {
             all_at = now + interval;
         }

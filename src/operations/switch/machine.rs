@@ -60,7 +60,7 @@ impl Sides {
         let theirs = self.of_source();
         let lags = |serial| {
             theirs.is_none_or(|it| {
-                it.serial < serial || it.serial == serial && it.stage == Stage::Leaving
+                it.serial < serial || (it.serial == serial && it.stage == Stage::Leaving)
             })
         };
         if let Some(ours) = self.of_destination().cloned() {

@@ -132,7 +132,7 @@ impl Lost {
         match (&self.restored, &topic.obstacle) {
             (Some((_, name, _)), _) => Some(format!("restored as {name}")),
             (_, Some(kind)) => Some(format!("cannot be undone: the topic is {kind}")),
-            _ if self.copies.is_empty() || self.since.is_some() && self.records() == 0 => {
+            _ if self.copies.is_empty() || (self.since.is_some() && self.records() == 0) => {
                 Some("cannot be undone: no copy is left".to_owned())
             }
             _ if is_masked && self.since.is_some() => {

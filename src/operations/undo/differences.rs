@@ -169,7 +169,7 @@ impl Survey {
                 let is_its = |it: &&Position| {
                     it.topic == lost.topic.name
                         && (it.topic_id == lost.topic.id
-                            || it.topic_id.is_zero() && lost.moves_to.is_none())
+                            || (it.topic_id.is_zero() && lost.moves_to.is_none()))
                 };
                 for position in offsets.positions.iter().filter(is_its) {
                     // An offset that names the id is certain to be this topic's.

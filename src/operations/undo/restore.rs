@@ -197,7 +197,7 @@ async fn namesake(
 /// The description of the best copies for the brokers.
 fn source(survey: &Survey, lost: &Lost) -> Result<Source, ClientError> {
     let Lost { topic, since, copies, .. } = lost;
-    if (copies.is_empty() || since.is_some() && lost.records() == 0) && topic.obstacle.is_none() {
+    if (copies.is_empty() || (since.is_some() && lost.records() == 0)) && topic.obstacle.is_none() {
         let none = format!("no broker that answers has a copy of {}", topic.name);
         let gaps = survey.gaps.iter().cloned().chain(survey.unreadable());
         return Err(refusal(gaps.fold(none, |text, gap| text + "; " + &gap)));

@@ -27,7 +27,8 @@ pub async fn recall(
         };
         // An event that had no room for all of its topics may not concern this one.
         let is_sure = |event: &Event| !is_of_topic || !event.topics.is_empty();
-        let counts = |event: &Event| event.kind == Kind::Gap || is_sure(event) && is_wanted(event);
+        let counts =
+            |event: &Event| event.kind == Kind::Gap || (is_sure(event) && is_wanted(event));
         found.extend(answer.events.into_iter().filter(counts));
     }
     found.sort_by_key(|event| (event.time, event.run, event.number));

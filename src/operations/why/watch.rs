@@ -46,7 +46,7 @@ pub async fn lag(
     find_voids(cluster, &mut facts).await;
     let mut over = Duration::ZERO;
     while !facts.partitions.is_empty()
-        && (over < *time.start() || over < *time.end() && !is_decided(&facts))
+        && (over < *time.start() || (over < *time.end() && !is_decided(&facts)))
     {
         sleep(PAUSE.max(*time.end() / SAMPLES_MAX)).await;
         over = began.elapsed();

@@ -88,7 +88,7 @@ impl PartitionBackup<'_> {
                 }
                 Err(error) => return Err(error.into()),
             }
-            if pending.bytes.len() >= FILE_BYTES || next >= end && !pending.bytes.is_empty() {
+            if pending.bytes.len() >= FILE_BYTES || (next >= end && !pending.bytes.is_empty()) {
                 let following = Pending { from: next, ..Pending::default() };
                 files.push(self.store(std::mem::replace(&mut pending, following)).await?);
                 if let Some(progress) = &mut self.progress {

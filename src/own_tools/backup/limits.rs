@@ -69,7 +69,7 @@ impl<'a> Limits<'a> {
         let mut limits = Self { topic, keeps_retention, present, due, afterwards, raised };
         for (name, value) in &topic.inherited {
             let Some(here) = limits.present.get(name) else { continue };
-            if name == TIMESTAMPS && here != value || number(here) < number(value) {
+            if (name == TIMESTAMPS && here != value) || number(here) < number(value) {
                 limits.set(name, value.clone());
             }
         }

@@ -171,8 +171,8 @@ impl Present {
     pub(super) fn is_automatic(&self, topic: &str, key: &str) -> bool {
         let synced = self.running(topic).and_then(|mirror| self.links.get(&mirror.link));
         key.ends_with(".throttled.replicas")
-            || key != masks::MASKED_TAGS
+            || (key != masks::MASKED_TAGS
                 && keys::is_marked(keys::TOPIC, key, Mark::Mirrored)
-                && synced.is_some_and(|(_, filter)| filter.matches(key))
+                && synced.is_some_and(|(_, filter)| filter.matches(key)))
     }
 }

@@ -371,19 +371,20 @@ fn topic_needs(now: &Settings, after: &Settings, defaults: Option<&Config>) -> V
             && !is_harmless(key, now, after, defaults.or(usual.as_ref()))
     };
     let is_loss = RETAINING.iter().any(loses)
-        || is(now, "remote.storage.enable", "true") && !is(after, "remote.storage.enable", "true")
+        || (is(now, "remote.storage.enable", "true")
+            && !is(after, "remote.storage.enable", "true"))
         || ["remote.log.delete.on.disable", "unclean.leader.election.enable"]
             .iter()
             .any(|key| is(after, key, "true") && !is(now, key, "true"));
     let is_unmasked = !masks::lifted(now, after).is_empty()
-        || now.contains_key(masks::SECRET) && masks::changes_pseudonyms(now, after)
+        || (now.contains_key(masks::SECRET) && masks::changes_pseudonyms(now, after))
         || masks::listed(after, masks::PSEUDONYM_TAGS).iter().any(|tag| {
             masks::listed(now, masks::MASKED_TAGS).contains(tag)
                 && !masks::listed(now, masks::PSEUDONYM_TAGS).contains(tag)
         })
         || tables::unmasked_in(after).any(|tag| tables::unmasked_in(now).all(|it| it != tag))
-        || now.get(ENCRYPTION_KEY) != after.get(ENCRYPTION_KEY)
-            && after.get(ENCRYPTION_KEY).and_then(|it| master_key(it)).is_none();
+        || (now.get(ENCRYPTION_KEY) != after.get(ENCRYPTION_KEY)
+            && after.get(ENCRYPTION_KEY).and_then(|it| master_key(it)).is_none());
     [(is_loss, LOSS), (is_unmasked, UNMASK)]
         .into_iter()
         .filter_map(|(is, flag)| is.then_some(flag))
@@ -402,10 +403,11 @@ fn link_needs(
     after.settings.remove(key);
     after.settings.extend(value.map(|value| (key.to_owned(), value.clone())));
     let will_sync = after.filter("topic.properties");
-    let is_loss = [FOLLOW_LOSSES, REPLACE_MASKED, ACCEPT_MASKED].contains(&key) && after.is_on(key)
-        || value.is_none()
+    let is_loss = ([FOLLOW_LOSSES, REPLACE_MASKED, ACCEPT_MASKED].contains(&key)
+        && after.is_on(key))
+        || (value.is_none()
             && key.starts_with(TOPIC_CONFIG)
-            && (key.contains(".retention.") || key.contains(".remote."))
+            && (key.contains(".retention.") || key.contains(".remote.")))
         || RETAINING.iter().any(|key| will_sync.matches(key) && !synced.matches(key));
     let is_unmasked = synced.matches(masks::MASKED_TAGS) && !will_sync.matches(masks::MASKED_TAGS);
     [(is_loss, LOSS), (is_unmasked, UNMASK)]

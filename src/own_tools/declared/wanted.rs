@@ -231,7 +231,9 @@ impl Wanted {
             let or = |given: &Option<String>, usual: &str| given.clone().unwrap_or(usual.into());
             let is_cluster = acl.resource.eq_ignore_ascii_case("cluster");
             let name = or(&acl.name, if is_cluster { "kafka-cluster" } else { "" });
-            if name.is_empty() || acl.operations.is_empty() || is_cluster && name != "kafka-cluster"
+            if name.is_empty()
+                || acl.operations.is_empty()
+                || (is_cluster && name != "kafka-cluster")
             {
                 return Err((
                     line,

@@ -34,7 +34,7 @@ pub(super) fn check(plan: &Plan, found: &Found, record: &Record) -> Result<(), F
     {
         let Some(old) = record.volumes.get(pod) else { continue };
         ensure(
-            node(old) == node(new) || old.id == new.id && record.departed.contains(pod),
+            node(old) == node(new) || (old.id == new.id && record.departed.contains(pod)),
             || {
                 format!(
                     "the claim data-{pod} belongs to node {}: its pool must keep its roles and its firstId",

@@ -92,7 +92,7 @@ pub(super) async fn take_over(
     let is_own = ongoing.iter().any(|(place, moving)| {
         let fills =
             among(&moving.adding, &record.filling) || record.raised.contains_key(&place.topic);
-        among(&moving.removing, &emptied) || fills && record.throttles.is_some()
+        among(&moving.removing, &emptied) || (fills && record.throttles.is_some())
     });
     if is_own {
         job.note(|record| {

@@ -161,7 +161,7 @@ impl Plan {
         let rest = name.strip_prefix(&self.name).and_then(|rest| rest.strip_prefix('-'));
         let pool = labelled["metadata"]["labels"]["vltava/pool"].as_str();
         rest.is_some_and(|rest| {
-            pool.is_none_or(|pool| rest == pool || index(rest).is_some() && set_of(rest) == pool)
+            pool.is_none_or(|pool| rest == pool || (index(rest).is_some() && set_of(rest) == pool))
         })
     }
 

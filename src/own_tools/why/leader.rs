@@ -93,7 +93,7 @@ fn without(facts: &Facts) -> Answer {
     let is_lost = |it: &Problem| matches!(it.code, Code::DiskFailed | Code::LogsOffline);
     let may_be_lost = complete.iter().all(|one| {
         !one.serves
-            || one.is_offline && facts.problems.iter().any(|it| it.node == one.id && is_lost(it))
+            || (one.is_offline && facts.problems.iter().any(|it| it.node == one.id && is_lost(it)))
     });
     let mut answer = answer;
     for replica in complete {

@@ -208,7 +208,7 @@ impl Link {
                 list_items(list).filter_map(|item| re2::compile(item).ok()).collect()
             })
         };
-        let is_all = kind == "topic.properties" || kind == "groups" && self.prefix().is_none();
+        let is_all = kind == "topic.properties" || (kind == "groups" && self.prefix().is_none());
         let mut exclude = patterns("exclude", "");
         for (key, _) in self.topic_settings().filter(|_| kind == "topic.properties") {
             // Otherwise the source's other limit would empty an archive.

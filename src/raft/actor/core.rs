@@ -228,7 +228,7 @@ impl Core {
         let told =
             subscribers.filter_map(Subscriber::next).min().unwrap_or(committed).min(committed);
         while self.tail.front().is_some_and(|batch| {
-            batch.last < told || batch.last < committed && self.tail.len() > TAIL_BATCHES_MAX
+            batch.last < told || (batch.last < committed && self.tail.len() > TAIL_BATCHES_MAX)
         }) {
             self.tail.pop_front();
         }

@@ -157,7 +157,7 @@ impl Quorum {
         let is_own = |(_, bytes): &(Address, [u8; 8])| tags.get(tag::PROBE) == Some(bytes);
         guard.displaced.lock().take_if(|displaced| displaced.probe.as_ref().is_some_and(is_own));
         let (own, its) = (guard.lineage.load(), Lineage::of_tags(tags));
-        if self.abstains() || own.is_none() && its.is_some() {
+        if self.abstains() || (own.is_none() && its.is_some()) {
             return Err(ErrorCode::BrokerNotAvailable);
         }
         if let Some(id) = fetcher
@@ -363,7 +363,7 @@ impl QuorumActor {
         }
         let can_be_displaced = core.machine.history().kraft_version() > 0
             && !core.machine.voters().is_only(self.spec.me);
-        if had_objection || can_be_displaced && core.store.ledger().stored.servers != servers {
+        if had_objection || (can_be_displaced && core.store.ledger().stored.servers != servers) {
             core.store
                 .change_history(|stored| (stored.objection, stored.servers) = (None, servers));
         }

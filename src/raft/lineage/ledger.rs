@@ -141,7 +141,7 @@ impl Ledger {
     pub(crate) fn append(&mut self, batch: &Batch<'_>) {
         self.lineage.append(batch);
         let is_idle = batch.bytes().get(BatchHeader::SIZE..) == Some(&NO_OP)
-            || batch.header().last_offset_delta == 0 && is_leader_change(batch);
+            || (batch.header().last_offset_delta == 0 && is_leader_change(batch));
         if !is_idle {
             self.changes.truncate(CHANGES_MAX - 1);
             self.changes.push_back(batch.header().next_offset());

@@ -80,7 +80,7 @@ fn an_observer_refuses_another_history_until_its_own_is_back() {
             let ((wrong, _top, _), epoch) = (start(small(&other)), restarts + 1);
             leads(&wrong, epoch).await;
             let start_of_log = || wrong.view().map_or(0, |view| view.log_start_offset());
-            while wrong.high_watermark() < 8 || by_snapshot && start_of_log() < 8 {
+            while wrong.high_watermark() < 8 || (by_snapshot && start_of_log() < 8) {
                 let last = wrong.propose(epoch, None, vec![vec![no_op()]]).await.unwrap().unwrap();
                 if by_snapshot {
                     wrong.offer_image(image(last, epoch, &Image::default()));

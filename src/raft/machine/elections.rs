@@ -92,7 +92,7 @@ impl Machine {
     fn check_voter(&self, voter: ReplicaKey) -> Result<(), ErrorCode> {
         let me = self.settings.me;
         let directory = voter.directory_id == me.directory_id || voter.directory_id.is_zero();
-        let is_me = voter.id == NONE || voter.id == me.id && directory;
+        let is_me = voter.id == NONE || (voter.id == me.id && directory);
         if is_me { Ok(()) } else { Err(ErrorCode::InvalidVoterKey) }
     }
 
@@ -179,7 +179,9 @@ impl Machine {
             Role::Follower(role) => pre_vote && !role.leader.is_live,
             Role::Resigned(_) | Role::Candidate(_) => pre_vote,
             Role::Unattached(role) => pre_vote || may_vote(role.voted),
-            Role::Prospective(role) => pre_vote || role.leader_id.is_none() && may_vote(role.voted),
+            Role::Prospective(role) => {
+                pre_vote || (role.leader_id.is_none() && may_vote(role.voted))
+            }
         }
     }
 
@@ -200,7 +202,7 @@ impl Machine {
         let is_followed = known == LeaderAndEpoch { leader_id: Some(leader_id), epoch };
         let me = self.settings.me;
         let is_impossible = self.voters().is_only(me) && leader_id != me.id && !is_followed;
-        if is_unknown || is_impossible || epoch == known.epoch && is_other {
+        if is_unknown || is_impossible || (epoch == known.epoch && is_other) {
             return Err(ErrorCode::InconsistentVoterSet);
         }
         Ok(())
@@ -427,7 +429,7 @@ impl Machine {
         let voter = self.settings.voter();
         let level = self.history.kraft_version();
         let is_outdated = self.voters().is_outdated_by(&voter, self.settings.is_host_guessed);
-        if level == 0 || !is_outdated && self.history.voters_at() != Some(FORMATTED) {
+        if level == 0 || (!is_outdated && self.history.voters_at() != Some(FORMATTED)) {
             return (self.shape.append(epoch, 1), false);
         }
         let first = self.shape.append(epoch, 3);

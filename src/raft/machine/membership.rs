@@ -97,7 +97,7 @@ impl Machine {
     /// Notes this node's place among the voters. Old records of the log say nothing about it.
     pub(crate) fn follow_seat(&mut self, now: Millis) {
         let is_current = matches!(self.role, Role::Leader(_))
-            || self.role.known_leader().is_some() && self.has_caught_up();
+            || (self.role.known_leader().is_some() && self.has_caught_up());
         let Some(committed) = self.committed.filter(|_| is_current && self.settings.auto_format)
         else {
             return;

@@ -159,15 +159,15 @@ impl Shape {
         // is faster.
         if let Some((oldest, latest)) = self.snapshots
             && (offset < self.start
-                || offset == 0 && latest.offset != 0
-                || offset == self.start && self.start != 0 && epoch != oldest.epoch
+                || (offset == 0 && latest.offset != 0)
+                || (offset == self.start && self.start != 0 && epoch != oldest.epoch)
                 || epoch < oldest.epoch)
         {
             return Compared::Snapshot(latest);
         }
         let end = self.end_of(epoch);
         // The fetcher has an epoch that this log lacks, or more records of an epoch than this log has.
-        if end.epoch != epoch && !(offset == self.start && offset != 0) || end.offset < offset {
+        if (end.epoch != epoch && !(offset == self.start && offset != 0)) || end.offset < offset {
             Compared::Diverging(end)
         } else {
             Compared::Same

@@ -47,7 +47,7 @@ pub(super) fn versions(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
         .state
         .versions(&subject)
         .iter()
-        .filter(|one| one.is_deleted && as_negative || is_wanted(call, one.is_deleted));
+        .filter(|one| (one.is_deleted && as_negative) || is_wanted(call, one.is_deleted));
     let sign = |version: &Version| if version.is_deleted && as_negative { -1 } else { 1 };
     Ok(call.target.page(found, ALL)?.map(|one| i64::from(one.number) * sign(one)).collect())
 }

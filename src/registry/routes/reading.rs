@@ -48,7 +48,7 @@ fn with_equals<'a>(
 ) -> impl Iterator<Item = &'a Arc<Version>> + Clone {
     let is_equal = move |other: &&Arc<Version>| {
         other.context() == own.context()
-            || other.content == own.content && own.content.references.is_empty()
+            || (other.content == own.content && own.content.references.is_empty())
     };
     [own].into_iter().chain(holders.iter().filter(is_equal))
 }

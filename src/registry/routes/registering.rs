@@ -47,7 +47,7 @@ impl Sent {
 
     fn accepts(&self, version: &Version) -> bool {
         self.id.is_none_or(|id| id == version.id)
-            && (self.number <= 0 || self.id.is_some() && self.number == version.number)
+            && (self.number <= 0 || (self.id.is_some() && self.number == version.number))
     }
 }
 

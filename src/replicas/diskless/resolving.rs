@@ -96,7 +96,7 @@ impl Diskless {
             let added = next.map_err(unreadable).and_then(|next| {
                 let is_first = bytes == 0;
                 bytes += real_size(&next);
-                if bytes > max_bytes && !(is_first && min_one) || awaited.len() >= AHEAD_MAX {
+                if (bytes > max_bytes && !(is_first && min_one)) || awaited.len() >= AHEAD_MAX {
                     return Ok(false);
                 }
                 self.add_cached(next, &mut resolved.batches, &mut awaited).map(|()| true)

@@ -287,7 +287,7 @@ impl Compaction {
             // Check for a move to another log directory inside the log's actor. The mover also messages that actor
             // before it copies, so either the move or the compaction sees the other.
             // And a new replica may have begun to copy the old segments meanwhile.
-            if table.moving(&replica.id).is_some() || has_removed && must_hold(&replica) {
+            if table.moving(&replica.id).is_some() || (has_removed && must_hold(&replica)) {
                 log.abandon_replacing(&new);
                 return Ok(false);
             }

@@ -95,8 +95,8 @@ impl PartitionManager {
         for replica in replicas.into_iter().filter(stays) {
             let topic = &replica.name.topic;
             let same_mirror = same_mirrors
-                || replica.settings().is_mirrored == mirrors::is_mirrored(image, topic)
-                    && replica.settings().is_fenced == switches::is_fenced(image, topic);
+                || (replica.settings().is_mirrored == mirrors::is_mirrored(image, topic)
+                    && replica.settings().is_fenced == switches::is_fenced(image, topic));
             let is_same = same(topic) && same_former_key(topic) && same_mirror;
             if broker_changed || limited.contains(topic.as_str()) || !is_same {
                 let settings =

@@ -56,7 +56,7 @@ impl History {
     pub(crate) fn update(&mut self, me: NodeId, partition: &PartitionRegistration) {
         let is_in_sync = partition.leader().is_some() && partition.is_in_sync(me);
         let is_same = self.clean_since == partition.clean_since.0;
-        self.has_matched = is_in_sync || self.has_matched && is_same;
+        self.has_matched = is_in_sync || (self.has_matched && is_same);
         self.is_adopted &= !is_in_sync;
         self.is_complete = partition.is_complete(me);
         self.is_first_of_leaderless =

@@ -86,7 +86,7 @@ impl PartitionManager {
         };
         // Replicas that appear after the first applied metadata image are newly created.
         let is_old = !self.has_started;
-        if is_directory_gone || is_old && self.has_trace_of_log(name, id, registration) {
+        if is_directory_gone || (is_old && self.has_trace_of_log(name, id, registration)) {
             return Home::Missing;
         }
         match is_old && misses_directories(&self.spec.logs) {

@@ -54,7 +54,7 @@ fn overrules(known: Option<Inherited>, epochs: &Epochs, epoch: LeaderEpoch) -> b
     let is_between = known.end.epoch < epoch && epoch < known.leader_epoch;
     let differs =
         epochs.epoch_for_offset(known.end.offset - 1).is_some_and(|it| it != known.end.epoch);
-    is_between && differs || known.skips(epoch)
+    (is_between && differs) || known.skips(epoch)
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ impl Review {
         let window_ms = self.spec.config.load().undo_window_ms();
         let mut searched = self.searched.lock();
         let searches = searched.1 != window_ms
-            || window_ms > 0 && now - searched.0 >= SEARCH_MS.min(window_ms / 4);
+            || (window_ms > 0 && now - searched.0 >= SEARCH_MS.min(window_ms / 4));
         if searches {
             *searched = (now, window_ms);
         }
@@ -74,7 +74,7 @@ impl Review {
             journal.replay().confirm_losses();
         }
         // A log adds deleted records to its folders without telling anybody.
-        if searches || bounds.window_ms > 0 && bounds.lacking_bytes > 0 {
+        if searches || (bounds.window_ms > 0 && bounds.lacking_bytes > 0) {
             for replica in self.spec.table.filtered(|replica| replica.log_dir() == log_dir) {
                 logs.note_folders(log_dir, &replica.name);
                 if bounds.lacking_bytes > 0 {

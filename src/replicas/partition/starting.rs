@@ -94,7 +94,7 @@ impl PartitionManager {
                 && replica.leader_epoch() > 0
                 && logs.files().list(&logs.path_of(replica.log_dir(), &replica.name)?).is_err();
             let is_adopted = take_stray(&undo, replica)?
-                || is_first && logs.is_unlisted(replica.log_dir(), &replica.name);
+                || (is_first && logs.is_unlisted(replica.log_dir(), &replica.name));
             let is_abandoned = logs.is_abandoned(replica.log_dir(), &replica.name);
             if !is_abandoned {
                 check_epoch(&logs, replica)?;

@@ -131,7 +131,7 @@ fn must_report_loss(cause: Cause, facts: &Facts) -> bool {
         return false;
     }
     let status = Status::Offline(cause);
-    let is_for_good = status.has_unusable_log() || status.lacks_log() && facts.all_work;
+    let is_for_good = status.has_unusable_log() || (status.lacks_log() && facts.all_work);
     // The first report takes the replica out of the in-sync set, perhaps into the eligible leaders, where it cannot be
     // replaced. So report again.
     if is_for_good && facts.is_eligible_beside_leader {
@@ -140,7 +140,7 @@ fn must_report_loss(cause: Cause, facts: &Facts) -> bool {
     let counts_as_working = is_reserved(&facts.named) || facts.named_works;
     // A placeholder would let the next start begin with an empty log.
     let hides_loss = is_unknown_directory(facts.named)
-        && (is_for_good || cause == Cause::LogFailing && facts.own_works);
+        && (is_for_good || (cause == Cause::LogFailing && facts.own_works));
     facts.named != DIRECTORY_LOST && (counts_as_working || hides_loss || status.has_unusable_log())
 }
 

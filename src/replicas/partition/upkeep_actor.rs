@@ -182,7 +182,7 @@ impl Upkeep {
     /// Begins an upkeep pass over all partitions, unless one is running or no work is due.
     fn begin_round(&mut self, now: Millis, ctx: &mut Context<Self>) {
         let is_due = |due: &Millis| *due <= now;
-        if self.running || self.pending.is_empty() && !self.removals.values().any(is_due) {
+        if self.running || (self.pending.is_empty() && !self.removals.values().any(is_due)) {
             return;
         }
         let tasks = std::mem::take(&mut self.pending);
@@ -309,7 +309,7 @@ impl Round {
         }
         replica.open_view().is_some_and(|view| {
             [Task::Producers, Task::Flush].iter().any(|task| self.tasks.contains(task))
-                || self.tasks.contains(&Task::Sealed) && view.has_unsynced_segments()
+                || (self.tasks.contains(&Task::Sealed) && view.has_unsynced_segments())
         })
     }
 

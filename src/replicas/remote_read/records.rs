@@ -266,7 +266,7 @@ fn fitting(batches: &[u8], up_to: Offset, max_bytes: usize, min_one: bool) -> us
     let mut len = 0;
     for batch in split(batches).flatten() {
         let end = len + batch.bytes().len();
-        if batch.header().last_offset() >= up_to || end > max_bytes && (len > 0 || !min_one) {
+        if batch.header().last_offset() >= up_to || (end > max_bytes && (len > 0 || !min_one)) {
             break;
         }
         len = end;

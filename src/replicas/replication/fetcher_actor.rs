@@ -399,7 +399,7 @@ fn waits_for_disk(task: &Task, settings: &LogSettings) -> bool {
         Task::Append { records, .. } => !records.is_empty() && !settings.syncs_each(),
         _ => true,
     };
-    task.truncates() || task.deletes() || writes && settings.syncs_records()
+    task.truncates() || task.deletes() || (writes && settings.syncs_records())
 }
 
 /// Runs a task on the log in the partition's actor. `errors` counts the partition's errors so far.

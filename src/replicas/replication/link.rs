@@ -149,7 +149,7 @@ impl Link {
     fn review(&mut self, machine: &mut Machine, now: Millis) {
         let is_unfit = || !self.pace.is_long(self.stream_min_ms()) || self.open().is_none();
         let doubt = machine.take_doubt();
-        if doubt.is_some() || machine.streams() && is_unfit() {
+        if doubt.is_some() || (machine.streams() && is_unfit()) {
             self.pace.doubted(now);
             if machine.streams() {
                 let why = doubt.unwrap_or("the connection is closed, late, or fast enough");

@@ -113,7 +113,7 @@ fn is_wanted(event: &Event, question: &Question) -> bool {
         && question.broker.is_none_or(|id| event.brokers.contains(&id))
         && question.user.as_ref().is_none_or(is_user);
     // A gap may be noticed long after it has begun.
-    event.kind == Kind::Gap || has_names && question.until.is_none_or(|until| event.time <= until)
+    event.kind == Kind::Gap || (has_names && question.until.is_none_or(|until| event.time <= until))
 }
 
 /// The event as the caller may see it.

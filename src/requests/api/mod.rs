@@ -186,7 +186,7 @@ fn admit(context: &Context, session: &Session, key: ApiKey, now: Instant) -> Res
 /// with five requests in flight would otherwise wait for one disk write after the other. So is a stream of fetches.
 pub(crate) fn is_pipelined(session: &Session, frame: &[u8]) -> bool {
     let is = |key: ApiKey| frame.starts_with(&(key as i16).to_be_bytes());
-    is(ApiKey::Produce) || is(ApiKey::Fetch) && session.stream.is_on()
+    is(ApiKey::Produce) || (is(ApiKey::Fetch) && session.stream.is_on())
 }
 
 /// A Produce request with a body of this size frees its memory when its batches are written, and so holds none while it

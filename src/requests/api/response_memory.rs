@@ -100,7 +100,7 @@ impl ResponseMemory {
         let own_bytes = bytes - key.map_or(0, |(_, len)| len);
         let mut known = self.shared.lock();
         let mut shared = key.and_then(|key| known.get(&key)?.upgrade());
-        let is_paid = reserved.is_some() || shared.is_some() && own_bytes <= FREE_BYTES;
+        let is_paid = reserved.is_some() || (shared.is_some() && own_bytes <= FREE_BYTES);
         let need = Need { bytes, is_urgent: key.is_some() };
         if !is_paid && !self.has_room(client, need) {
             return Err(need);

@@ -60,7 +60,7 @@ impl Call {
 pub(super) async fn is_encrypted(replica: &Arc<Replica>) -> Result<bool, ErrorCode> {
     let has_keys = replica.view().await?.has_data_keys();
     let log = replica.settings().log.clone();
-    Ok(log.encryption_key.is_some() || has_keys && !log.encryption_off)
+    Ok(log.encryption_key.is_some() || (has_keys && !log.encryption_off))
 }
 
 /// Passes the change of a table's entry to the controller: a broker's commit, or an operator's command.

@@ -137,7 +137,7 @@ impl TimeCharge {
         let meter = call.meter.clone()?;
         // As in Kafka, nodes have no quotas between each other: throttling would stop the metadata quorum.
         let among_nodes = R::KEY.is_cluster_action()
-            || call.session.kind == ListenerKind::Controller && !R::KEY.is_forwardable();
+            || (call.session.kind == ListenerKind::Controller && !R::KEY.is_forwardable());
         (!among_nodes).then(|| Self {
             context: call.context.clone(),
             session: call.session.clone(),

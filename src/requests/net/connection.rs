@@ -549,7 +549,8 @@ impl Connection {
     /// one. None for all others.
     fn stalls_at(&self) -> Option<Instant> {
         let holds_long = || Arc::strong_count(&self.session.long_response) > 1;
-        if self.closing.is_some() || self.output.queued_bytes() > UNREAD_BYTES_MAX && holds_long() {
+        if self.closing.is_some() || (self.output.queued_bytes() > UNREAD_BYTES_MAX && holds_long())
+        {
             return (!self.output.is_empty()).then(|| self.last_active + STALL_MAX);
         }
         if !self.in_flight.is_empty() || self.input.is_empty() || self.session.mute.is_on() {

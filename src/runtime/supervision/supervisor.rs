@@ -263,7 +263,7 @@ impl Supervisor {
                 State::Stopped | State::Offline => continue,
                 State::Stopping | State::Running => together &= slot.spec.together,
             }
-            if stopping > 0 && !together || stopping == TOGETHER_MAX {
+            if (stopping > 0 && !together) || stopping == TOGETHER_MAX {
                 break;
             }
             stopping += 1;

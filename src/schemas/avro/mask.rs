@@ -89,7 +89,7 @@ impl AvroSchema {
         let mut member = |states: &mut Numbered<_>, place: Place, id: Id, approval: Approval| {
             work.spend(16 + approval.cost())?;
             let is_approved =
-                approval.is_listed() || !approval.is_empty() && self.holds_only_records(id);
+                approval.is_listed() || (!approval.is_empty() && self.holds_only_records(id));
             let is_hidden = !is_approved || hidden.contains(&place);
             let mut blank = Vec::new();
             if is_hidden && !self.put_empty(id, &mut Vec::new(), &mut blank, work)? {

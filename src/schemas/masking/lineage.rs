@@ -263,7 +263,7 @@ pub(super) fn trace(
             for (index, field) in record.fields.iter().enumerate() {
                 let set = lineage.fields.find(places.len());
                 if field.is_tagged
-                    || is_tagged(owner) && !field.names.is_empty()
+                    || (is_tagged(owner) && !field.names.is_empty())
                     || field.holds.iter().any(|held| outline.0[*held].is_leaf && is_tagged(*held))
                     || is_named(paths, record, field, work)?
                 {

@@ -145,7 +145,7 @@ impl Run<'_, '_> {
                 (action, _) => action,
             };
             if let Action::Copy { wire_type, may_be_packed } = action
-                && (raw.wire_type() == wire_type || may_be_packed && matches!(raw, Raw::Bytes(_)))
+                && (raw.wire_type() == wire_type || (may_be_packed && matches!(raw, Raw::Bytes(_))))
             {
                 continue;
             }

@@ -42,7 +42,7 @@ impl Catalog {
         {
             for (owner, record) in outline.0.iter().enumerate().filter(|it| !it.1.is_leaf) {
                 let class = classes[owner];
-                if record.is_tagged || has_hidden && record.names.iter().any(|name| name == ANY) {
+                if record.is_tagged || (has_hidden && record.names.iter().any(|name| name == ANY)) {
                     all.entry(class).or_default().is_opaque = true;
                     left.push(class);
                 }

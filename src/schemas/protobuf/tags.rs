@@ -258,13 +258,13 @@ fn action(
     // A timestamp, a wrapper and the entry of a map have no fields that a person would list.
     let is_plain = owner.strip_prefix("google.protobuf.").is_some_and(|name| {
         matches!(name, "Timestamp" | "Duration")
-            || name.ends_with("Value") && !matches!(name, "Value" | "ListValue")
+            || (name.ends_with("Value") && !matches!(name, "Value" | "ListValue"))
     });
     let own =
         if is_plain || slot.column.is_none() { approval.clone() } else { approval.of(slot.name) };
     if own.is_empty()
-        || slot.holds.is_none() && !own.is_listed()
-        || owner == ANY && *approval != Approval::All
+        || (slot.holds.is_none() && !own.is_listed())
+        || (owner == ANY && *approval != Approval::All)
     {
         return None;
     }
@@ -337,7 +337,7 @@ fn spread_hidden(layouts: &mut [Layout]) {
         }
     }
     let has_hidden = layouts.iter().any(|layout| layout.has_hidden);
-    let is_start = |layout: &Layout| layout.has_hidden || layout.is_any && has_hidden;
+    let is_start = |layout: &Layout| layout.has_hidden || (layout.is_any && has_hidden);
     let mut left: Vec<_> = (0..layouts.len()).filter(|at| is_start(&layouts[*at])).collect();
     while let Some(index) = left.pop() {
         layouts[index].has_hidden = true;

@@ -85,7 +85,9 @@ impl Meaning {
             (Self::Base64, Bytes(text)) => return Some(Bytes(STANDARD.decode(text).ok()?.into())),
             (_, Null) => return Some(Null),
             // A mask leaves an empty text, and so does Protobuf for a missing one.
-            (_, Bytes(text)) if text.is_empty() || **text == *b"\"\"" && *stored == Shape::Json => {
+            (_, Bytes(text))
+                if text.is_empty() || (**text == *b"\"\"" && *stored == Shape::Json) =>
+            {
                 return Some(Null);
             }
             (Self::Decimal(None), _) => return Some(Cell::text(decimal(stored, cell, 0)?)),

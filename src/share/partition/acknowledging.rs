@@ -73,7 +73,7 @@ impl Machine {
             .checked_sub(batch.first)
             .and_then(|len| usize::try_from(len).ok())
             .ok_or(ErrorCode::InvalidRequest)?;
-        if words.is_empty() || words.len() > 1 && words.len() - 1 != len {
+        if words.is_empty() || (words.len() > 1 && words.len() - 1 != len) {
             return Err(ErrorCode::InvalidRequest);
         }
         if records.last < self.start {
@@ -111,7 +111,7 @@ impl Machine {
         changes: &mut Vec<StateBatch>,
     ) -> Result<(), ErrorCode> {
         let State::Acquired(lock) = &run.state else { return Err(ErrorCode::InvalidRecordState) };
-        if *lock.member != *member || word == AckType::Renew && !settings.may_renew {
+        if *lock.member != *member || (word == AckType::Renew && !settings.may_renew) {
             return Err(ErrorCode::InvalidRecordState);
         }
         let outcome = match word {

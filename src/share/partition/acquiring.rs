@@ -222,7 +222,7 @@ impl<'a> Acquisition<'a> {
         let had_often = self.portion.max.is_some() && self.portion.taken > 0;
         self.portion = Portion { batch, taken: 0, max: None };
         self.is_over |=
-            self.taken >= self.wanted || had_often || was_delivered_often && self.taken > 0;
+            self.taken >= self.wanted || had_often || (was_delivered_often && self.taken > 0);
     }
 
     /// Acquires available records of one same-state range, from its first record on. None if it acquires none.
@@ -249,7 +249,7 @@ impl<'a> Acquisition<'a> {
         self.taken += count;
         self.portion.taken += count;
         self.is_over = is_last_delivery
-            || self.is_strict && self.taken >= self.wanted
+            || (self.is_strict && self.taken >= self.wanted)
             || self.portion.max.is_some_and(|max| self.portion.taken >= max);
         let taken = Span::new(records.first, records.first + count - 1);
         self.note(taken, run);

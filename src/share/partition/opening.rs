@@ -118,7 +118,7 @@ async fn may_continue(
     // Compares start offsets, allowing for a write in flight. A deleted and re-created group has another one.
     let now = former.state.lock().writes.stored;
     let is_same = (before.start..=now.start).contains(&found.start_offset)
-        || former.is_busy() && found.start_offset >= before.start;
+        || (former.is_busy() && found.start_offset >= before.start);
     let is_fenced = found.leader_epoch > former.read_in.load(Ordering::Acquire);
     if !is_same || is_fenced || found.state_epoch != former.state_epoch {
         return Ok(false);

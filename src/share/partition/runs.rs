@@ -130,7 +130,7 @@ impl Run {
     fn is_like(&self, other: &Self) -> bool {
         self.state == other.state
             && (self.state.is_final()
-                || self.deliveries == other.deliveries && self.batch == other.batch)
+                || (self.deliveries == other.deliveries && self.batch == other.batch))
     }
 }
 

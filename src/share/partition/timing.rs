@@ -22,7 +22,7 @@ impl SharePartition {
         let log_start = self.replica.open_view().map_or(0, |view| view.log_start_offset());
         let is_due = state.machine.runs.next_end().is_some_and(|end| end <= now);
         // Once the share partition has ended, its successor decides about the records.
-        if self.has_ended() || !is_due && log_start <= state.machine.start {
+        if self.has_ended() || (!is_due && log_start <= state.machine.start) {
             return;
         }
         let before = state.machine.next_fetch_offset(settings);

@@ -119,7 +119,7 @@ fn creation(
     }
     // With tiering, the input topic is diskless; the output and the reassigned topic each are in half of the runs.
     if client.shared.site.features.tiering
-        && (topic == INPUT || [PEARS, OUTPUT].contains(&topic) && client.random.below(2) == 0)
+        && (topic == INPUT || ([PEARS, OUTPUT].contains(&topic) && client.random.below(2) == 0))
     {
         settings.push(("diskless.enable", "true"));
     }

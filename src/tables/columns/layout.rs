@@ -111,7 +111,7 @@ impl Layout {
                 .name
                 .rsplit_once('_')
                 .is_some_and(|(stem, end)| stem == members[one].name && end.parse::<u16>().is_ok());
-            (is_named(one, at) || is_second && has_number(one, at))
+            (is_named(one, at) || (is_second && has_number(one, at)))
                 && has(&by_number)
                 && !has(&by_name)
         });

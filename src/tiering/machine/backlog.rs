@@ -29,7 +29,7 @@ pub(crate) fn due(closed: &[Closed], limits: Limits, age_ms: impl Fn(usize) -> M
         newer -= segment.size;
         let by_size = u64::try_from(lag_bytes).is_ok_and(|lag| newer >= lag);
         // A timestamp in the future must not delay a segment's upload for ever.
-        let by_time = || lag_ms == 0 || lag_ms > 0 && !(0..lag_ms).contains(&age_ms(*at));
+        let by_time = || lag_ms == 0 || (lag_ms > 0 && !(0..lag_ms).contains(&age_ms(*at)));
         segment.end <= limits.last_stable_offset && (by_size || by_time())
     };
     closed.iter().enumerate().take_while(is_due).count()

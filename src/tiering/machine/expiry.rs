@@ -104,7 +104,7 @@ fn is_doomed(
             // finished this upload.
             let offsets = copy.start_offset.max(log_start)..leader.copied;
             leader.given_up.contains(&copy.id)
-                || is_old && all.copied_until(offsets, &leader.epochs) > copy.end_offset
+                || (is_old && all.copied_until(offsets, &leader.epochs) > copy.end_offset)
         }
         // A segment of a diverged history stays for as long as its records would have, or until the log start is past
         // its epochs and its beginning. A leader that has lost its disk knows none of the epochs, and the remote
@@ -112,7 +112,7 @@ fn is_doomed(
         RemoteSegmentState::Finished if !copy.agrees_behind(log_start, &leader.epochs) => {
             let first = leader.epochs.earliest().filter(|first| first.start_offset <= log_start);
             let is_forgotten = first.is_some_and(|first| copy.last_epoch() < first.epoch);
-            is_too_old(copy, leader, now) || is_forgotten && copy.start_offset < log_start
+            is_too_old(copy, leader, now) || (is_forgotten && copy.start_offset < log_start)
         }
         RemoteSegmentState::Finished => false,
     }

@@ -51,7 +51,7 @@ pub(crate) fn has(name: &str) -> bool {
     ];
     match name.strip_prefix(PREFIX) {
         Some(rest) => {
-            rest == "url" || LOGIN.contains(&rest) || rest.starts_with("ssl.") && is_known(rest)
+            rest == "url" || LOGIN.contains(&rest) || (rest.starts_with("ssl.") && is_known(rest))
         }
         None => LOGIN.contains(&name),
     }

@@ -127,7 +127,7 @@ pub(super) fn of_project() -> Vec<Dev> {
     let home = variable("HOME").map(PathBuf::from).unwrap_or_default();
     let of_folder = |folder: &Path| {
         // A first try in the home directory does not make all that is below it one project.
-        let counts = |dev: &&Dev| dev.is_running || dev.has_data && !home.starts_with(folder);
+        let counts = |dev: &&Dev| dev.is_running || (dev.has_data && !home.starts_with(folder));
         let here = all.iter().filter(|dev| dev.folder.as_deref() == Some(folder));
         Vec::from_iter(here.filter(counts).cloned())
     };

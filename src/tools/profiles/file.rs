@@ -166,8 +166,8 @@ fn is_secret(name: &str, value: &str) -> bool {
         ".keystore.key",
         ".user.info",
     ];
-    !value.is_empty() && ENDINGS.iter().any(|ending| name.ends_with(ending))
-        || name == registry::URL && value.contains('@')
+    (!value.is_empty() && ENDINGS.iter().any(|ending| name.ends_with(ending)))
+        || (name == registry::URL && value.contains('@'))
 }
 
 /// The number of the line in which each property begins.

@@ -193,7 +193,7 @@ fn check_project(name: &str) -> Result<(), String> {
 fn works_alone(address: &Opt, line: &impl Line) -> bool {
     let is_optional = !address.is_required && address.group.is_none();
     line.get("validate-regex").is_some()
-        || is_optional && line.get("list").and(line.get("to")).is_some()
+        || (is_optional && line.get("list").and(line.get("to")).is_some())
 }
 
 /// Whether a stray word may be the cluster that was meant, in a line that would get another one.
@@ -263,7 +263,7 @@ fn only_reads(program: &Program, verb: &str, line: &impl Line) -> bool {
     // In `undo history`, the argument is the name of a topic.
     let is_verb = program.name == verb || program.verbs().any(|it| it == verb);
     let reads = READING_TOOLS.contains(&program.name)
-        || is_verb && READING_VERBS.contains(&verb)
+        || (is_verb && READING_VERBS.contains(&verb))
         || READING_OPTIONS.iter().any(|name| line.get(name).is_some());
     let commits = program.name == "vltava console-consumer"
         && (line.get("group").is_some() || properties_name("group.id", program, line));

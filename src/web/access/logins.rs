@@ -40,8 +40,8 @@ pub(crate) fn asks(config: &Config, listener: &Listener) -> bool {
     let key = "ssl.client.auth";
     let is_required = |mode: String| mode.eq_ignore_ascii_case("required");
     protocol.has_sasl()
-        || protocol.has_tls()
-            && config.of_listener(&listener.name, None, key).is_some_and(is_required)
+        || (protocol.has_tls()
+            && config.of_listener(&listener.name, None, key).is_some_and(is_required))
 }
 
 /// Whether any listener of the broker authenticates its clients.
@@ -289,7 +289,7 @@ impl Logins {
         let now_ms = context.clock.monotonic();
         let is_old = now_ms - *reported_ms >= KEPT_MS;
         let is_token = matches!(credentials, Credentials::Token(_));
-        if !grant.is_current(context, &security) || is_old && is_token {
+        if !grant.is_current(context, &security) || (is_old && is_token) {
             return None;
         }
         if is_old {

@@ -80,14 +80,14 @@ pub(crate) fn rights_differ_by_host(registry: &Registry, caller: &Caller) -> boo
     let groups = caller.principal.groups();
     let is_shared = |principal: &String| {
         principal.starts_with(ROLE)
-            || principal.starts_with(GROUP) && groups.is_partial()
+            || (principal.starts_with(GROUP) && groups.is_partial())
             || groups.principals().contains(principal)
     };
     acls.any(|acl| {
         acl.host != "*"
             && (acl.principal == user
                 || acl.principal == "User:*"
-                || has_groups && is_shared(&acl.principal))
+                || (has_groups && is_shared(&acl.principal)))
     })
 }
 

@@ -210,7 +210,7 @@ impl Service {
         // Servers at other ports of this host get the cookie too, so the cookie alone must never reveal the token.
         let has_token = |session: &Rc<Session>| {
             head.header(guard::TOKEN) == Some(&*session.token)
-                || name == "session" && !gate.needs_login()
+                || (name == "session" && !gate.needs_login())
         };
         let found = self.sessions.find(cookie, self.node.clock.monotonic()).filter(has_token);
         let checked = match (name, &found) {

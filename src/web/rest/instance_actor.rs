@@ -322,7 +322,7 @@ async fn assigned(consumer: &mut Consumer) -> Result<Option<Vec<TopicPartition>>
             Err(error) => return Err(error.into()),
         }
         let places = consumer.assignment();
-        if places.is_some() && consumer.has_positions() || Instant::now() >= end {
+        if (places.is_some() && consumer.has_positions()) || Instant::now() >= end {
             return Ok(places);
         }
         sleep_until(Instant::now() + LOOK_EVERY).await;

@@ -88,7 +88,7 @@ impl World {
         broker.received.is_some()
             || view.partition.leader_epoch != present.leader_epoch
             || view.partition.replicas != present.replicas
-            || present.leader == broker.id && !Rc::ptr_eq(view, &self.controller)
+            || (present.leader == broker.id && !Rc::ptr_eq(view, &self.controller))
     }
 
     fn limits(&self, view: &Controller) -> Limits {

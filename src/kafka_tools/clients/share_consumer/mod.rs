@@ -263,7 +263,7 @@ impl ShareConsumer {
         }
         for (node, places) in wanted {
             let is_idle = self.sessions.get(&node).is_none_or(Session::is_idle);
-            if self.fetching.contains_key(&node) || places.is_empty() && is_idle {
+            if self.fetching.contains_key(&node) || (places.is_empty() && is_idle) {
                 continue;
             }
             match self.start_fetch(node, &places).await {

@@ -65,7 +65,7 @@ impl GroupsClaim {
         // Entra ID sends one of these in place of more than 200 groups.
         let links = jwt.claim("_claim_names");
         if [first, &self.name].iter().any(|name| links.is_some_and(|it| it.get(name).is_some()))
-            || first == "groups" && jwt.claim("hasgroups") == Some(&Value::Bool(true))
+            || (first == "groups" && jwt.claim("hasgroups") == Some(&Value::Bool(true)))
         {
             return Err(
                 "the token has only a link to them. Have the provider send fewer groups".into()

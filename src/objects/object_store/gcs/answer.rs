@@ -84,7 +84,7 @@ pub(super) fn is_busy(answer: &Response) -> bool {
     };
     http::is_busy(answer.status)
         || answer.status == 409
-        || answer.status == 403 && error(answer).is_some_and(is_limited)
+        || (answer.status == 403 && error(answer).is_some_and(is_limited))
 }
 
 /// Whether the store has refused an object because its bytes changed on their way.

@@ -52,8 +52,8 @@ pub(super) fn is_foreign(method: &str, answer: &Response) -> bool {
                 front.is_some_and(|front| front.eq_ignore_ascii_case(with))
             };
             // Some stores label their XML, or an empty response, as HTML.
-            let has_page = method == "HEAD" || !answer.body.is_empty() && !begins(b"<?xml");
-            is_html && has_page || begins(b"<html") || begins(b"<!doctype html")
+            let has_page = method == "HEAD" || (!answer.body.is_empty() && !begins(b"<?xml"));
+            (is_html && has_page) || begins(b"<html") || begins(b"<!doctype html")
         }
         _ => false,
     }
@@ -132,7 +132,7 @@ pub(super) fn is_unsupported(answer: &Response) -> bool {
         part(answer, "Message").is_some_and(|it| it.to_ascii_lowercase().contains("if-none-match"))
     };
     answer.status == 501
-        || answer.status == 400 && (has_code(answer, &["NotImplemented"]) || names_header())
+        || (answer.status == 400 && (has_code(answer, &["NotImplemented"]) || names_header()))
 }
 
 /// The error as a text, without `secrets`: a store may quote the request.

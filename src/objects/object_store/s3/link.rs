@@ -156,7 +156,7 @@ fn fits_into_host(bucket: &str, url: &Url) -> bool {
     let name = host.split(':').next().unwrap_or_default();
     let is_number = name.starts_with('[') || name == "localhost" || name.parse::<IpAddr>().is_ok();
     let fits =
-        |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-') || byte == b'.' && takes_dots;
+        |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-') || (byte == b'.' && takes_dots);
     !is_number && bucket.bytes().all(fits)
 }
 

@@ -87,7 +87,7 @@ pub(super) async fn switch(
         Standing::Undecided(known) => (known, false),
         Standing::Decided(known) => (known, true),
     };
-    if known.link != name || !is_decided && known.terms.topics != switch::checksum_of(&topics) {
+    if known.link != name || (!is_decided && known.terms.topics != switch::checksum_of(&topics)) {
         return Err(Failure::new(
             "a switch of other topics is under way: repeat its command, or add --cancel",
         ));

@@ -343,7 +343,7 @@ fn with_switches(config: Config, process: &Process, missing: &mut Settings) -> C
         let stand_in = STAND_INS.iter().find(|(switch, _)| *switch == name).map(|(_, key)| *key);
         let is_given =
             java_switch(name).is_some() || stand_in.is_some_and(|key| settings.contains_key(key));
-        let is_used = has_logins || has_tls && name.starts_with("javax.net.ssl.");
+        let is_used = has_logins || (has_tls && name.starts_with("javax.net.ssl."));
         if switch_effect(name) != SwitchEffect::Read || is_given || !is_used {
             continue;
         }

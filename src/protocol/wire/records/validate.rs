@@ -410,8 +410,8 @@ fn needs_records(header: &BatchHeader, options: &Options<'_>) -> bool {
     options.depth == Depth::Records
         || options.compacted
         || header.timestamp_type() == TimestampType::LogAppendTime
-        || create_time && options.timestamp_before_max_ms != i64::MAX
-        || create_time && Inspector::new(header, options).is_out_of_range(header.max_timestamp)
+        || (create_time && options.timestamp_before_max_ms != i64::MAX)
+        || (create_time && Inspector::new(header, options).is_out_of_range(header.max_timestamp))
 }
 
 /// Keeps the batch, and changes only its timestamps. If they change and other parts of the program share the bytes, the

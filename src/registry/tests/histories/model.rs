@@ -187,7 +187,7 @@ impl Secrets {
         self.types.contains(&owner)
             || field.holds.is_some_and(|held| self.types.contains(&held))
             || self.fields.contains(&(owner, field.number))
-            || depth == 0 && self.outermost.contains(&field.number)
+            || (depth == 0 && self.outermost.contains(&field.number))
             || self.wildcards.iter().any(is_called)
     }
 }

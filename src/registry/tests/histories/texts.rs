@@ -47,7 +47,7 @@ impl Model {
 
     fn avro(&self, at: usize, declared: &mut Vec<usize>) -> Value {
         let this = &self.types[at];
-        if declared.contains(&at) || self.has_references && at >= LOCAL && !declared.is_empty() {
+        if declared.contains(&at) || (self.has_references && at >= LOCAL && !declared.is_empty()) {
             return json!(this.names[0]);
         }
         declared.push(at);

@@ -46,7 +46,7 @@ impl PartitionActor {
                     tracing::error!(partition = %actor.spec.replica.name, %error, "the log cannot be opened");
                 }
                 // Retry rather than go offline: no other replica may have the log, least of all a new one.
-                if error.is_shortage() || is_first && matches!(error, Error::Io(_)) {
+                if error.is_shortage() || (is_first && matches!(error, Error::Io(_))) {
                     actor.spec.replica.note_failed_write();
                     // The first message after the backoff opens the log again.
                     ctx.run_later(SHORTAGE_RETRY, |actor, _| actor.state = State::AtRest);

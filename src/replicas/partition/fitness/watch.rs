@@ -46,7 +46,7 @@ impl Watch {
         let obstacle = |replica: &Replica| replica.obstacle(&spec.table, &spec.logs);
         if suspect.count() > 0 || !is_same || keys != keys_before {
             let is_troubled = |one: &Replica| {
-                one.status() == Status::Yielding || !one.is_alone() && obstacle(one).is_some()
+                one.status() == Status::Yielding || (!one.is_alone() && obstacle(one).is_some())
             };
             for replica in spec.table.filtered(is_troubled) {
                 self.troubled.entry(replica.id).or_default();

@@ -257,7 +257,7 @@ impl Undo {
         // Only the first replica is in sync before its log exists. After a crash it is not, but nobody else has led.
         let history = replica.history();
         let is_new = replica.leader_epoch() - 1 <= source.epoch;
-        let leads = history.is_complete || history.is_first_of_leaderless && is_new;
+        let leads = history.is_complete || (history.is_first_of_leaderless && is_new);
         replica.history.lock().restored_in = Some(source.epoch);
         let dir = logs.path_of(log_dir, name)?;
         let is_missing = || match logs.files().list(&dir) {

@@ -155,7 +155,7 @@ impl World {
             if expires && may_expire {
                 own.complete_from = own.complete_from.max(offset + 1);
             }
-            if !is_live || expires && may_expire {
+            if !is_live || (expires && may_expire) {
                 own.held &= !(1 << offset);
             }
         }

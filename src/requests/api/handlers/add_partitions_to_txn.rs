@@ -144,8 +144,8 @@ async fn judge<'a>(
     let mut judged = BTreeMap::new();
     for topic in topics {
         let may_write = !is_client
-            || !is_internal_topic(&topic.name)
-                && call.may(&permissions::ADD_PARTITIONS_TOPIC, &topic.name).await;
+            || (!is_internal_topic(&topic.name)
+                && call.may(&permissions::ADD_PARTITIONS_TOPIC, &topic.name).await);
         for partition in &topic.partitions {
             let code = if !may_write {
                 permissions::ADD_PARTITIONS_TOPIC.error

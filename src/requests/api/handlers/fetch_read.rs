@@ -248,7 +248,7 @@ impl Read {
 
     /// Whether the response must be sent without further waiting.
     pub(super) fn ends_wait(&self) -> bool {
-        self.is_urgent() && matches!(self.source, Source::Local)
+        (self.is_urgent() && matches!(self.source, Source::Local))
             || self.is_behind
             || self.is_awaited
     }

@@ -204,7 +204,7 @@ impl Rounds<'_> {
             subscription.end_read(end);
         }
         if !matches!(read.source, Source::Local)
-            || !read.slices.is_empty() && limits.follower.is_none() && replica.is_diskless()
+            || (!read.slices.is_empty() && limits.follower.is_none() && replica.is_diskless())
         {
             let local = std::mem::replace(read, Read::blank(wanted.partition));
             *read = self.remote.complete(

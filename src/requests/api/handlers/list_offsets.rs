@@ -142,7 +142,7 @@ fn needs_remote(call: &Call, topic_id: Uuid, wanted: &ListOffsetsPartition) -> b
             .context
             .partitions
             .get(&id)
-            .is_some_and(|one| one.is_diskless() || is_by_time && one.is_tiered())
+            .is_some_and(|one| one.is_diskless() || (is_by_time && one.is_tiered()))
 }
 
 /// The end of the wait for remote storage.

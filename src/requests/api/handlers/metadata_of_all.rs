@@ -57,7 +57,7 @@ pub(in crate::api) fn is_asked(version: i16, body: &Reader) -> bool {
     if MetadataRequest::is_flexible(version) {
         body.clone().uvarint().is_ok_and(|count| count == 0)
     } else {
-        body.clone().i32().is_ok_and(|count| count < 0 || count == 0 && version == 0)
+        body.clone().i32().is_ok_and(|count| count < 0 || (count == 0 && version == 0))
     }
 }
 

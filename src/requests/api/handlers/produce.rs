@@ -144,7 +144,7 @@ async fn reply(
             return Err(ErrorCode::NotLeaderOrFollower.into());
         }
         // The batch may still be written. An idempotent producer repeats it without harm.
-        if device.is_stalled() && (is_idempotent || is_hung)
+        if (device.is_stalled() && (is_idempotent || is_hung))
             || deadline.is_some_and(|at| at <= next)
         {
             return Err(ErrorCode::RequestTimedOut.into());
@@ -523,7 +523,7 @@ fn verify(
     if !enabled {
         append.verification_guard = VerificationGuard::Waived;
     }
-    if !header.has_producer_id() || !enabled && !supports.add_partition() {
+    if !header.has_producer_id() || (!enabled && !supports.add_partition()) {
         return;
     }
     let beginning = Beginning {

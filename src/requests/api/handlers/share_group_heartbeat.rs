@@ -124,7 +124,7 @@ fn outcome(epoch: i32, response: &InitializeShareGroupStateResponse, unit: Unit)
     for topic in &response.results {
         let is_whole = topic.partitions.iter().all(|partition| partition.error_code == 0);
         for partition in &topic.partitions {
-            let is_begun = is_whole || unit == Unit::Partition && partition.error_code == 0;
+            let is_begun = is_whole || (unit == Unit::Partition && partition.error_code == 0);
             let results = if is_begun { &mut outcome.begun } else { &mut outcome.refused };
             results.entry(topic.topic_id).or_default().insert(partition.partition);
         }

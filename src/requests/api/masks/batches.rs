@@ -255,8 +255,8 @@ impl Work<'_, '_> {
             self.masker.key_is_hidden(id, key) || self.parts.fields.keys != Approval::All;
         let objects =
             |other: &[u8]| Some(other) != id && self.masker.earlier_key_is_hidden(other, key);
-        if has_earlier_ids && any_id(record, KEY_HEADER, objects)
-            || is_hidden && !self.masker.key(id, key, &mut self.key)
+        if (has_earlier_ids && any_id(record, KEY_HEADER, objects))
+            || (is_hidden && !self.masker.key(id, key, &mut self.key))
         {
             return Err(self.refusal());
         }

@@ -324,7 +324,7 @@ fn load(slices: &[RecordsSlice], bounds: Bounds) -> Result<Bytes, Error> {
         let mut wanted = Vec::new();
         let mut bytes = 0;
         let mut offsets = 0;
-        while (wanted.is_empty() || bytes < bounds.unpacked_max && offsets < bounds.offsets_max)
+        while (wanted.is_empty() || (bytes < bounds.unpacked_max && offsets < bounds.offsets_max))
             && let Some(batch) = walk.next_batch()?
         {
             bytes += batch.header.size_in_bytes();

@@ -150,7 +150,7 @@ impl Server {
             Ok(response) => response,
             Err(NoResponse { why, is_too_long }) => {
                 // A policy that is slow for one input must not pass for an outage, which may allow everything.
-                let is_local = is_too_long || began.elapsed() >= TIMEOUT && self.is_alive().await;
+                let is_local = is_too_long || (began.elapsed() >= TIMEOUT && self.is_alive().await);
                 return Err((if is_local { Failure::Other } else { Failure::Unreachable }, why));
             }
         };

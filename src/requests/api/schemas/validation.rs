@@ -114,7 +114,7 @@ impl Supplier {
         let is_supplied = match lack {
             None => true,
             Some(Lack::Latest) => {
-                if self.caught_up.is_none() || self.has_caught_up() && !store.is_ready() {
+                if self.caught_up.is_none() || (self.has_caught_up() && !store.is_ready()) {
                     self.caught_up = Some(store.catch_up().await);
                 }
                 self.has_caught_up()

@@ -89,7 +89,7 @@ pub(super) fn plug_ins(name: &str, value: &str) -> Vec<PlugIn> {
             "ssl.engine.factory.class" => class.ends_with(".DefaultSslEngineFactory"),
             _ => true,
         };
-        let is_built_in = is_short || is_kafkas && class.starts_with("org.apache.kafka.");
+        let is_built_in = is_short || (is_kafkas && class.starts_with("org.apache.kafka."));
         !class.is_empty()
             && !is_built_in
             && !strimzi::is_built_in(key, class)
@@ -147,7 +147,7 @@ pub(crate) fn configuration(
 
 /// Whether the takeover check cannot continue without a valid value for this setting.
 fn is_essential(name: &str) -> bool {
-    let of_network = name.ends_with("listeners") && name != "early.start.listeners"
+    let of_network = (name.ends_with("listeners") && name != "early.start.listeners")
         || name.contains("listener.names");
     of_network
         || ["process.roles", "node.id", "broker.id", "log.dir", "log.dirs", "metadata.log.dir"]
@@ -250,7 +250,7 @@ fn old_tls(settings: &Settings, findings: &mut Findings) {
         let is_old: fn(&String) -> bool = match listener_key(name).unwrap_or(name) {
             "ssl.enabled.protocols" => |version| !matches!(version.as_str(), "TLSv1.2" | "TLSv1.3"),
             "ssl.cipher.suites" => |suite| {
-                suite.contains("_CBC_") || suite.contains("_WITH_") && !suite.contains("_ECDHE_")
+                suite.contains("_CBC_") || (suite.contains("_WITH_") && !suite.contains("_ECDHE_"))
             },
             _ => continue,
         };

@@ -103,7 +103,7 @@ fn apis(facts: &Facts, findings: &mut Findings) {
             let ours = api.versions();
             // Compare only APIs that Vltava has: a Kafka 3.9 controller still offers one for ZooKeeper brokers.
             let is_between_nodes =
-                api.is_cluster_action() && !ours.is_empty() || api == ApiKey::Fetch;
+                (api.is_cluster_action() && !ours.is_empty()) || api == ApiKey::Fetch;
             if is_between_nodes && (max < *ours.start() || min > *ours.end()) {
                 let cause = format!("it has no version of {} in common with Vltava", api.name());
                 findings.obstacle(
