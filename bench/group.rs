@@ -231,7 +231,9 @@ async fn measure(node: &Node, count: usize) {
     let join_cpu_s = node.cpu_s() - cpu_s;
     let member_kib = (node.memory_kib() - before_kib) / count as f64;
 
-    let (cpu_s, beats, begun) = (node.cpu_s(), standing.borrow().beats, Instant::now());
+    let cpu_s = node.cpu_s();
+    let beats = standing.borrow().beats;
+    let begun = Instant::now();
     tokio::time::sleep(Duration::from_secs(10)).await;
     let idle_s = begun.elapsed().as_secs_f64();
     let idle_cpu_s = node.cpu_s() - cpu_s;

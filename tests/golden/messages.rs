@@ -151,7 +151,8 @@ fn same<T: PartialEq + std::fmt::Debug>(what: &str, got: &T, expected: &T) -> Re
 fn same_json(one: &Value, other: &Value) -> bool {
     match (one, other) {
         (Value::Number(a), Value::Number(b)) if a.is_f64() && b.is_f64() => {
-            let (a, b) = (a.as_f64().expect("a float"), b.as_f64().expect("a float"));
+            let a = a.as_f64().expect("a float");
+            let b = b.as_f64().expect("a float");
             (a - b).abs() <= a.abs() * 1e-15
         }
         (Value::Array(a), Value::Array(b)) => {

@@ -245,7 +245,8 @@ impl Cluster {
         let file = self.members[&id].dir.join("data/meta.properties");
         let found = std::fs::read_to_string(file).expect("formatted");
         let directory = found.lines().find_map(|line| line.strip_prefix("directory.id="));
-        let (id, directory) = (id.to_string(), directory.expect("an id"));
+        let directory = directory.expect("an id");
+        let id = id.to_string();
         let names = ["--controller-id", &id, "--controller-directory-id", directory];
         self.tool("metadata-quorum", &[&["remove-controller"], &names[..]].concat(), "")
     }

@@ -57,7 +57,8 @@ fn a_broker_without_the_listener_validates_records_and_keeps_their_order() {
             &topics_on.to_string(),
             &["redpanda.value.schema.id.validation=true", strategy],
         );
-        let (client, address) = (Client::of(&cluster, 1), cluster.bootstrap_without(3 - topics_on));
+        let client = Client::of(&cluster, 1);
+        let address = cluster.bootstrap_without(3 - topics_on);
         assert_eq!(client.register(&format!("{topic}-value"), "A")["id"], 1);
         assert_eq!(client.register(&format!("{named}-B"), "B")["id"], 2);
         actix_rt::System::new().block_on(async {
