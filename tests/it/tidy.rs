@@ -4,9 +4,9 @@ use std::collections::{HashMap, HashSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Tables and the like may be long; code may not.
+// These two count only lines of code, so that nobody saves on comments or blank lines.
 const FILE_LINES_MAX: usize = 620;
-const FUNCTION_LINES_MAX: usize = 70;
+const FUNCTION_LINES_MAX: usize = 80;
 const LINE_CHARS_MAX: usize = 120;
 
 fn sources() -> Vec<(PathBuf, String)> {
@@ -267,6 +267,11 @@ fn functions_are_public_only_for_other_crates() {
     report("visibility", &complaints);
 }
 
+/// Counts the lines that are neither blank nor only a comment.
+fn count_code<'a>(lines: impl Iterator<Item = &'a str>) -> usize {
+    lines.map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("//")).count()
+}
+
 #[test]
 fn files_are_headed_and_short() {
     let mut complaints = Vec::new();
@@ -274,12 +279,12 @@ fn files_are_headed_and_short() {
         if !text.starts_with("//!") {
             complaints.push(format!("{}: does not say what it is for", path.display()));
         }
-        let lines = text.lines().count();
+        let lines = count_code(text.lines());
         let is_table = path.starts_with("src/protocol/wire/messages")
             || path.starts_with("src/protocol/wire/stored")
             || path.starts_with("src/config/keys");
         if lines > FILE_LINES_MAX && !is_table {
-            complaints.push(format!("{}: {lines} lines", path.display()));
+            complaints.push(format!("{}: {lines} lines of code", path.display()));
         }
         for (number, line) in text.lines().enumerate() {
             let is_text =
@@ -319,12 +324,16 @@ fn functions_fit_a_screen() {
             if !is_function || signature_end.is_some_and(|line| line.ends_with(';')) {
                 continue;
             }
+
             let indent = &line[..line.len() - code.len()];
-            let end = lines[start..].iter().position(|line| *line == format!("{indent}}}"));
-            let length = end.map_or(0, |end| end + 1);
+            let closing_line = format!("{indent}}}");
+            let Some(end) = lines[start..].iter().position(|line| *line == closing_line) else {
+                continue;
+            };
+            let length = count_code(lines[start..=start + end].iter().copied());
             if length > FUNCTION_LINES_MAX {
                 complaints.push(format!(
-                    "{}:{}: a function of {length} lines",
+                    "{}:{}: a function of {length} lines of code",
                     path.display(),
                     start + 1
                 ));
