@@ -95,4 +95,4 @@ jobs:
           GH_REPO: ${{ github.repository }}
         run: |
           gh release create "$GITHUB_REF_NAME" release/* --draft --verify-tag --title "Vltava ${GITHUB_REF_NAME#v}" \
-            --notes "docs/install.md describes these files. Read docs/upgrading.md before an upgrade."
+            --notes "docs/start/install.md describes these files. Read docs/run/upgrading.md before an upgrade."

@@ -1,5 +1,5 @@
 # A cluster of three nodes for one machine, without logins. Clients connect to localhost:19092, and the console is at
-# http://localhost:8080. Build the image first: docs/containers.md.
+# http://localhost:8080. Build the image first: docs/run/containers.md.
 x-node: &node
   image: vltava
   stop_grace_period: 45s

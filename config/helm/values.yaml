@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains the chart. With these values it runs three nodes without TLS or logins.
+# docs/run/kubernetes.md explains the chart. With these values it runs three nodes without TLS or logins.
 
 # The beginning of the names of all objects. Empty: the name of the release. It cannot change.
 name: ""

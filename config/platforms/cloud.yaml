@@ -1,4 +1,4 @@
-# The cluster in the cloud, of docs/hybrid.md. It takes whatever the premises let it read.
+# The cluster in the cloud, of docs/join/hybrid.md. It takes whatever the premises let it read.
 users:
   premises:
     password: ${env:PREMISES_PASSWORD}

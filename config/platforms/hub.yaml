@@ -1,4 +1,4 @@
-# The hub of docs/hub.md, with a link to each region.
+# The hub of docs/join/hub.md, with a link to each region.
 links:
   eu:
     topics: [orders]

@@ -1,4 +1,4 @@
-# The cluster on the premises, of docs/hybrid.md. This file alone decides what leaves.
+# The cluster on the premises, of docs/join/hybrid.md. This file alone decides what leaves.
 topics:
   profiles:
     partitions: 3

@@ -1,4 +1,4 @@
-# A shared cluster with one tenant, of docs/tenants.md.
+# A shared cluster with one tenant, of docs/run/tenants.md.
 users:
   shop:
     password: ${env:SHOP_PASSWORD}

@@ -162,7 +162,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Readers of masked fields wait in partition {{ $labels.partition }} of {{ $labels.topic }}"
-          description: "A record there names a schema that the registry lacks. vltava cluster status has the offset and the reason. See docs/masked-fields.md."
+          description: "A record there names a schema that the registry lacks. vltava cluster status has the offset and the reason. See docs/secure/masked-fields.md."
 
       - alert: VltavaTableFallsBehind
         expr: vltava_table_failing == 1 or vltava_table_lag_seconds > 3600
@@ -170,21 +170,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The table of {{ $labels.topic }} fails, or has not caught up for an hour"
-          description: "Retention does not wait for it. vltava tables has the reason. See docs/tables.md."
+          description: "Retention does not wait for it. vltava tables has the reason. See docs/lake/tables.md."
 
       - alert: VltavaTableMissedRecords
         expr: max by (topic) (vltava_table_missed_offsets_total) > min by (topic) (min_over_time(vltava_table_missed_offsets_total[1d]))
         labels: {severity: critical}
         annotations:
           summary: "The table of {{ $labels.topic }} lacks records"
-          description: "They were deleted before its writer got them. See docs/tables.md."
+          description: "They were deleted before its writer got them. See docs/lake/tables.md."
 
       - alert: VltavaTableRejectsRecords
         expr: increase(vltava_table_rejected_records_total[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "The table of {{ $labels.topic }} gets records that fit no columns"
-          description: "They are kept in _kafka.raw, and _kafka.error says why. See docs/tables.md."
+          description: "They are kept in _kafka.raw, and _kafka.error says why. See docs/lake/tables.md."
 
       - alert: VltavaStrayLogs
         expr: vltava_log_set_aside_bytes{kind="stray"} > 0
@@ -325,7 +325,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.service }} refuses the credentials of {{ $labels.instance }}"
-          description: "Give the node new ones: see docs/services.md."
+          description: "Give the node new ones: see docs/secure/services.md."
 
       - alert: VltavaCredentialsExpire
         expr: vltava_service_credentials_expiring == 1
@@ -356,7 +356,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A certificate, an authority or a revocation list of {{ $labels.instance }} needs renewal"
-          description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/conditions.md."
+          description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/run/conditions.md."
 
       - alert: VltavaNewConnectionsFail
         expr: vltava_conditions{code=~"certificate-invalid|connection-refused"} > 0
@@ -364,7 +364,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "New connections of {{ $labels.instance }} fail, so a restarted node may not return"
-          description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/conditions.md."
+          description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/run/conditions.md."
 
       - alert: VltavaNodeRunsOut
         expr: vltava_conditions{code=~"disk-fills|limit-near"} > 0
@@ -372,7 +372,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is running out of room, files or connections"
-          description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/conditions.md."
+          description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/run/conditions.md."
 
       - alert: VltavaTenantRunsOut
         expr: vltava_conditions{code="tenant-fills"} > 0
@@ -380,7 +380,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A tenant is running out of its disk space on {{ $labels.instance }}"
-          description: "`vltava tenants` has the details. See {{ $labels.code }} in docs/conditions.md."
+          description: "`vltava tenants` has the details. See {{ $labels.code }} in docs/run/conditions.md."
 
       - alert: VltavaNodeFails
         expr: vltava_conditions{code=~"disk-full|master-key-missing|other-history|second-quorum|logs-offline|coordinator-failed"} > 0
@@ -388,7 +388,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A part of {{ $labels.instance }} does not work"
-          description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/conditions.md."
+          description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/run/conditions.md."
 
       - alert: VltavaGroupNeedsHelp
         expr: vltava_conditions{code=~"group-stuck|group-near-retention|transaction-hangs"} > 0
@@ -396,7 +396,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} sees consumers that stand still, or are about to lose records"
-          description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/conditions.md."
+          description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/run/conditions.md."
 
       - alert: VltavaNodeNeedsAttention
         expr: vltava_conditions{code=~"object-store|unreadable|table-differs|table-unmasked|not-leading|compaction-waits|safeguard"} > 0
@@ -404,4 +404,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has a condition that does not pass"
-          description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/conditions.md."
+          description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/run/conditions.md."

@@ -1,4 +1,5 @@
-# Vltava's metrics under the names that Cruise Control's PrometheusMetricSampler asks for. See docs/metrics.md.
+# Vltava's metrics under the names that Cruise Control's PrometheusMetricSampler asks for. See
+# docs/reference/metrics.md.
 groups:
   # Leave this group out if node_exporter runs on the brokers' hosts.
   - name: cruise-control-cpu

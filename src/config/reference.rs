@@ -120,7 +120,7 @@ fn valid(validator: Validator) -> String {
         Validator::Voters => "`id@host:port` entries".to_owned(),
         Validator::Servers => "`host:port` entries".to_owned(),
         Validator::Endpoint => "`host:port`, or `:port`".to_owned(),
-        Validator::RecordFilter => "a [condition](queues.md#filters)".to_owned(),
+        Validator::RecordFilter => "a [condition](../develop/queues.md#filters)".to_owned(),
     }
 }
 

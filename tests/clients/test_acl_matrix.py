@@ -23,7 +23,7 @@ NOT_ASKED = {
     "PushTelemetry",
     "StreamsGroupTopologyDescriptionUpdate",
 }
-# The rows of docs/differences.md that show here: the requests, Kafka's response, and ours.
+# The rows of docs/reference/differences.md that show here: the requests, Kafka's response, and ours.
 DIFFERENCES = [
     (r"Metadata .* creates", r"t-own: UNKNOWN_TOPIC_OR_PARTITION", "t-own: NONE (NONE)"),
     (r"DescribeUserScramCredentials .* of all users", r"timed out", "CLUSTER_AUTHORIZATION_FAILED"),

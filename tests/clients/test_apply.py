@@ -13,7 +13,7 @@ from drills.mirror_cluster import Region, Stage, output_of, run, stage_in
 from support import TOP, apache_kafka
 from support.node import KAFKA, VLTAVA, binary, until
 
-SAMPLE = re.findall(r"(?s)```yaml\n(.*?)```", (TOP / "docs/apply.md").read_text())[0].replace(
+SAMPLE = re.findall(r"(?s)```yaml\n(.*?)```", (TOP / "docs/run/apply.md").read_text())[0].replace(
     "replicas: 3", "replicas: 1"
 )
 PLAIN = "topics:\n  typed:\n    partitions: 2\n    config:\n      retention.ms: 86400000\n      iceberg.mode: off\n"

@@ -54,8 +54,8 @@ def clone(tmp_path: Path) -> Path:
     [
         (HANDLER, ["kafka"]),
         ("src/transactions/state.rs", ["combinations", "kafka", "switch", "takeover"]),
-        ("docs/undo.md", []),
-        ("docs/production.md", ["debian"]),
+        ("docs/recover/undo.md", []),
+        ("docs/run/production.md", ["debian"]),
         ("config/helm/values.yaml", ["chart"]),
         ("src/log/append.rs", ALL),
         ("Cargo.lock", ALL),
@@ -105,7 +105,7 @@ def test_each_step_is_run_and_described() -> None:
     with_files = re.findall(r"([a-z]+):\w+", run.split("slow_files=(")[1].split(")")[0])
     assert sorted({*with_commands, *with_files}) == ALL
 
-    section = (TOP / "docs/development.md").read_text().split("### What CI runs")[1].split("\n#")[0]
+    section = (TOP / "docs/contribute/development.md").read_text().split("### What CI runs")[1].split("\n#")[0]
     assert re.findall(r"^\| `([a-z-]+)` \|", section, re.MULTILINE) == ALL
 
 

@@ -1,4 +1,4 @@
-"""Each kind of topic with each use of a topic: all pairs work, but those that docs/combinations.md lists.
+"""Each kind of topic with each use of a topic: all pairs work, but those that docs/reference/combinations.md lists.
 
 A use is a function that prepares clusters, and gives the check of one kind. The check returns if the pair works, and
 raises `Refused` if the program refuses it. The page says which of the two is right, and quotes the refusal.
@@ -24,7 +24,7 @@ from support.tiered_cluster import BROKER, EARLIEST, EARLIEST_LOCAL, LATEST
 from support.topic_kinds import ABORTED, COUNT, KINDS, SETTINGS, Refused, Site, expected, value
 from support.web import tool
 
-PAGE = (TOP / "docs/combinations.md").read_text()
+PAGE = (TOP / "docs/reference/combinations.md").read_text()
 CORRUPT_MESSAGE = 2
 WITH_REMOTE = "mirror.remote.topics.include=.*"
 Check = Callable[[str], None]

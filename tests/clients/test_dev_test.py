@@ -1,4 +1,4 @@
-"""The options and commands of `vltava dev --test`, as docs/test-commands.md describes them."""
+"""The options and commands of `vltava dev --test`, as docs/reference/test-commands.md describes them."""
 
 import json
 import os
@@ -256,7 +256,7 @@ def test_every_version_of_every_supported_api_can_get_an_error(start: Start) -> 
     dev = start()
     names = dev.error("fail Metadata error=POLICY_VIOLATION").split("only with ")[1].split(", ")
     with_topics = dev.error("fail Metadata drop topic=a").split("only with ")[1].split(", ")
-    page = (Path(__file__).parents[2] / "docs/test-commands.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/reference/test-commands.md").read_text()
     for option, listed in [("error=", names), ("topic=", with_topics)]:
         assert re.findall(f"`{option}` works with (.*?)\\.", page) == [", ".join(listed)]
     dev.do("topic a")

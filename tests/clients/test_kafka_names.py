@@ -141,7 +141,7 @@ def test_a_script_can_wait_for_the_start_and_the_stop(tmp_path: Path, roles: str
 
 def test_brokers_that_advertise_localhost_pass_the_manuals_health_checks(tmp_path: Path) -> None:
     """As inside a container, nothing listens at the ports that the brokers advertise to the host."""
-    checks = re.findall(r"^\| `(.*localhost:9092.*?)` \|", (TOP / "docs/containers.md").read_text(), re.MULTILINE)
+    checks = re.findall(r"^\| `(.*localhost:9092.*?)` \|", (TOP / "docs/run/containers.md").read_text(), re.MULTILINE)
     assert len(checks) == 4
     nodes = Nodes(tmp_path, one_controller(3), {"broker.session.timeout.ms": 600_000})
     inner = free_ports(3)

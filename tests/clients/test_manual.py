@@ -21,16 +21,28 @@ from support.web import Web, tool
 PLATFORMS = ("hybrid", "hub", "tenants", "apply")
 
 
+def page_named(name: str) -> Path:
+    [page] = (TOP / "docs").rglob(f"{name}.md")
+    return page
+
+
 @pytest.mark.parametrize(
-    ("page", "shown"),
+    ("page", "heading", "shown"),
     [
-        ("quotas", ["name=shop., patternType=PREFIXED", "producer_byte_rate=", "controller_mutation_rate=10"]),
-        ("clients", ["ahoj"]),
-        ("checklist", ["min.insync.replicas=2", "undo.window.ms=21600000"]),
+        (
+            "tenants",
+            "Quotas",
+            ["name=shop., patternType=PREFIXED", "producer_byte_rate=", "controller_mutation_rate=10"],
+        ),
+        ("clients", None, ["ahoj"]),
+        ("production", "Checklist", ["min.insync.replicas=2", "undo.window.ms=21600000"]),
     ],
 )
-def test_the_commands_of_a_page_work(tmp_path: Path, page: str, shown: list[str]) -> None:
-    script = "\n".join(re.findall(r"^    (.*)", (TOP / f"docs/{page}.md").read_text(), re.MULTILINE))
+def test_the_commands_of_a_page_work(tmp_path: Path, page: str, heading: str | None, shown: list[str]) -> None:
+    text = page_named(page).read_text()
+    if heading:
+        text = text.split(f"\n## {heading}\n")[1].partition("\n## ")[0]
+    script = "\n".join(re.findall(r"^    (.*)", text, re.MULTILINE))
     (tmp_path / "vltava").symlink_to(Path(binary()).resolve())
     with MaskedSite(tmp_path / "site") as site:
         variables = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "VLTAVA_BOOTSTRAP_SERVER": site.address}
@@ -55,14 +67,14 @@ def test_a_tutorial_prints_what_its_page_shows(tmp_path: Path, pages: list[str])
     variables = {"PATH": path, "HOME": str(tmp_path), "PYTHONPATH": clients}
     # The nodes end with the first process of the namespace.
     own = ["unshare", "--map-root-user", "--net", "--pid", "--kill-child", "sh", "-c", 'ip link set lo up; exec "$@"']
-    reader = [sys.executable, "-m", "support.tutorial", *(f"{TOP}/docs/{page}.md" for page in pages)]
+    reader = [sys.executable, "-m", "support.tutorial", *(str(page_named(page)) for page in pages)]
     done = subprocess.run([*own, "-", *reader], cwd=tmp_path, env=variables, timeout=600, check=False)
     # A node that ends in the background says why only in its log.
     assert done.returncode == 0, "\n".join(f"{log.name}: {log.read_text()[-1000:]}" for log in tmp_path.glob("*.log"))
 
 
 def test_the_manual_chooses_no_port_that_an_outgoing_connection_may_hold() -> None:
-    files = [TOP / "README.md", *TOP.glob("docs/*.md"), *TOP.glob("config/platforms/**/*.*")]
+    files = [TOP / "README.md", *TOP.glob("docs/**/*.md"), *TOP.glob("config/platforms/**/*.*")]
     ports = {(file.name, int(port)) for file in files for port in re.findall(r"localhost:(\d+)", file.read_text())}
     assert ports
     # Linux gives the ports from 32768 on to outgoing connections.
@@ -72,13 +84,13 @@ def test_the_manual_chooses_no_port_that_an_outgoing_connection_may_hold() -> No
 def test_each_release_has_a_row_and_a_lower_version_than_this_one() -> None:
     version = tomllib.loads((TOP / "Cargo.toml").read_text())["workspace"]["package"]["version"]
     assert re.fullmatch(rf"vltava {version} \(.*\), commit [0-9a-f]{{8,}}\n", tool("--version").stdout)
-    rows = re.findall(r"^\| ([\d.]+).* \| ([0-9a-f]{7,}) \|$", (TOP / "docs/upgrading.md").read_text(), re.MULTILINE)
+    rows = re.findall(r"^\| ([\d.]+).* \| ([0-9a-f]{7,}) \|$", page_named("upgrading").read_text(), re.MULTILINE)
     assert {commit for _, commit in rows} >= {folder.name for folder in (TOP / "tests/released").glob("*/")}
     assert all([*map(int, earlier.split("."))] < [*map(int, version.split("."))] for earlier, _ in rows)
 
 
 def test_the_commands_for_feature_levels_and_going_back_work(own_node: Node) -> None:
-    lines = re.findall(r"^ +vltava ((?:features|storage) .*)", (TOP / "docs/upgrading.md").read_text(), re.MULTILINE)
+    lines = re.findall(r"^ +vltava ((?:features|storage) .*)", page_named("upgrading").read_text(), re.MULTILINE)
     assert any("downgrade" in line for line in lines)
     for line in lines:
         done = tool(*line.replace("HOST:9092", own_node.address).split())

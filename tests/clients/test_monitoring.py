@@ -153,7 +153,7 @@ def test_every_name_in_an_alert_is_there(watched: tuple[Prometheus, Work, int]) 
     # Only nodes with tiered storage, mirrors, masks or other services have these. The page lists their series.
     starts = ("vltava_remote_", "vltava_diskless_", "vltava_mirror_", "vltava_master_key_", "vltava_service_")
     rare = {name for name in names if name.startswith((*starts, "vltava_masked_reader_"))}
-    assert all(f"| `{name}` |" in (TOP / "docs/metrics.md").read_text() for name in rare)
+    assert all(f"| `{name}` |" in (TOP / "docs/reference/metrics.md").read_text() for name in rare)
     for name in sorted(names - rare):
         until_answered(watched[0], name)
 

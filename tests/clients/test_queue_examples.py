@@ -1,4 +1,4 @@
-"""The examples of docs/queues.md as they stand there, with Kafka's own Java client. Only the address is another.
+"""The examples of docs/develop/queues.md as they stand there, with Kafka's own Java client. Only the address is another.
 
 `KAFKA_LIBS` names the folder of the client's libraries, such as `libs` of a release. Without it Maven fetches them.
 """
@@ -19,7 +19,7 @@ from support import TOP
 from support.apache_kafka import maven
 from support.node import Node, binary, until
 
-PAGE = (TOP / "docs/queues.md").read_text()
+PAGE = (TOP / "docs/develop/queues.md").read_text()
 CLIENT = ["org.apache.kafka:kafka-clients:4.4.0", "org.slf4j:slf4j-api:1.7.36"]
 
 

@@ -1,4 +1,4 @@
-"""Refused credentials, passing errors, and denials that depend on another service. See docs/services.md."""
+"""Refused credentials, passing errors, and denials that depend on another service. See docs/secure/services.md."""
 
 import os
 import subprocess

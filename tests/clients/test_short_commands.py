@@ -1,4 +1,4 @@
-"""Profiles, ranges of records, and JSON in the tools: docs/commands.md."""
+"""Profiles, ranges of records, and JSON in the tools: docs/develop/commands.md."""
 
 import json
 import os
@@ -76,7 +76,9 @@ def stored(address: str, topic: str) -> list[tuple[Any, ...]]:
     return found
 
 
-@pytest.mark.parametrize(("page", "start"), [("docs/commands.md", "# Commands"), ("README.md", "## Next steps")])
+@pytest.mark.parametrize(
+    ("page", "start"), [("docs/develop/commands.md", "# Commands"), ("README.md", "## Next steps")]
+)
 def test_the_commands_of_the_manual_work(site: MaskedSite, tmp_path: Path, page: str, start: str) -> None:
     text = (TOP / page).read_text().partition(start)[2].partition("## What works")[0]
     lines = re.findall(r"^    (.*)", text, re.MULTILINE)

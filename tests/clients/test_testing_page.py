@@ -1,10 +1,10 @@
-"""The code in docs/testing.md is that of the examples, which scripts/test-packages runs."""
+"""The code in docs/develop/testing.md is that of the examples, which scripts/test-packages runs."""
 
 import re
 
 from support import TOP
 
-PAGE = (TOP / "docs/testing.md").read_text()
+PAGE = (TOP / "docs/develop/testing.md").read_text()
 
 
 def unindented(text: str) -> str:
@@ -15,7 +15,7 @@ def test_each_listing_is_part_of_the_file_that_is_linked_above_it() -> None:
     listings = re.findall(r"([^\n]*)\n\n```(?:python|js|go|java)\n(.*?)```", PAGE, re.DOTALL)
     assert len(listings) == PAGE.count("```") // 2 > 0
     for introduction, code in listings:
-        link = re.search(r"\]\(\.\./(tests/packages/[^)]+)\):$", introduction)
+        link = re.search(r"\]\(\.\./\.\./(tests/packages/[^)]+)\):$", introduction)
         assert link, f"no file is linked above this listing:\n{code}"
         assert unindented(code) in unindented((TOP / link[1]).read_text()), f"{link[1]} differs from the page"
 

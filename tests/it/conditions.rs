@@ -9,7 +9,7 @@ const ALERTS: &str = include_str!("../../config/prometheus/alerts.yml");
 
 /// It is read when the test runs, so that an edit of the page compiles nothing.
 fn page() -> String {
-    std::fs::read_to_string("docs/conditions.md").expect("the manual has this page")
+    std::fs::read_to_string("docs/run/conditions.md").expect("the manual has this page")
 }
 
 fn alerts_in(text: &str) -> BTreeSet<&str> {

@@ -5,15 +5,22 @@ use std::path::{Path, PathBuf};
 
 use crate::tidy::crates;
 
-/// The pages at the top and in `docs`.
+/// The pages at the top of the repository, and in `docs` with its folders.
 fn pages() -> Vec<String> {
-    let in_folder = |folder: &'static str| {
-        let entries =
-            fs::read_dir(Path::new(".").join(folder)).expect("a folder can be read").flatten();
-        entries.map(move |entry| format!("{folder}{}", entry.file_name().display()))
-    };
-    let files = in_folder("").chain(in_folder("docs/"));
-    files.filter(|file| Path::new(file).extension().is_some_and(|ending| ending == "md")).collect()
+    let mut pages = Vec::new();
+    let mut folders = vec![String::new()];
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(Path::new(".").join(&folder)).expect("a folder can be read") {
+            let entry = entry.expect("a folder can be read");
+            let path = format!("{folder}{}", entry.file_name().display());
+            if path.ends_with(".md") {
+                pages.push(path);
+            } else if path.starts_with("docs") && entry.path().is_dir() {
+                folders.push(format!("{path}/"));
+            }
+        }
+    }
+    pages
 }
 
 fn read(path: impl AsRef<Path>) -> String {

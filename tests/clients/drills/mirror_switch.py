@@ -22,7 +22,7 @@ from support.nodes import combined
 LIBRARIES = ("java", "librdkafka", "go")
 PRODUCERS, CONSUMERS = ("idempotent", "transactional"), ("classic", "consumer", "assigned")
 PATIENCE = 180
-# The rights of docs/switching.md.
+# The rights of docs/join/switching.md.
 RIGHTS = {
     "app": ["--operation All --topic * --group * --transactional-id *"],
     "link": [

@@ -1,6 +1,6 @@
 """Random schemas with compatible histories in three formats. Each format's own library writes and reads the records.
 
-A format gives the text of a schema, a random record's bytes, and the row that docs/tables.md promises for these.
+A format gives the text of a schema, a random record's bytes, and the row that docs/lake/tables.md promises for these.
 """
 
 import base64

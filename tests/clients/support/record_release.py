@@ -37,7 +37,7 @@ HEADS = {
     "reports": "Our own commands for programs, with their exit codes and the upper fields of their JSON.",
     "metrics": "The series of a node that is broker and controller, with their labels and types.",
     "metrics-of-controller": "The series of a node that is a controller alone.",
-    "metrics-documented": "The series of docs/metrics.md with their labels.",
+    "metrics-documented": "The series of docs/reference/metrics.md with their labels.",
     "files": "Scripts, units and templates.",
     "variables": "Variables of the environment. A name that ends with _ is a prefix, and * is any text.",
     "contents": "The contents of the directory `data` in data.tar.xz, as the release serves them.",

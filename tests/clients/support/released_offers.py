@@ -197,8 +197,10 @@ class Controller(Server):
 
 
 def documented_series(top: Path) -> Offers:
-    """The series of docs/metrics.md, which is made from running nodes. It has those of clusters too."""
-    rows = [row for _, row in tables((top / "docs/metrics.md").read_text()) if "labels" in row]
+    """The series of docs/reference/metrics.md, which is made from running nodes. It has those of clusters too."""
+    # Up to 0.4.0, the page is directly in docs.
+    [page] = (top / "docs").rglob("metrics.md")
+    rows = [row for _, row in tables(page.read_text()) if "labels" in row]
     return {row["series"]: set(re.findall(r"\w+", row["labels"])) for row in rows}
 
 

@@ -55,7 +55,7 @@ class Workers:
         return worker
 
     def restart_after_early_commit(self) -> None:
-        """Restarts the tasks after the race in Java's producer that docs/clients.md describes, and only then."""
+        """Restarts the tasks only after the race in Java's producer that docs/develop/clients.md describes."""
         count = (self.site.directory / f"{MAIN}.log").read_text().count(EARLY_COMMIT)
         if count > self.early_commits:
             # A worker that is starting or rebalancing is asked again.

@@ -1,4 +1,4 @@
-"""The samples of docs/hybrid.md through faults. It must begin in an empty network namespace, which is the premises'."""
+"""The samples of docs/join/hybrid.md through faults. It must begin in an empty network namespace, the premises'."""
 
 import gzip
 import json

@@ -47,7 +47,7 @@ def there_and_back(drill: Drill, nodes: list[Node]) -> None:
 
 
 def check_takeover(drill: Drill, node: Node) -> None:
-    """As docs/strimzi.md says, the program is copied to the data volume. It fails if it finds an obstacle."""
+    """As docs/start/strimzi.md says, the program is copied to the data volume. It fails if it finds an obstacle."""
     copy = drill.volume(f"data-0-{node.pod}") / "vltava"
     run("strip", "-o", copy, VLTAVA)
     check = "/var/lib/kafka/data-0/vltava", "takeover", "check", "/opt/kafka/custom-config/server.config"
