@@ -80,7 +80,7 @@ def stored(address: str, topic: str) -> list[tuple[Any, ...]]:
     ("page", "start"), [("docs/develop/commands.md", "# Commands"), ("README.md", "## Next steps")]
 )
 def test_the_commands_of_the_manual_work(site: MaskedSite, tmp_path: Path, page: str, start: str) -> None:
-    text = (TOP / page).read_text().partition(start)[2].partition("## What works")[0]
+    text = (TOP / page).read_text().partition(start)[2].partition("\n## How fast it is")[0]
     lines = re.findall(r"^    (.*)", text, re.MULTILINE)
     if page != "README.md":
         lines = [line[2:] for line in lines if line.startswith("$ ") and line != "$ vltava dev"]
