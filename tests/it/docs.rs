@@ -106,6 +106,23 @@ fn files_and_modules_in_the_documentation_exist() {
     assert!(complaints.is_empty(), "{}", complaints.join("\n"));
 }
 
+/// The texts of a page's headings. A `#` in a block of code begins a comment, not a heading.
+fn headings(page: &str) -> Vec<&str> {
+    let outside_code = page.split("```").step_by(2).flat_map(str::lines);
+    let headings = outside_code.filter(|line| line.starts_with('#'));
+    headings.map(|line| line.trim_start_matches('#').trim()).collect()
+}
+
+/// Whether a page has a heading with this anchor. GitHub and mdBook make it from the heading's text
+/// in lower case, without punctuation, and with dashes for spaces.
+fn has_anchor(page: &str, anchor: &str) -> bool {
+    headings(page).into_iter().any(|heading| {
+        let mut text = heading.to_lowercase().replace(' ', "-");
+        text.retain(|character| character.is_alphanumeric() || "-_".contains(character));
+        text == anchor
+    })
+}
+
 #[test]
 fn links_between_pages_lead_somewhere() {
     let mut complaints = Vec::new();
@@ -115,22 +132,84 @@ fn links_between_pages_lead_somewhere() {
         for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
             let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
             let target = if file.is_empty() { page.into() } else { folder.join(file) };
-            let heading = |line: &str| {
-                line.starts_with('#')
-                    && line
-                        .trim_start_matches('#')
-                        .trim()
-                        .to_lowercase()
-                        .replace(['\'', ','], "")
-                        .replace(' ', "-")
-                        == anchor
-            };
-            if !target.exists() || (!anchor.is_empty() && !read(target).lines().any(heading)) {
+            if !target.exists() || (!anchor.is_empty() && !has_anchor(&read(target), anchor)) {
                 complaints.push(format!("{page}: {link}"));
             }
         }
     }
     assert!(complaints.is_empty(), "links to nowhere:\n{}", complaints.join("\n"));
+}
+
+/// The path and the text of each text file in these folders, without links and the packages of npm.
+fn text_files(roots: &[&str]) -> Vec<(PathBuf, String)> {
+    let mut files = Vec::new();
+    let mut paths: Vec<_> = roots.iter().map(PathBuf::from).collect();
+    while let Some(path) = paths.pop() {
+        if path.is_symlink() || path.ends_with("node_modules") {
+            continue;
+        }
+        if let Ok(entries) = fs::read_dir(&path) {
+            paths.extend(entries.flatten().map(|entry| entry.path()));
+        } else if let Ok(text) = fs::read_to_string(&path) {
+            files.push((path, text));
+        }
+    }
+    files
+}
+
+/// The title of the section that a message names beside a page, if any. It stands in quotes either
+/// before the page (`See 'Title' in PAGE`) or after it (`PAGE says what to do, under "Title"`).
+fn named_section<'a>(before: &'a str, after: &'a str) -> Option<&'a str> {
+    for quote in ["'", "\\\""] {
+        if let Some(text) = before.strip_suffix(&format!("{quote} in ")) {
+            return text.rsplit(quote).next();
+        }
+        if let Some((_, text)) = after.split_once(&format!(" under {quote}")) {
+            return text.split(quote).next();
+        }
+    }
+    None
+}
+
+/// Messages, alerts, units, sample files and scripts send their readers to pages of the manual.
+#[test]
+fn pages_and_sections_that_messages_name_exist() {
+    let mut complaints = Vec::new();
+    let mut pages_checked = 0;
+    let mut sections_checked = 0;
+    for (path, text) in text_files(&["src", "config", "scripts", "systemd"]) {
+        for line in text.lines() {
+            for (start, _) in line.match_indices("docs/") {
+                let (before, rest) = line.split_at(start);
+                let is_in_name = |it: char| it.is_ascii_alphanumeric() || "/.-#".contains(it);
+                let (name, after) =
+                    rest.split_at(rest.find(|it| !is_in_name(it)).unwrap_or(rest.len()));
+                let name = name.trim_end_matches('.');
+                let (page, anchor) = name.split_once('#').unwrap_or((name, ""));
+                if !page.ends_with(".md") {
+                    continue;
+                }
+
+                pages_checked += 1;
+                let Ok(page) = fs::read_to_string(page) else {
+                    complaints.push(format!("{}: there is no {page}", path.display()));
+                    continue;
+                };
+                if !anchor.is_empty() && !has_anchor(&page, anchor) {
+                    complaints.push(format!("{}: there is no {name}", path.display()));
+                }
+                if let Some(title) = named_section(before, after) {
+                    sections_checked += 1;
+                    if !headings(&page).contains(&title) {
+                        complaints.push(format!("{}: {name} lacks '{title}'", path.display()));
+                    }
+                }
+            }
+        }
+    }
+    assert!(pages_checked > 50, "the test finds only {pages_checked} names of pages");
+    assert!(sections_checked > 2, "the test finds only {sections_checked} names of sections");
+    assert!(complaints.is_empty(), "{}", complaints.join("\n"));
 }
 
 #[test]
