@@ -10,7 +10,8 @@ pub const ROLES: &str = "/roles/";
 /// The start of the topic names that stand for the masked fields of a topic.
 pub const TAGS: &str = "/tags/";
 
-/// The name on which `Read` shows the fields with `tag` in `topic`.
+/// Returns the topic name on which a user needs `Read` to see the fields of `topic` that are masked
+/// with `tag`.
 pub fn tag_resource(tag: &str, topic: &str) -> String {
     format!("{TAGS}{tag}/{topic}")
 }
@@ -35,8 +36,8 @@ pub struct Acl {
 }
 
 impl Acl {
-    /// The ACL of a resource type, a pattern type, an operation and a permission, and of a resource's name, a principal
-    /// and a host.
+    /// Creates an ACL. `codes` has the protocol's codes for the resource type, the pattern type, the
+    /// operation and the permission type, in this order.
     pub fn new(codes: [i8; 4], [resource_name, principal, host]: [String; 3]) -> Self {
         let [resource_type, pattern_type, operation, permission_type] = codes;
         Self {
@@ -50,15 +51,21 @@ impl Acl {
         }
     }
 
-    /// The role that this ACL gives or withholds: it is for `Read` or `All` on the literal topic `/roles/NAME`. Roles
-    /// do not nest, so its principal is no role.
+    /// Returns the role that this ACL grants or denies, or `None` if it is no role binding.
+    ///
+    /// A role binding is an ACL for `Read` or `All` on the literal topic `/roles/NAME`. Roles do not
+    /// nest, so an ACL whose principal is itself a role binds nothing.
     pub fn bound_role(&self) -> Option<&str> {
+        // The codes stand for: a topic, a literal name, `All` or `Read`.
         let is_binding =
             matches!(self.codes(), [2, 3, 2 | 3, _]) && !self.principal.starts_with(ROLE);
-        self.resource_name.strip_prefix(ROLES).filter(|name| is_binding && !name.is_empty())
+        if !is_binding {
+            return None;
+        }
+        self.resource_name.strip_prefix(ROLES).filter(|name| !name.is_empty())
     }
 
-    /// Whether this ACL is about masked fields. No other can show them.
+    /// Whether this ACL is about masked fields. Only such an ACL can reveal them.
     pub fn is_of_tags(&self) -> bool {
         self.resource_type == 2 && self.resource_name.starts_with(TAGS)
     }

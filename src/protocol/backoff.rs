@@ -19,7 +19,7 @@ impl Backoff {
         Self { first_ms, longest_ms, doublings: 0 }
     }
 
-    /// The backoff that has given `delays` delays already, for callers that count their failures.
+    /// Returns this backoff as it is after `delays` delays, for callers that count their failures.
     pub const fn after(self, delays: u32) -> Self {
         Self { doublings: delays, ..self }
     }

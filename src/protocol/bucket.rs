@@ -25,7 +25,9 @@ pub struct Fill {
 }
 
 impl Fill {
-    /// A bucket that fills in `full_ms`. Kafka's settings say "no limit" by their largest value, which leaves no debt.
+    /// Describes a bucket that gains `limit` tokens per second, and fills from empty in `full_ms`.
+    ///
+    /// Kafka's settings say "no limit" with their largest value. Such a bucket never goes into debt.
     pub fn new(limit: f64, full_ms: Millis) -> Self {
         let debt = if limit < i64::MAX as f64 { f64::INFINITY } else { 0.0 };
         Self { limit, full: limit * full_ms as f64 / 1_000.0, debt }
@@ -42,12 +44,13 @@ impl Fill {
     }
 }
 
-/// A token bucket: the time and the tokens of its last use; none before the first, when it is full.
+/// A token bucket. It stores the time of its last use and the tokens that it had then. Before its
+/// first use it stores `None`, and is full.
 #[derive(Debug, Default)]
 pub struct Bucket(Option<(Millis, f64)>);
 
 impl Bucket {
-    /// The tokens at `now`. A negative number is a debt.
+    /// Refills the bucket up to the time `now`, and returns its tokens. A negative number is a debt.
     pub fn tokens(&mut self, fill: Fill, now: Millis) -> f64 {
         let tokens = match self.0 {
             None => fill.full,
@@ -123,7 +126,7 @@ mod tests {
         let mut copied = 0;
         while now < 1_000_000 {
             bucket.spend(3_000.0, fill, now);
-            copied = copied + 3_000;
+            copied += 3_000;
             now = now + bucket.wait_ms(fill, now);
         }
         assert!((1_000_000..1_020_000).contains(&copied), "{copied}");

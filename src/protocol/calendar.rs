@@ -8,20 +8,26 @@ use crate::types::Millis;
 /// The calendar repeats every 400 years.
 const ERA_SECONDS: i64 = 146_097 * 86_400;
 
-/// The seconds since 1970 of a year, month, day, hour, minute and second; none if there is no such time.
+/// Converts a year, month, day, hour, minute and second to seconds since 1970. Returns `None` if
+/// there is no such time.
 pub(crate) fn seconds([year, rest @ ..]: [i64; 6]) -> Option<i64> {
     let [month, day, hour, minute, second] = rest.map(|part| u8::try_from(part).ok());
-    let date = Date::from_calendar_date(year.try_into().ok()?, Month::try_from(month?).ok()?, day?);
-    Some(date.ok()?.with_hms(hour?, minute?, second?).ok()?.as_utc().unix_timestamp())
+    let month = Month::try_from(month?).ok()?;
+    let date = Date::from_calendar_date(year.try_into().ok()?, month, day?).ok()?;
+    let time = date.with_hms(hour?, minute?, second?).ok()?;
+    Some(time.as_utc().unix_timestamp())
 }
 
-/// The reverse of [`seconds`]. `time` ends with the year 9999, but a record may have any timestamp.
+/// The reverse of [`seconds`].
+///
+/// The crate `time` ends with the year 9999, but a record may have any timestamp. So the date is
+/// computed within one cycle of 400 years, and the whole cycles are added to the year.
 fn parts(seconds: i64) -> [i64; 6] {
-    let at = UtcDateTime::from_unix_timestamp(seconds.rem_euclid(ERA_SECONDS))
+    let time = UtcDateTime::from_unix_timestamp(seconds.rem_euclid(ERA_SECONDS))
         .expect("the time is before the year 2370");
-    let year = i64::from(at.year()) + 400 * seconds.div_euclid(ERA_SECONDS);
+    let year = i64::from(time.year()) + 400 * seconds.div_euclid(ERA_SECONDS);
     let [month, day, hour, minute, second] =
-        [at.month().into(), at.day(), at.hour(), at.minute(), at.second()]
+        [time.month().into(), time.day(), time.hour(), time.minute(), time.second()]
             .map(<i64 as From<u8>>::from);
     [year, month, day, hour, minute, second]
 }
@@ -32,15 +38,18 @@ pub fn iso(seconds: i64) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}")
 }
 
-/// The time in the ten groups of a match: year, month, day, hour, minute, second, its fraction, and the sign, hours
-/// and minutes of the zone. A missing group is 0. Digits beyond the milliseconds are cut off.
-pub fn captured(found: &Captures<'_>) -> Option<Millis> {
-    let part = |group: usize| found.get(group).map_or("0", |part| part.as_str());
+/// Converts a regular expression's match of a date and time to milliseconds since 1970.
+///
+/// The ten groups are: year, month, day, hour, minute, second, its fraction, and the sign, hours and
+/// minutes of the zone. A missing group is 0. Digits beyond the milliseconds are cut off.
+pub fn captured(captures: &Captures<'_>) -> Option<Millis> {
+    let part = |group: usize| captures.get(group).map_or("0", |part| part.as_str());
     let number = |group: usize| part(group).parse::<i64>().ok();
+
     let local = seconds([number(1)?, number(2)?, number(3)?, number(4)?, number(5)?, number(6)?])?;
-    let zone = (number(9)? * 60 + number(10)?) * if part(8) == "-" { -60 } else { 60 };
+    let zone_seconds = (number(9)? * 60 + number(10)?) * if part(8) == "-" { -60 } else { 60 };
     let millis: i64 = format!("{:0<3}", part(7)).get(..3)?.parse().ok()?;
-    Some((local - zone) * 1000 + millis)
+    Some((local - zone_seconds) * 1000 + millis)
 }
 
 #[cfg(test)]

@@ -76,7 +76,7 @@ impl Clock {
     pub fn now(&self) -> Millis {
         match self {
             Self::System => wall(),
-            Self::Manual(hands) => hands.wall.load(Ordering::Acquire),
+            Self::Manual(times) => times.wall.load(Ordering::Acquire),
             Self::Simulated(pace) => pace.monotonic() + pace.ahead.load(Ordering::Acquire),
         }
     }
@@ -88,7 +88,7 @@ impl Clock {
                 let (instant, began) = *BEGINNING;
                 began.saturating_add(Millis::try_from(instant.elapsed().as_millis()).unwrap_or(0))
             }
-            Self::Manual(hands) => hands.monotonic.load(Ordering::Acquire),
+            Self::Manual(times) => times.monotonic.load(Ordering::Acquire),
             Self::Simulated(pace) => pace.monotonic(),
         }
     }
@@ -100,19 +100,19 @@ impl Clock {
 
     /// Moves both times of a manual clock. Other clocks ignore this.
     pub fn advance(&self, by_ms: Millis) {
-        if let Self::Manual(hands) = self {
-            hands.wall.fetch_add(by_ms, Ordering::AcqRel);
-            hands.monotonic.fetch_add(by_ms, Ordering::AcqRel);
+        if let Self::Manual(times) = self {
+            times.wall.fetch_add(by_ms, Ordering::AcqRel);
+            times.monotonic.fetch_add(by_ms, Ordering::AcqRel);
         }
     }
 
-    /// Sets the wall clock of a manual or simulated clock, as an operator may set the system's. The monotonic time
-    /// stays.
+    /// Shifts the wall clock of a manual or simulated clock by `by_ms`, as an operator may set the
+    /// system's clock. The monotonic time does not change.
     pub fn set_by(&self, by_ms: Millis) {
         match self {
             Self::System => {}
-            Self::Manual(hands) => {
-                hands.wall.fetch_add(by_ms, Ordering::AcqRel);
+            Self::Manual(times) => {
+                times.wall.fetch_add(by_ms, Ordering::AcqRel);
             }
             Self::Simulated(pace) => {
                 pace.ahead.fetch_add(by_ms, Ordering::AcqRel);

@@ -45,11 +45,12 @@ pub struct Scope {
     pub from: Offset,
     /// The offset after the last.
     pub to: Offset,
-    /// Later records count up to this offset, if they replace a key. All transactions before it have ended.
+    /// Records between `to` and this offset matter only if they replace a key. All transactions
+    /// before this offset have ended.
     pub stable: Offset,
-    /// The high watermark at which that is so.
+    /// The high watermark at which all transactions before `stable` have ended.
     pub committed: Offset,
-    /// None for all batches as they are stored.
+    /// The keys whose last values are compared, or `None` to compare all batches as they are stored.
     pub keys: Option<Keys>,
     /// Whether somebody waits for the result.
     pub is_urgent: bool,
@@ -60,7 +61,7 @@ pub struct Scope {
 pub struct Keys {
     /// The keys are divided into this many shares, so that each fits into memory.
     pub shares: u64,
-    /// The share that is meant.
+    /// The index of the share that the digest covers.
     pub share: u64,
     /// Whether records without a key count. Compaction removes them.
     pub with_keyless: bool,
@@ -80,13 +81,14 @@ pub struct Extent {
     pub start: Offset,
     /// Its last stable offset.
     pub stable: Offset,
-    /// Its high watermark, read after that.
+    /// Its high watermark, read after `stable`.
     pub committed: Offset,
     /// The size of its segments.
     pub bytes: u64,
     /// Whether it has been compacted, whatever the topic's policy is now.
     pub was_compacted: bool,
-    /// Whether it knows of no reason for its start. Releases up to 0.3.0 do not tell.
+    /// Whether the replica has no recorded reason for its log start offset. Releases up to 0.3.0
+    /// do not send this field.
     #[serde(default)]
     pub has_unexplained_start: bool,
 }
@@ -94,7 +96,7 @@ pub struct Extent {
 /// The answer to a [`Question`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// The work goes on.
+    /// The broker is still computing the answer.
     Pending,
     /// There is no answer now, for this reason.
     Unknown(String),
@@ -110,7 +112,7 @@ pub enum Answer {
     Damaged(Offset),
     /// The replicas on these brokers are equal.
     Equal(Vec<NodeId>),
-    /// The replicas are not.
+    /// The replicas differ.
     Different(Difference),
 }
 
@@ -121,7 +123,7 @@ pub struct Difference {
     pub kind: Kind,
     /// The first offset that differs.
     pub first: Offset,
-    /// The last one.
+    /// The last offset that differs.
     pub last: Offset,
     /// The brokers, in groups whose replicas are alike. If only one kind of replica is at fault, it is the first group.
     pub groups: Vec<Vec<NodeId>>,
@@ -140,11 +142,7 @@ pub enum Kind {
 
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = |brokers: &Vec<NodeId>| {
-            let ids = Vec::from_iter(brokers.iter().map(NodeId::to_string)).join(", ");
-            format!("broker{} {ids}", if brokers.len() == 1 { "" } else { "s" })
-        };
-        let groups = Vec::from_iter(self.groups.iter().map(name));
+        let groups = Vec::from_iter(self.groups.iter().map(|group| describe_brokers(group)));
         let first = self.first;
         let last = self.last;
         let faulty = groups.first().map_or("", String::as_str);
@@ -161,6 +159,12 @@ impl fmt::Display for Difference {
     }
 }
 
+/// Returns a text such as `broker 1` or `brokers 2, 3`.
+fn describe_brokers(brokers: &[NodeId]) -> String {
+    let ids = Vec::from_iter(brokers.iter().map(NodeId::to_string)).join(", ");
+    format!("broker{} {ids}", if brokers.len() == 1 { "" } else { "s" })
+}
+
 impl Question {
     /// The request that carries the question. It asks for no log directory.
     pub fn request(&self) -> DescribeLogDirsRequest {
@@ -169,7 +173,7 @@ impl Question {
         request
     }
 
-    /// The question in a request.
+    /// Reads the question from `request`. Returns `None` for an ordinary DescribeLogDirs request.
     pub fn of(request: &DescribeLogDirsRequest) -> Result<Option<Self>, Unreadable> {
         request.unknown_tags.get(tag::COMPARISON).map(decode).transpose()
     }
@@ -183,7 +187,8 @@ impl Answer {
         response
     }
 
-    /// The answer in a response. The error says why it has none, as the end of a sentence about the broker.
+    /// Reads the answer from `response`. If there is none, the error says why, as the end of a
+    /// sentence about the broker.
     pub fn of(response: &DescribeLogDirsResponse) -> Result<Self, String> {
         if let Some(json) = response.unknown_tags.get(tag::COMPARISON) {
             return decode(json).map_err(|why| format!("sends an unreadable answer: {why}"));

@@ -1,27 +1,31 @@
 //! Bytes as text. The files that people have saved are UTF-8, or UTF-16 as Windows programs write it.
 
-/// The text of `bytes`, without its byte-order mark; none where it is neither UTF-8 nor UTF-16.
+/// Decodes the contents of a text file, and drops its byte-order mark. Returns `None` if the bytes
+/// are neither UTF-8 nor UTF-16.
 pub fn decode(bytes: &[u8]) -> Option<String> {
-    let little = |bytes: &[u8]| utf16(bytes, u16::from_le_bytes);
-    let big = |bytes: &[u8]| utf16(bytes, u16::from_be_bytes);
     match bytes {
         [0xef, 0xbb, 0xbf, rest @ ..] => String::from_utf8(rest.to_vec()).ok(),
-        [0xff, 0xfe, rest @ ..] => little(rest),
-        [0xfe, 0xff, rest @ ..] => big(rest),
-        _ => {
-            let zeros = |parity: usize| {
-                bytes.iter().skip(parity).step_by(2).filter(|byte| **byte == 0).count()
-            };
-            // Without a byte-order mark, the zero bytes next to ASCII characters reveal UTF-16. Settings and JSON are
-            // full of such characters.
-            let is_full = |zeros: usize| zeros > 0 && zeros * 4 >= bytes.len();
-            let text = match (zeros(0), zeros(1)) {
-                (first, second) if first > second && is_full(first) => big(bytes),
-                (_, second) if is_full(second) => little(bytes),
-                _ => None,
-            };
-            text.or_else(|| String::from_utf8(bytes.to_vec()).ok())
-        }
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        _ => guess_utf16(bytes).or_else(|| String::from_utf8(bytes.to_vec()).ok()),
+    }
+}
+
+/// Decodes `bytes`, which have no byte-order mark, if they look like UTF-16.
+///
+/// In UTF-16 each ASCII character has a zero byte, whose position reveals the byte order. Settings
+/// and JSON are full of such characters.
+fn guess_utf16(bytes: &[u8]) -> Option<String> {
+    let zeros_at_even = bytes.iter().step_by(2).filter(|byte| **byte == 0).count();
+    let zeros_at_odd = bytes.iter().skip(1).step_by(2).filter(|byte| **byte == 0).count();
+    let is_mostly_ascii = |zeros: usize| zeros > 0 && zeros * 4 >= bytes.len();
+
+    if zeros_at_even > zeros_at_odd && is_mostly_ascii(zeros_at_even) {
+        utf16(bytes, u16::from_be_bytes)
+    } else if is_mostly_ascii(zeros_at_odd) {
+        utf16(bytes, u16::from_le_bytes)
+    } else {
+        None
     }
 }
 

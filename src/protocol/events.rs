@@ -1,8 +1,8 @@
 //! The events of a cluster's history, and the messages that carry them. `observers::history` describes their life.
 //!
-//! An event's text names no topic and no group. These are fields, so that equal events can become one, and so that each
-//! reader gets only the names that it may see. The text of a condition is the exception: it has the same readers as the
-//! status of the cluster.
+//! An event's text names no topic and no group. These names are in fields, so that similar events
+//! can be merged, and so that each reader gets only the names that it may see. The text of a
+//! condition is the exception: it has the same readers as the status of the cluster.
 
 mod recorder;
 
@@ -20,8 +20,8 @@ use crate::types::{Millis, NodeId, PartitionId};
 const TOPICS_MAX: usize = 100;
 const PARTITIONS_MAX: usize = 50;
 const MEMBERS_MAX: usize = 5;
-/// The most of these names in a sentence.
-const SAID_MAX: usize = 3;
+/// The most names that the sentence for an event lists. The others are only counted.
+const LISTED_MAX: usize = 3;
 
 /// Something that has happened in a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,7 +54,7 @@ pub struct Event {
     /// The topics that it concerns, with their partitions unless it concerns them as a whole.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub topics: BTreeMap<String, BTreeSet<PartitionId>>,
-    /// The number of further partitions or members, whose names it has no room for.
+    /// The number of further partitions or members that it concerns, but has no room to name.
     pub more: usize,
     /// The setting or quota that has changed.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -69,9 +69,9 @@ pub struct Event {
 pub struct Change {
     /// The name of the setting.
     pub name: String,
-    /// None if it was not set.
+    /// The previous value, or `None` if the setting was not set.
     pub old: Option<String>,
-    /// None if it is removed.
+    /// The new value, or `None` if the setting is removed.
     pub new: Option<String>,
 }
 
@@ -116,7 +116,8 @@ pub enum Kind {
     Other(String),
 }
 
-/// Each of these has its own room, so that a restless group cannot displace what an administrator has done.
+/// The classes of events. The history limits the size of each class separately, so that a group
+/// that rebalances often cannot displace what an administrator has done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
     /// What users have asked for.
@@ -128,10 +129,10 @@ pub enum Class {
 }
 
 impl Class {
-    /// All, in the order of their numbers.
+    /// All classes, in the order of their numbers.
     pub const ALL: [Self; 3] = [Self::Changes, Self::Decisions, Self::Groups];
 
-    /// Its events, as the subject of a sentence.
+    /// Describes the events of this class, as the subject of a sentence.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Changes => "changes by users",
@@ -171,22 +172,26 @@ impl Event {
         self
     }
 
-    /// Names a partition, or counts it if there is no room.
+    /// Adds a partition to the event. If the event has no room for its name, it is only counted.
     pub fn add_partition(&mut self, topic: &str, partition: PartitionId) {
-        let has_room = self.topics.len() < TOPICS_MAX;
+        let has_room_for_topic = self.topics.len() < TOPICS_MAX;
         match self.topics.get_mut(topic) {
-            Some(known) if known.len() < PARTITIONS_MAX => drop(known.insert(partition)),
-            None if has_room => drop(self.topics.insert(topic.to_owned(), [partition].into())),
+            Some(partitions) if partitions.len() < PARTITIONS_MAX => {
+                partitions.insert(partition);
+            }
+            None if has_room_for_topic => {
+                self.topics.insert(topic.to_owned(), [partition].into());
+            }
             _ => self.more += 1,
         }
     }
 
-    /// A text that no other event has.
+    /// Returns the event's unique id.
     pub fn id(&self) -> String {
         format!("{:016x}-{}", self.run, self.number)
     }
 
-    /// The room in which it is kept.
+    /// Returns the class in which the history keeps this event.
     pub fn class(&self) -> Class {
         match self.kind {
             Kind::Rebalance | Kind::Data if !self.group.is_empty() => Class::Groups,
@@ -200,13 +205,16 @@ impl Event {
         self.more > 0 && self.topics.len() >= TOPICS_MAX
     }
 
-    /// Forgets the number of unnamed partitions. A topic that may have some of them is then named as a whole.
+    /// Forgets the number of unnamed partitions. A topic whose list of partitions is full may own
+    /// some of them, so it is then named as a whole.
     pub fn forget_unnamed(&mut self) {
-        if std::mem::take(&mut self.more) > 0 {
-            self.topics
-                .values_mut()
-                .filter(|all| all.len() >= PARTITIONS_MAX)
-                .for_each(BTreeSet::clear);
+        if std::mem::take(&mut self.more) == 0 {
+            return;
+        }
+        for partitions in self.topics.values_mut() {
+            if partitions.len() >= PARTITIONS_MAX {
+                partitions.clear();
+            }
         }
     }
 
@@ -216,33 +224,33 @@ impl Event {
         self
     }
 
-    /// Whether both say the same, perhaps of other partitions or members.
+    /// Whether both events say the same, though perhaps about different partitions or members.
     pub fn is_like(&self, other: &Self) -> bool {
         self.text == other.text
             && (&self.kind, &self.user, &self.group) == (&other.kind, &other.user, &other.group)
     }
 
-    /// Takes in an event that says the same of other partitions or members. A whole topic never loses its name.
+    /// Merges `other` into this event, if it says the same about different partitions or members.
+    /// Returns whether the events were merged.
     pub fn absorb(&mut self, other: &Self) -> bool {
-        let fits = |(topic, new): (&String, &BTreeSet<_>)| match self.topics.get(topic) {
-            Some(known) => !new.is_empty() && known.is_disjoint(new),
-            None => !new.is_empty() || self.topics.len() + other.topics.len() <= TOPICS_MAX,
-        };
-        let has_names = |it: &Self| !it.topics.is_empty() || !it.members.is_empty();
-        let adds = self.is_like(other)
-            && has_names(self)
-            && has_names(other)
-            && other.topics.iter().all(fits)
-            && other.members.iter().all(|one| !self.members.contains(one));
-        if !adds {
+        let can_merge = self.is_like(other)
+            && self.has_names()
+            && other.has_names()
+            && self.can_take_topics_of(other)
+            && other.members.iter().all(|member| !self.members.contains(member));
+        if !can_merge {
             return false;
         }
+
         for (topic, partitions) in &other.topics {
             if partitions.is_empty() {
                 self.topics.entry(topic.clone()).or_default();
             }
-            partitions.iter().for_each(|partition| self.add_partition(topic, *partition));
+            for partition in partitions {
+                self.add_partition(topic, *partition);
+            }
         }
+
         self.members.extend_from_slice(&other.members);
         self.more += other.more + self.members.len().saturating_sub(MEMBERS_MAX);
         self.members.truncate(MEMBERS_MAX);
@@ -250,29 +258,52 @@ impl Event {
         true
     }
 
-    /// The first few of `names`, and the number of the others.
-    fn some(&self, names: &[String], noun: &str) -> String {
-        let (said, others) = names.split_at(names.len().min(SAID_MAX));
+    /// Whether the event names any topic or member.
+    fn has_names(&self) -> bool {
+        !self.topics.is_empty() || !self.members.is_empty()
+    }
+
+    /// Whether the topics of `other` can be added without a repetition, and without losing the name
+    /// of a topic that `other` concerns as a whole. Only partitions may be reduced to a count.
+    fn can_take_topics_of(&self, other: &Self) -> bool {
+        let has_room = self.topics.len() + other.topics.len() <= TOPICS_MAX;
+        other.topics.iter().all(|(topic, added)| match self.topics.get(topic) {
+            Some(present) => !added.is_empty() && present.is_disjoint(added),
+            None => !added.is_empty() || has_room,
+        })
+    }
+
+    /// Lists the first few `names` and counts the others, as in `a, b, c and 4 more topics`.
+    fn abbreviate(&self, names: &[String], noun: &str) -> String {
+        let (listed, others) = names.split_at(names.len().min(LISTED_MAX));
         match others.len() + self.more {
-            0 => said.join(", "),
-            rest if said.is_empty() => counted(rest, noun),
-            rest => format!("{} and {}", said.join(", "), counted(rest, &format!("more {noun}"))),
+            0 => listed.join(", "),
+            rest if listed.is_empty() => counted(rest, noun),
+            rest => format!("{} and {}", listed.join(", "), counted(rest, &format!("more {noun}"))),
         }
     }
 
-    fn places(&self) -> Option<String> {
-        // People look for their own topics first.
+    /// Describes the partitions or topics that the event concerns, if there are any.
+    fn describe_topics(&self) -> Option<String> {
+        // People look for their own topics first, so the internal ones go last.
         let mut topics = Vec::from_iter(&self.topics);
         topics.sort_by_key(|(name, _)| name.starts_with('_'));
-        let partitions =
-            topics.iter().flat_map(|(name, all)| all.iter().map(move |it| format!("{name}-{it}")));
-        let partitions = Vec::from_iter(partitions);
-        if !partitions.is_empty() || (self.more > 0 && self.members.is_empty()) {
-            return Some(self.some(&partitions, "partition"));
+
+        let mut partitions = Vec::new();
+        for (name, numbers) in &topics {
+            partitions.extend(numbers.iter().map(|number| format!("{name}-{number}")));
         }
+        let has_unnamed_partitions = self.more > 0 && self.members.is_empty();
+        if !partitions.is_empty() || has_unnamed_partitions {
+            return Some(self.abbreviate(&partitions, "partition"));
+        }
+
         let names = Vec::from_iter(topics.into_iter().map(|(name, _)| name.clone()));
+        if names.is_empty() {
+            return None;
+        }
         let noun = if names.len() == 1 { "topic" } else { "topics" };
-        (!names.is_empty()).then(|| format!("{noun} {}", self.some(&names, "topic")))
+        Some(format!("{noun} {}", self.abbreviate(&names, "topic")))
     }
 }
 
@@ -280,12 +311,13 @@ impl Event {
 impl fmt::Display for Event {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let group = (!self.group.is_empty()).then(|| format!("group {}", self.group));
-        let subjects = Vec::from_iter(group.into_iter().chain(self.places()));
+        let subjects = Vec::from_iter(group.into_iter().chain(self.describe_topics()));
         if !subjects.is_empty() {
             write!(out, "{}: ", OnOneLine(&subjects.join(", ")))?;
         }
+
         if !self.members.is_empty() {
-            write!(out, "{} ", OnOneLine(&self.some(&self.members, "member")))?;
+            write!(out, "{} ", OnOneLine(&self.abbreviate(&self.members, "member")))?;
         } else if !self.user.is_empty() {
             write!(out, "{} ", OnOneLine(&self.user))?;
         }
@@ -293,7 +325,8 @@ impl fmt::Display for Event {
     }
 }
 
-/// A reader's choice of events. An event must match all that is given, and a gap only `since`.
+/// A reader's filter for events. An event must match every field that is set, but a gap only needs
+/// to match `since`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Question {
@@ -301,11 +334,12 @@ pub struct Question {
     pub since: Millis,
     /// The latest time.
     pub until: Option<Millis>,
-    /// The answer names no other topic. An event without any name then is one that had no room for all of its topics.
+    /// Only events about this topic, with the names of other topics removed. An event that is then
+    /// left without any name is one that had no room for all of its topics.
     pub topic: Option<String>,
-    /// A group.
+    /// Only events about this group.
     pub group: Option<String>,
-    /// A node.
+    /// Only events about this node.
     pub broker: Option<NodeId>,
     /// A principal, with or without `User:`.
     pub user: Option<String>,
@@ -323,7 +357,8 @@ pub struct Answer {
     pub is_current: bool,
 }
 
-/// What a node and the active controller send each other: what each has, and what the other lacks.
+/// The message with which a node and the active controller synchronize their histories. It tells
+/// which events the sender has, and carries those that the receiver lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Exchange {
@@ -331,9 +366,9 @@ pub struct Exchange {
     pub cluster: String,
     /// The sender's run, and the number of events that it has added in it.
     pub version: (u64, u64),
-    /// What the sender has; none if it only asks for the other's version.
+    /// The events that the sender has, or `None` if it only asks for the receiver's version.
     pub stock: Option<Stock>,
-    /// The run whose stock has lacked the `events`.
+    /// The run of the node for whose `stock` the `events` were chosen.
     pub receiver: u64,
     /// How long ago each node has last reported, in ms.
     pub silences: BTreeMap<NodeId, Millis>,
@@ -341,12 +376,12 @@ pub struct Exchange {
     pub events: Vec<String>,
 }
 
-/// The events that a node has.
+/// A summary of the events that a node has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Stock {
     /// The number of its last event of each run.
     pub last: BTreeMap<u64, u64>,
-    /// For each [`Class`], the time up to which it has dropped events, and takes none.
+    /// For each [`Class`], the time up to which the node has dropped events and accepts no more.
     pub dropped_until: [Millis; 3],
 }

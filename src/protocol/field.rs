@@ -1,4 +1,4 @@
-//! The search for a field of JSON: its path, and the value that it must have. Pure.
+//! Tests whether a JSON document has a field with a given path and value. Pure.
 
 use std::collections::BTreeMap;
 
@@ -15,25 +15,30 @@ const DEPTH_MAX: usize = 16;
 pub struct Field {
     /// Names with dots between them. Lists on the way count with each of their elements.
     path: String,
-    /// None if any value but null will do.
+    /// The pattern for the value, or `None` if any value but null will do.
     value: Option<Regex>,
 }
 
 impl Field {
-    /// `value` is the field's whole text, in upper or lower case; `*` in it stands for any text.
+    /// Creates a condition on the field at `path`. `value` must match the field's whole text,
+    /// ignoring case, and `*` in it stands for any text. An empty `value` matches all but null.
     pub fn new(path: &str, value: &str) -> Result<Self, String> {
         if path.len().max(value.len()) > TEXT_BYTES_MAX {
             let why = format!("A field's name and its value have at most {TEXT_BYTES_MAX} bytes.");
             return Err(why);
         }
+
+        let path = path.strip_prefix("$.").unwrap_or(path).to_owned();
+        if value.is_empty() {
+            return Ok(Self { path, value: None });
+        }
+
         let parts: Vec<String> = value.split('*').map(regex::escape).collect();
-        let pattern = format!("(?s)^{}$", parts.join(".*"));
-        let pattern = || RegexBuilder::new(&pattern).case_insensitive(true).build();
-        let value = (!value.is_empty()).then(pattern).transpose();
-        Ok(Self {
-            path: path.strip_prefix("$.").unwrap_or(path).to_owned(),
-            value: value.map_err(|error| error.to_string())?,
-        })
+        let pattern = RegexBuilder::new(&format!("(?s)^{}$", parts.join(".*")))
+            .case_insensitive(true)
+            .build()
+            .map_err(|error| error.to_string())?;
+        Ok(Self { path, value: Some(pattern) })
     }
 
     /// Whether these bytes are JSON that has the field with its value.
@@ -42,21 +47,28 @@ impl Field {
             .is_ok_and(|json| self.is_at(json.get(), Some(&self.path), DEPTH_MAX))
     }
 
-    /// `rest` is the part of the path that lies within `json`; none if `json` is the field.
+    /// Whether `json` has the field with its value, at most `depth` levels down.
+    ///
+    /// `rest` is the part of the path that is still to be followed, or `None` if `json` is the
+    /// field's value.
     fn is_at(&self, json: &str, rest: Option<&str>, depth: usize) -> bool {
         let Some(depth) = depth.checked_sub(1) else { return false };
         match (json.as_bytes().first(), rest, &self.value) {
             (_, None, None) => json != "null",
-            (Some(b'['), ..) => serde_json::from_str::<Vec<&RawValue>>(json)
-                .is_ok_and(|all| all.iter().any(|one| self.is_at(one.get(), rest, depth))),
+            (Some(b'['), ..) => {
+                let Ok(elements) = serde_json::from_str::<Vec<&RawValue>>(json) else {
+                    return false;
+                };
+                elements.iter().any(|element| self.is_at(element.get(), rest, depth))
+            }
             (Some(b'{'), Some(rest), _) => {
-                let all: BTreeMap<String, &RawValue> =
+                let members: BTreeMap<String, &RawValue> =
                     serde_json::from_str(json).unwrap_or_default();
-                // A name may have dots of its own.
-                all.iter().any(|(name, one)| match rest.strip_prefix(name.as_str()) {
-                    Some("") => self.is_at(one.get(), None, depth),
-                    Some(more) if more.starts_with('.') => {
-                        self.is_at(one.get(), more.get(1..), depth)
+                // A name may have dots of its own, so the path cannot be split in advance.
+                members.iter().any(|(name, member)| match rest.strip_prefix(name.as_str()) {
+                    Some("") => self.is_at(member.get(), None, depth),
+                    Some(deeper) if deeper.starts_with('.') => {
+                        self.is_at(member.get(), deeper.get(1..), depth)
                     }
                     _ => false,
                 })

@@ -75,11 +75,14 @@ pub fn is_asked(tags: &UnknownTags) -> bool {
 
 /// Adds the state to the tagged fields of a response.
 pub fn attach(tags: &mut UnknownTags, lines: &[Line]) {
-    let text = |line: &Line| format!("{}\t{}\t{}", line.kind.name(), line.reason, line.detail);
-    tags.push(HEALER_STATE, lines.iter().map(text).collect::<Vec<_>>().join("\n").as_bytes());
+    let rows: Vec<String> = lines
+        .iter()
+        .map(|line| format!("{}\t{}\t{}", line.kind.name(), line.reason, line.detail))
+        .collect();
+    tags.push(HEALER_STATE, rows.join("\n").as_bytes());
 }
 
-/// The state in the tagged fields of a response.
+/// Reads the healer's state from the tagged fields of a response. Skips lines of unknown kinds.
 pub fn read(tags: &UnknownTags) -> Vec<Line> {
     let Some(body) = tags.get(HEALER_STATE) else {
         return vec![Line::new(
@@ -88,13 +91,15 @@ pub fn read(tags: &UnknownTags) -> Vec<Line> {
             "the active controller has none",
         )];
     };
-    let line = |text: &str| {
-        let mut parts = text.splitn(3, '\t');
-        let name = parts.next()?;
-        let kind = Kind::ALL.into_iter().find(|kind| kind.name() == name)?;
-        Some(Line::new(kind, parts.next()?, parts.next()?))
-    };
-    String::from_utf8_lossy(body).lines().filter_map(line).collect()
+    String::from_utf8_lossy(body).lines().filter_map(parse_line).collect()
+}
+
+/// Parses a line as [`attach`] writes it: the kind, the reason and the detail, with tabs between.
+fn parse_line(text: &str) -> Option<Line> {
+    let mut parts = text.splitn(3, '\t');
+    let name = parts.next()?;
+    let kind = Kind::ALL.into_iter().find(|kind| kind.name() == name)?;
+    Some(Line::new(kind, parts.next()?, parts.next()?))
 }
 
 #[cfg(test)]

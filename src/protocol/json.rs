@@ -1,7 +1,7 @@
 //! The JSON that only Vltava writes: in tagged fields, in the metadata, and in notes on disks.
 //!
-//! Bytes that cannot be decoded are damaged, or come from a later release. They never count as absent: whoever meets
-//! them keeps them, and reports that.
+//! Bytes that cannot be decoded are damaged, or come from a later release. They must never be
+//! treated as absent: the code that finds them keeps them, and reports that it cannot read them.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -12,7 +12,7 @@ use crate::wire::records::checksum;
 /// The last field of a sealed object. Earlier releases skip it.
 const SEAL: &str = ",\"crc\":";
 
-/// The reason why bytes are not the JSON of a type. It never repeats them.
+/// The reason why bytes cannot be decoded as a type. The message never quotes the bytes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
     /// They are no JSON, or their checksum is wrong.
@@ -23,14 +23,15 @@ pub enum Unreadable {
     Unknown,
 }
 
-/// A type that has samples. Only the list in `json_types` implements it.
+/// A type of our own JSON, of which the golden files have samples. Only the types that are listed
+/// in `json_types` implement it.
 pub trait Private: Serialize + DeserializeOwned + listed::Listed {}
 
 pub(crate) mod listed {
     pub trait Listed {}
 }
 
-/// The JSON of a private type, or of a part of one.
+/// Encodes a [`Private`] type, or a part of one, as JSON.
 pub fn encode(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("all keys of these values are strings or numbers")
 }
@@ -48,7 +49,10 @@ pub fn decode<T: Private>(json: impl AsRef<[u8]>) -> Result<T, Unreadable> {
 /// Like [`decode`], for a value that may be written back: it refuses fields that would be lost then.
 pub fn decode_all<T: Private>(json: impl AsRef<[u8]>) -> Result<T, Unreadable> {
     let value = decode(&json)?;
-    has_all(encode(&value).as_bytes(), json.as_ref()).then_some(value).ok_or(Unreadable::Unknown)
+    if !has_all(encode(&value).as_bytes(), json.as_ref()) {
+        return Err(Unreadable::Unknown);
+    }
+    Ok(value)
 }
 
 /// Whether the JSON `new` has every field of `old`, with the same value.
@@ -56,6 +60,7 @@ pub fn has_all(new: &[u8], old: &[u8]) -> bool {
     new == old || matches!((parse(new), parse(old)), (Ok(new), Ok(old)) if covers(&new, &old))
 }
 
+/// Whether `new` contains everything in `old`. A missing field counts as null.
 fn covers(new: &Value, old: &Value) -> bool {
     match (new, old) {
         (Value::Object(new), Value::Object(old)) => {
@@ -68,7 +73,8 @@ fn covers(new: &Value, old: &Value) -> bool {
     }
 }
 
-/// The JSON of a struct with its checksum, for a file: a flipped bit in a time or an id would leave valid JSON.
+/// Encodes a struct for a file, with a checksum as its last field. Without the checksum, a flipped
+/// bit in a time or an id would leave valid JSON.
 pub fn seal(value: &impl Private) -> String {
     let json = encode(value);
     let fields = json.strip_suffix('}').expect("only structs are sealed");
@@ -80,6 +86,7 @@ pub fn seal(value: &impl Private) -> String {
 pub fn unseal<T: Private>(json: &[u8]) -> Result<T, Unreadable> {
     let text = std::str::from_utf8(json).map_err(|_| Unreadable::Damaged)?;
     let Some((fields, sum)) = text.rsplit_once(SEAL) else { return decode_all(text) };
+
     let json = format!("{fields}}}");
     if sum.trim_end() != format!("{}}}", checksum(json.as_bytes())) {
         return Err(Unreadable::Damaged);

@@ -14,11 +14,12 @@ macro_rules! private {
             impl Private for $type {}
         )*
 
-        /// Decodes bytes as each private type. Returns the name of each, with the JSON of the decoded value.
+        /// Tries to decode `json` as each private type. Returns each type's name, with the decoded
+        /// value encoded again.
         pub fn decode_as_each(json: &[u8]) -> Vec<(&'static str, Result<String, Unreadable>)> {
-            let mut all = vec![$(($name, decode::<$type>(json).map(|value| encode(&value)))),*];
-            all.push(("undo-note-sealed", unseal::<undo::Note>(json).map(|note| seal(&note))));
-            all
+            let mut results = vec![$(($name, decode::<$type>(json).map(|value| encode(&value)))),*];
+            results.push(("undo-note-sealed", unseal::<undo::Note>(json).map(|note| seal(&note))));
+            results
         }
     };
 }

@@ -83,7 +83,7 @@ pub mod problems;
 // The ends of the logs of partitions without a leader.
 pub mod log_ends;
 
-// Destructive acts, and the notes on what they have destroyed.
+// Destructive changes, and the manifests of what they have destroyed.
 pub mod undo;
 pub mod unread;
 

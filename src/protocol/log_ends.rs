@@ -16,8 +16,9 @@ const ENTRY_BYTES: usize = 16 + 4 + 4 + 1 + 4 + 8;
 /// leaders from every replica.
 const EARLIER_MAX: usize = 16;
 
-/// The end of a log. The greater one is the better copy: a later leader had all that was committed before it.
-/// [`Inherited`] covers the records that were committed after it.
+/// The end of a log. Of two logs, the one with the greater end is the better copy, because a later
+/// leader had everything that was committed before its election. [`Inherited`] covers the records
+/// that were committed after that election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogEnd {
     /// The leader epoch of the last record; −1 without records.
@@ -27,17 +28,29 @@ pub struct LogEnd {
 }
 
 impl LogEnd {
-    /// The end by which this log is compared with `others`. A log that retention has emptied may have lost its epochs
-    /// in a crash. All before its end was committed, so it is as good as any copy that ends no later.
+    /// Returns the end by which this log is ranked against `others`.
+    ///
+    /// A log that retention has emptied may have lost its epochs in a crash. Everything before its
+    /// end was committed, so it is as good as any copy that ends no later, and gets the highest
+    /// epoch of those copies.
     pub fn among(self, others: impl Iterator<Item = Self>) -> Self {
-        let shorter = others.filter(|other| self.epoch == NONE && other.offset <= self.offset);
-        Self { epoch: shorter.map(|other| other.epoch).fold(self.epoch, LeaderEpoch::max), ..self }
+        if self.epoch != NONE {
+            return self;
+        }
+        let epoch = others
+            .filter(|other| other.offset <= self.offset)
+            .map(|other| other.epoch)
+            .fold(self.epoch, LeaderEpoch::max);
+        Self { epoch, ..self }
     }
 }
 
-/// Records of an earlier epoch that a leader commits. The leaders in between may have written others at those offsets,
-/// and their logs would seem the better copies (figure 8 in the Raft paper). Raft's leaders write an empty record
-/// against that, but here it would take an offset. So the partition's metadata has this instead.
+/// Records of an earlier epoch that a leader commits.
+///
+/// The leaders in between may have written other records at the same offsets, and their logs would
+/// seem to be the better copies (figure 8 in the Raft paper). A Raft leader prevents that by writing
+/// an empty record, but here that would use up an offset. So the partition's metadata stores this
+/// value instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Inherited {
     /// The epoch of the leader.
@@ -50,7 +63,8 @@ pub struct Inherited {
 }
 
 impl Inherited {
-    /// The records of a log that has the epochs `before` its last one, newest first.
+    /// Describes a leader's log at its election. `before` yields the log's epochs before its last
+    /// one, newest first. The first epoch that is negative or out of order ends the list.
     pub fn new(
         leader_epoch: LeaderEpoch,
         end: LogEnd,
@@ -58,17 +72,17 @@ impl Inherited {
     ) -> Self {
         let mut earlier = [NONE; EARLIER_MAX];
         let mut next = end.epoch;
-        for (place, epoch) in earlier.iter_mut().zip(before) {
+        for (slot, epoch) in earlier.iter_mut().zip(before) {
             if !(0..next).contains(&epoch) {
                 break;
             }
-            *place = epoch;
+            *slot = epoch;
             next = epoch;
         }
         Self { leader_epoch, end, earlier }
     }
 
-    /// Whether the log is known to go from an epoch before this one straight to an epoch after it.
+    /// Whether the log is known to go from an epoch before `epoch` straight to one after it.
     pub fn skips(&self, epoch: LeaderEpoch) -> bool {
         let nearest = self.earlier().find(|earlier| *earlier <= epoch);
         epoch < self.end.epoch && nearest.is_some_and(|nearest| nearest < epoch)
@@ -78,23 +92,31 @@ impl Inherited {
         self.earlier.into_iter().take_while(|epoch| *epoch != NONE)
     }
 
-    /// The value in tagged fields, if they have one.
+    /// Reads the value from tagged fields. Returns `None` if it is missing, is cut short, or
+    /// describes an empty log.
     pub fn of(tags: &UnknownTags) -> Option<Self> {
         let mut body = tags.get(tag::INHERITED)?;
         let leader_epoch = body.try_get_i32().ok()?;
         let end = LogEnd { epoch: body.try_get_i32().ok()?, offset: body.try_get_i64().ok()? };
+        if end.offset <= 0 {
+            return None;
+        }
+
         let before = std::iter::from_fn(|| body.try_get_i32().ok());
-        (end.offset > 0).then(|| Self::new(leader_epoch, end, before))
+        Some(Self::new(leader_epoch, end, before))
     }
 
     /// Tagged fields with only this value.
     pub fn to_tags(self) -> UnknownTags {
-        let mut tags = UnknownTags::default();
         let mut body = Vec::new();
         body.put_i32(self.leader_epoch);
         body.put_i32(self.end.epoch);
         body.put_i64(self.end.offset);
-        self.earlier().for_each(|epoch| body.put_i32(epoch));
+        for epoch in self.earlier() {
+            body.put_i32(epoch);
+        }
+
+        let mut tags = UnknownTags::default();
         tags.push(tag::INHERITED, &body);
         tags
     }
@@ -143,6 +165,7 @@ pub fn attach(tags: &mut UnknownTags, report: &Report) {
         body.put_i32(end.epoch);
         body.put_i64(end.offset);
     }
+
     if !body.is_empty() {
         tags.push(tag::LOG_ENDS, &body);
     }
@@ -158,6 +181,7 @@ pub fn reported(
         let leader_epoch = entry.get_i32();
         let kind = entry.get_u8();
         let end = LogEnd { epoch: entry.get_i32(), offset: entry.get_i64() };
+
         let holding = match kind {
             0 => Holding::Log(end),
             1 => Holding::Unserved(end),

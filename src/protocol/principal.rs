@@ -27,13 +27,15 @@ pub fn is_group_or_role(principal: &str) -> bool {
 pub struct Groups {
     /// `Group:NAME`, sorted. Never an empty list, so that most logins allocate nothing.
     principals: Option<Arc<[String]>>,
+    /// Whether the user may be in further groups than `principals`.
     is_partial: bool,
     /// The only further groups that the user may be in, if a partial list has such a limit.
     possible: Option<Arc<Self>>,
 }
 
 impl Groups {
-    /// The groups with these names. Too many are an error: a list that is cut might lack a group with a denial.
+    /// Creates the groups with these names. Too many names are an error: a list that is cut short
+    /// might lack a group to which an ACL denies something.
     pub fn new<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<Self, String> {
         let mut principals = Vec::new();
         for name in names.into_iter().filter(|name| !name.is_empty()) {
@@ -45,34 +47,41 @@ impl Groups {
             }
             principals.push(format!("{GROUP}{name}"));
         }
+
         principals.sort_unstable();
         principals.dedup();
         let principals = (!principals.is_empty()).then(|| principals.into());
         Ok(Self { principals, ..Self::default() })
     }
 
-    /// These groups, and perhaps any others: for an identity that is only a stored name.
+    /// Marks the list as incomplete: the user may be in any other group too. This is for an identity
+    /// of which only the name was stored.
     pub fn partial(self) -> Self {
         Self { is_partial: true, possible: None, ..self }
     }
 
-    /// These groups, and perhaps those of `other`: their denials apply, and their permissions do not.
+    /// Adds that the user may also be in the groups of `other`. The ACLs that deny something to
+    /// those groups then apply, but those that allow something do not.
     pub fn perhaps_in(self, other: &Self) -> Self {
         if self.is_partial || other.is_partial {
             return self.partial();
         }
-        if other.principals().iter().all(|one| self.principals().binary_search(one).is_ok()) {
-            self
-        } else {
-            Self { is_partial: true, possible: Some(Arc::new(other.clone())), ..self }
+        if other.principals().iter().all(|group| self.contains(group)) {
+            return self;
         }
+        Self { is_partial: true, possible: Some(Arc::new(other.clone())), ..self }
+    }
+
+    /// Whether `principal`, such as `Group:admins`, is in the list.
+    fn contains(&self, principal: &str) -> bool {
+        self.principals().binary_search_by(|group| group.as_str().cmp(principal)).is_ok()
     }
 
     /// Whether `principal` is among the further groups that the user may be in.
     pub fn may_include(&self, principal: &str) -> bool {
-        let has =
-            |all: &Self| all.principals().binary_search_by(|one| (**one).cmp(principal)).is_ok();
-        self.is_partial && principal.starts_with(GROUP) && self.possible.as_deref().is_none_or(has)
+        self.is_partial
+            && principal.starts_with(GROUP)
+            && self.possible.as_deref().is_none_or(|possible| possible.contains(principal))
     }
 
     /// Whether the user may be in further groups. Then their denials apply.
@@ -162,7 +171,10 @@ impl Principal {
             token_authenticated: self.by_token,
             ..Default::default()
         };
-        if self.groups != (Groups { is_partial: self.by_token, ..Groups::default() }) {
+
+        // Without the field, the receiver assumes no groups, and for a token perhaps any.
+        let assumed_groups = Groups { is_partial: self.by_token, ..Groups::default() };
+        if self.groups != assumed_groups {
             let names: Vec<&str> = self.groups.names().collect();
             let groups = serde_json::json!([self.groups.is_partial, names]);
             data.unknown_tags.push(tag::GROUPS, groups.to_string().as_bytes());
@@ -174,18 +186,21 @@ impl Principal {
         data
     }
 
-    /// The principal of an envelope; none if its groups cannot be read.
+    /// Reads the principal of an envelope. Returns `None` if its groups cannot be read.
     pub fn from_wire(data: &DefaultPrincipalData) -> Option<Self> {
         let principal = Self::new(&data.r#type, &data.name).by_token(data.token_authenticated);
         let Some(field) = data.unknown_tags.get(tag::GROUPS) else { return Some(principal) };
         let possible = data.unknown_tags.get(tag::POSSIBLE_GROUPS);
+
         // An escape in JSON has at most six bytes.
-        if field.len().max(possible.map_or(0, <[u8]>::len)) > GROUPS_MAX * (6 * GROUP_BYTES_MAX + 4)
-        {
+        let field_bytes_max = GROUPS_MAX * (6 * GROUP_BYTES_MAX + 4);
+        if field.len().max(possible.map_or(0, <[u8]>::len)) > field_bytes_max {
             return None;
         }
+
         let (is_partial, names): (bool, Vec<String>) = serde_json::from_slice(field).ok()?;
         let groups = Groups::new(names.iter().map(String::as_str)).ok()?;
+        // An unreadable list of possible groups is dropped, so that the user may be in any group.
         let possible = possible.and_then(|field| {
             let names: Vec<String> = serde_json::from_slice(field).ok()?;
             Groups::new(names.iter().map(String::as_str)).ok().map(Arc::new)

@@ -21,7 +21,7 @@ pub struct Problem {
     pub node: NodeId,
     /// The kind of problem.
     pub code: Code,
-    /// Its weight. It is sent, so that a tool can judge a code that it does not know.
+    /// How serious it is. It is sent, so that a tool can judge a code that it does not know.
     pub severity: Severity,
     /// A description with the remedy. It does not name the node. See [`Problem::headline`].
     pub text: String,
@@ -154,7 +154,7 @@ pub enum Severity {
 }
 
 impl Code {
-    /// All that this release knows.
+    /// All codes that this release knows, except [`Code::Other`].
     pub const ALL: [Self; Self::Other as usize] = [
         Self::DiskFull,
         Self::DiskFailed,
@@ -202,7 +202,7 @@ impl Code {
         encode(&self).trim_matches('"').to_owned()
     }
 
-    /// A problem of this kind, with its usual severity.
+    /// Creates a problem with this code and the code's usual severity.
     pub fn problem(self, text: impl Into<String>) -> Problem {
         let severity = match self {
             Self::DiskFull
@@ -246,6 +246,7 @@ impl Code {
             | Self::Safeguard => Severity::Notice,
             Self::Unanswered => Severity::Unknown,
         };
+
         Problem {
             node: NodeId::default(),
             code: self,
@@ -259,17 +260,18 @@ impl Code {
 }
 
 impl Problem {
-    /// The same problem as that of `node`.
+    /// Sets the node that has the problem.
     pub fn on(self, node: NodeId) -> Self {
         Self { node, ..self }
     }
 
-    /// The same problem as one of `topic`. `nameless` says it without that name.
+    /// Sets the topic that the problem is about. `nameless` is its text without the topic's name.
     pub fn of_topic(self, topic: &str, nameless: impl Into<String>) -> Self {
         Self { topic: Some((topic.to_owned(), nameless.into())), ..self }
     }
 
-    /// The same problem as that of a group in a topic. Its text must go on after the group's name.
+    /// Sets the group and the topic that the problem is about, and puts their names before the
+    /// text. So the text must continue a sentence whose subject is the group.
     pub fn of_group(self, group: &str, topic: &str) -> Self {
         let nameless = format!("a group {}", self.text);
         let text = format!("the group {}, which reads {topic}, {}", OnOneLine(group), self.text);
@@ -281,7 +283,8 @@ impl Problem {
         self.topic.as_ref().map_or(&self.text, |(_, text)| text)
     }
 
-    /// That text up to its first colon. But for whole numbers, it stays the same while the condition lasts.
+    /// The [`Problem::nameless`] text up to its first colon. Apart from whole numbers, it stays the
+    /// same while the condition lasts.
     pub fn headline(&self) -> &str {
         self.nameless().split(": ").next().unwrap_or_default()
     }
@@ -289,8 +292,8 @@ impl Problem {
     /// Whether `node` could not return after a stop.
     pub fn would_strand(&self, node: NodeId) -> bool {
         // Earlier releases send only the code of a key that a restart would lose.
-        let is_own = self.strands.is_some() || self.code == Code::MasterKeyUnconfirmed;
-        self.strands == Some(Strands::All) || (is_own && self.node == node)
+        let affects_its_node = self.strands.is_some() || self.code == Code::MasterKeyUnconfirmed;
+        self.strands == Some(Strands::All) || (affects_its_node && self.node == node)
     }
 
     /// The problem of a full log directory.
@@ -330,9 +333,13 @@ pub fn attach(asked: &UnknownTags, answer: &mut UnknownTags, problems: &[Problem
     if asked.get(tag::REPORT).is_some() {
         return answer.push(tag::REPORT, encode(&problems).as_bytes());
     }
+
     for tag in [tag::PROBLEMS, tag::SET_ASIDE, tag::NOTICES] {
-        let wanted = problems.iter().filter(|problem| problem.earlier_tag() == tag);
-        let lines: Vec<_> = wanted.map(|problem| problem.text.as_str()).collect();
+        let lines: Vec<_> = problems
+            .iter()
+            .filter(|problem| problem.earlier_tag() == tag)
+            .map(|problem| problem.text.as_str())
+            .collect();
         if !lines.is_empty() {
             answer.push(tag, lines.join("\n").as_bytes());
         }
@@ -341,36 +348,41 @@ pub fn attach(asked: &UnknownTags, answer: &mut UnknownTags, problems: &[Problem
 
 /// The problems in the tagged fields of a response of `node`.
 pub fn attached(node: NodeId, tags: &UnknownTags) -> Vec<Problem> {
-    let unreadable =
-        |_| vec![Code::Unanswered.problem("sends a report that this tool cannot read")];
     let problems = match tags.get(tag::REPORT) {
-        Some(json) => decode(json).unwrap_or_else(unreadable),
-        None => of_earlier_release(tags),
+        Some(json) => decode(json).unwrap_or_else(|_| {
+            vec![Code::Unanswered.problem("sends a report that this tool cannot read")]
+        }),
+        None => read_legacy_texts(tags),
     };
     problems.into_iter().map(|problem| problem.on(node)).collect()
 }
 
-/// Nodes up to 0.2.0 send only texts. Their words can no longer change.
-fn of_earlier_release(tags: &UnknownTags) -> Vec<Problem> {
+/// Reads the problems of a node up to release 0.2.0, which sends only texts.
+fn read_legacy_texts(tags: &UnknownTags) -> Vec<Problem> {
     let mut problems = Vec::new();
     for tag in [tag::PROBLEMS, tag::SET_ASIDE, tag::NOTICES] {
         for line in String::from_utf8_lossy(tags.get(tag).unwrap_or_default()).lines() {
-            let subject = line.split_once(": ").map_or(line, |(subject, _)| subject);
-            let is_of_key = subject.starts_with("the master key ");
-            let code = match tag {
-                tag::SET_ASIDE => Code::RecordsSetAside,
-                tag::NOTICES => Code::Safeguard,
-                _ if is_of_key && subject.contains(" stays in use, ") => Code::MasterKeyUnconfirmed,
-                _ if is_of_key => Code::MasterKeyMissing,
-                _ if line.starts_with("the disk of") && line.ends_with(" does not answer") => {
-                    Code::DiskHangs
-                }
-                _ => Code::Other,
-            };
-            problems.push(code.problem(line));
+            problems.push(legacy_code(tag, line).problem(line));
         }
     }
     problems
+}
+
+/// Infers the code of a text that an old node has sent in the field `tag`. Matching on the words is
+/// safe, because the texts of those releases can no longer change.
+fn legacy_code(tag: u32, line: &str) -> Code {
+    let subject = line.split_once(": ").map_or(line, |(subject, _)| subject);
+    let is_about_key = subject.starts_with("the master key ");
+    match tag {
+        tag::SET_ASIDE => Code::RecordsSetAside,
+        tag::NOTICES => Code::Safeguard,
+        _ if is_about_key && subject.contains(" stays in use, ") => Code::MasterKeyUnconfirmed,
+        _ if is_about_key => Code::MasterKeyMissing,
+        _ if line.starts_with("the disk of") && line.ends_with(" does not answer") => {
+            Code::DiskHangs
+        }
+        _ => Code::Other,
+    }
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ const TOO_LARGE: &str = "expression is too large";
 pub struct Pattern {
     automaton: DFA,
     /// The states of the DFA that were built so far.
-    met: Mutex<Cache>,
+    cache: Mutex<Cache>,
 }
 
 impl Pattern {
@@ -39,7 +39,7 @@ impl Pattern {
     /// The DFA has exceeded its limit: the expression is too large for these texts.
     pub fn is_match(&self, text: &str) -> Result<bool, &'static str> {
         let whole = Input::new(text).anchored(Anchored::Yes).earliest(true);
-        let found = self.automaton.try_search_fwd(&mut self.met.lock(), &whole);
+        let found = self.automaton.try_search_fwd(&mut self.cache.lock(), &whole);
         found.map(|end| end.is_some()).map_err(|_| TOO_LARGE)
     }
 }
@@ -49,10 +49,14 @@ impl Pattern {
 /// # Errors
 /// RE2/J's message for an invalid expression, or that it is too large.
 pub fn compile(expression: &str) -> Result<Pattern, &'static str> {
-    // Compile it alone first: an unbalanced parenthesis must not match the group around the expression.
     let translated = syntax::translate(expression)?;
-    let alone = RegexBuilder::new(&translated).size_limit(COMPILED_BYTES_MAX).build();
-    alone.map_err(|error| describe(&error))?;
+
+    // Compile it alone first: an unbalanced parenthesis must not match the group around the expression.
+    RegexBuilder::new(&translated)
+        .size_limit(COMPILED_BYTES_MAX)
+        .build()
+        .map_err(|error| describe(&error))?;
+
     let config = Config::new()
         .cache_capacity(AUTOMATON_BYTES_MAX)
         // Never clear a full cache: building the states again would take as much time again.
@@ -64,8 +68,8 @@ pub fn compile(expression: &str) -> Result<Pattern, &'static str> {
         .configure(config)
         .build(&format!("^(?:{translated})$"))
         .map_err(|_| TOO_LARGE)?;
-    let met = Mutex::new(automaton.create_cache());
-    Ok(Pattern { automaton, met })
+    let cache = Mutex::new(automaton.create_cache());
+    Ok(Pattern { automaton, cache })
 }
 
 /// RE2/J's message for an error that the `regex` crate finds in a translated expression.
@@ -77,8 +81,7 @@ fn describe(error: &regex::Error) -> &'static str {
         ("Unicode property", "invalid character class range"),
     ];
     let text = error.to_string();
-    let known = KNOWN.iter().find(|(theirs, _)| text.contains(theirs));
-    known.map_or(TOO_LARGE, |(_, re2)| re2)
+    KNOWN.iter().find(|(from_regex, _)| text.contains(from_regex)).map_or(TOO_LARGE, |(_, re2)| re2)
 }
 
 #[cfg(test)]

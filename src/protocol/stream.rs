@@ -11,12 +11,13 @@ use crate::wire::messages::fetch::{FetchRequest, PartitionData};
 /// The requests that a follower keeps under way. A leader that has more answers the oldest at once.
 pub const DEPTH: usize = 24;
 
-/// Makes a request part of a stream. `unanswered` counts the earlier ones whose responses have not arrived.
+/// Makes `request` part of a stream. `unanswered` is the number of earlier requests whose responses
+/// have not arrived.
 pub fn join(request: &mut FetchRequest, unanswered: u8) {
     request.unknown_tags.push(STREAM, &[unanswered]);
 }
 
-/// The count of [`join`]; none for a request outside a stream.
+/// Reads the count that [`join`] has added. Returns `None` for a request outside a stream.
 pub fn unanswered(request: &FetchRequest) -> Option<u8> {
     request.unknown_tags.get(STREAM)?.first().copied()
 }
@@ -26,7 +27,7 @@ pub fn unanswered(request: &FetchRequest) -> Option<u8> {
 pub struct Sent {
     /// The offset after the records.
     pub end: Offset,
-    /// The leader epoch of the last of them.
+    /// The leader epoch of the last record.
     pub epoch: LeaderEpoch,
 }
 

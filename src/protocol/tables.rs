@@ -47,7 +47,8 @@ pub struct Entry {
     /// The highest sequence number that this cluster has tried to commit to an external catalog. None accepts any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub claimed: Option<i64>,
-    /// The offsets that it lacked when its topic was deleted, by the broker that led their partitions.
+    /// The number of offsets that the table lacked when its topic was deleted, by the broker that
+    /// led their partitions.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub lacking: BTreeMap<NodeId, Count>,
 }
@@ -55,7 +56,7 @@ pub struct Entry {
 /// An operator's command for a table. Brokers keep it only in memory, so the tool repeats it until it has an outcome.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Order {
-    /// A text that tells it from the same command at another time.
+    /// Tells this order from the same command given at another time.
     pub id: String,
     /// Whether it makes its change, or only describes it.
     pub executes: bool,
@@ -82,7 +83,7 @@ pub enum Task {
     Move,
 }
 
-/// The report of an [`Order`], or the reason why it has failed; none while it is under way.
+/// The report of an [`Order`], or the reason why it has failed. It is `None` while the order runs.
 pub type Outcome = Option<Result<String, String>>;
 
 /// How often something has happened to a table.
@@ -95,7 +96,7 @@ pub struct Count {
 }
 
 impl Count {
-    /// Counts `more`, which may be 0.
+    /// Adds `more` occurrences at the time `now`. Adding 0 changes nothing.
     pub fn add(&mut self, more: i64, now: Millis) {
         if more > 0 {
             *self = Self { total: self.total.saturating_add(more), last: Some(now) };
@@ -109,7 +110,8 @@ impl Count {
 pub struct Writing {
     /// The rows of the table, if that is known.
     pub rows: Option<i64>,
-    /// The offsets that it lacked at the last turn; none until the table has been read.
+    /// The number of offsets that the table lacked at the writer's last turn, or `None` until the
+    /// table has been read.
     pub lag: Option<i64>,
     /// The last time as of which it was complete, or the start of the writer.
     pub current_at: Millis,
@@ -150,9 +152,9 @@ pub struct Status {
     pub problems: Vec<Problem>,
 }
 
-/// A name that SQL takes without quotes, and that all catalogs keep as it is.
+/// Turns `name` into a name that SQL takes without quotes, and that all catalogs keep as it is.
 pub fn identifier(name: &str) -> String {
-    name.to_ascii_lowercase().replace(|it: char| !it.is_ascii_alphanumeric(), "_")
+    name.to_ascii_lowercase().replace(|letter: char| !letter.is_ascii_alphanumeric(), "_")
 }
 
 /// The namespace and the table in a name.
@@ -160,15 +162,20 @@ pub fn split_name(name: &str) -> (&str, &str) {
     name.split_once('.').unwrap_or(("", name))
 }
 
-/// The change of a table's entry from `before` to `after`.
+/// Builds the request that changes the entry of the table `name` to `after`, provided that it is
+/// still `before`.
 pub fn swap(name: &str, before: Option<&Entry>, after: Option<&Entry>) -> AlterConfigsResource {
     resource_with((TABLE_RESOURCE, name), SWAP, [(SWAP, Some(encode(&[before, after])))])
 }
 
-/// The entries before and after a [`swap`]; none unless this release knows all their fields.
+/// Reads the entries before and after a [`swap`]. Returns `None` if they are too large, or if this
+/// release does not know all their fields.
 pub fn swapped(resource: &AlterConfigsResource) -> Option<[Option<Entry>; 2]> {
-    let fits = |text: &&str| resource.resource_name.len() + text.len() <= SWAP_BYTES_MAX;
-    decode_all(entry_of(resource, SWAP).filter(fits)?).ok()
+    let text = entry_of(resource, SWAP)?;
+    if resource.resource_name.len() + text.len() > SWAP_BYTES_MAX {
+        return None;
+    }
+    decode_all(text).ok()
 }
 
 /// The last part of an address. Engines spell the rest differently, as `file:/` or `s3a://`.
@@ -181,9 +188,14 @@ pub fn sequence_in(url: &str) -> Option<i64> {
     file_name(url).strip_prefix("vltava-")?.split_once('-')?.0.parse().ok()
 }
 
-/// The number in the name of a metadata file, which rises with each commit. Release 0.3.0 named these files like all
-/// others, after the commit before.
+/// Returns the number in the name of a metadata file, which rises with each commit.
 pub fn version_in(url: &str) -> Option<i64> {
     let stem = file_name(url).strip_suffix(METADATA_ENDING)?;
-    sequence_in(url).map(|it| it.saturating_add(1)).or_else(|| stem.split_once('-')?.0.parse().ok())
+    // Release 0.3.0 named metadata files like all its other files: after the previous commit.
+    if let Some(previous_commit) = sequence_in(url) {
+        return Some(previous_commit.saturating_add(1));
+    }
+
+    let (version, _) = stem.split_once('-')?;
+    version.parse().ok()
 }

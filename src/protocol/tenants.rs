@@ -12,25 +12,25 @@ pub fn prefix_in(setting: &str) -> Option<&str> {
     setting.strip_prefix(DISK).or_else(|| setting.strip_prefix(PARTITIONS))
 }
 
-/// Checks a setting that may be a limit. `per_broker` says that it is set for one broker.
+/// Checks the value `text` of `setting`, if that is a tenant's limit. `per_broker` says that it is
+/// set for one broker, not for all.
 pub fn validate(setting: &str, text: &str, per_broker: bool) -> Result<(), String> {
-    let is_legal = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
-    match prefix_in(setting) {
-        Some(prefix)
-            if prefix.is_empty() || prefix.starts_with('_') || !prefix.chars().all(is_legal) =>
-        {
-            Err(format!(
-                "{setting} must end with a prefix of topic names, which has no wildcard and no leading _"
-            ))
-        }
-        Some(_) if per_broker => {
-            Err(format!("Cannot update {setting} for one broker, use --entity-default"))
-        }
-        Some(_) if text.trim().parse::<u64>().is_err() => {
-            Err(format!("{setting} must be a number of 0 or more"))
-        }
-        _ => Ok(()),
+    let Some(prefix) = prefix_in(setting) else { return Ok(()) };
+
+    let has_legal_letters =
+        prefix.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
+    if prefix.is_empty() || prefix.starts_with('_') || !has_legal_letters {
+        return Err(format!(
+            "{setting} must end with a prefix of topic names, which has no wildcard and no leading _"
+        ));
     }
+    if per_broker {
+        return Err(format!("Cannot update {setting} for one broker, use --entity-default"));
+    }
+    if text.trim().parse::<u64>().is_err() {
+        return Err(format!("{setting} must be a number of 0 or more"));
+    }
+    Ok(())
 }
 
 /// The topics with one prefix, as one broker sees them.

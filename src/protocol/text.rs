@@ -42,14 +42,20 @@ impl fmt::Display for OnOneLine<'_> {
 
 /// Escapes the characters that control a terminal, but not line ends and tabs. JSON keeps its meaning.
 pub fn for_terminal(text: &str) -> Cow<'_, str> {
-    let controls = |letter: char| letter.is_control() && !matches!(letter, '\n' | '\t');
-    if !text.contains(controls) {
+    let is_unsafe = |letter: char| letter.is_control() && !matches!(letter, '\n' | '\t');
+    if !text.contains(is_unsafe) {
         return text.into();
     }
-    let shown = |letter: char| {
-        if controls(letter) { format!("\\u{:04x}", u32::from(letter)) } else { letter.to_string() }
-    };
-    text.chars().map(shown).collect()
+
+    let mut escaped = String::with_capacity(text.len());
+    for letter in text.chars() {
+        if is_unsafe(letter) {
+            escaped.push_str(&format!("\\u{:04x}", u32::from(letter)));
+        } else {
+            escaped.push(letter);
+        }
+    }
+    escaped.into()
 }
 
 /// A number with its noun: `1 topic`, `2 topics`.
@@ -88,11 +94,14 @@ pub fn distance(left: &str, right: &str) -> usize {
     if left.len().abs_diff(right.len()) > 3 {
         return 99;
     }
+
+    // Only one row of the usual table is kept: the distances between the part of `left` that is
+    // done and each prefix of `right`.
     let right: Vec<char> = right.chars().collect();
     let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (at, letter) in left.chars().enumerate() {
-        let mut diagonal = at;
-        let mut before = at + 1;
+    for (index, letter) in left.chars().enumerate() {
+        let mut diagonal = index;
+        let mut before = index + 1;
         for (cell, other) in row.iter_mut().skip(1).zip(&right) {
             let substituted = diagonal + usize::from(letter != *other);
             diagonal = *cell;
@@ -100,27 +109,39 @@ pub fn distance(left: &str, right: &str) -> usize {
             before = *cell;
         }
         if let Some(first) = row.first_mut() {
-            *first = at + 1;
+            *first = index + 1;
         }
     }
     row.last().copied().unwrap_or(99)
 }
 
-/// ` Did you mean WORD?` with the known word that `typed` most likely stands for; empty if none is near. A word that
-/// begins or ends with `typed` is near too.
+/// Returns ` Did you mean WORD?` with the word of `known` that `typed` most likely stands for, or an
+/// empty text if no word is similar. A word that begins or ends with `typed` counts as similar.
 pub fn did_you_mean<'a>(typed: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     let typed = typed.to_lowercase();
-    let bare = typed.trim_start_matches('-');
-    let most = (bare.len() / 2).min(3);
-    let rank = |word: &str| {
-        let word = word.to_lowercase();
-        let is_part = bare.len() > 3 && (word.starts_with(&typed) || word.ends_with(bare));
-        let away = distance(&typed, &word);
-        // A whole part of a word is likelier than a word with three other letters.
-        (is_part || away <= most).then_some(if is_part { away.min(2) } else { away })
-    };
-    let nearest = known.into_iter().filter_map(|word| Some((rank(word)?, word))).min();
-    nearest.map(|(_, word)| format!(" Did you mean {word}?")).unwrap_or_default()
+    known
+        .into_iter()
+        .filter_map(|word| Some((rank_suggestion(&typed, &word.to_lowercase())?, word)))
+        .min()
+        .map(|(_, word)| format!(" Did you mean {word}?"))
+        .unwrap_or_default()
+}
+
+/// Ranks `word` as a correction of `typed`, the lower the likelier. Returns `None` if they differ
+/// too much. Both must be in lower case.
+fn rank_suggestion(typed: &str, word: &str) -> Option<usize> {
+    let without_dashes = typed.trim_start_matches('-');
+    let edits = distance(typed, word);
+
+    let is_part_of_word =
+        without_dashes.len() > 3 && (word.starts_with(typed) || word.ends_with(without_dashes));
+    if is_part_of_word {
+        // Typing a part of a word is likelier than getting three of its letters wrong.
+        return Some(edits.min(2));
+    }
+
+    let edits_max = (without_dashes.len() / 2).min(3);
+    (edits <= edits_max).then_some(edits)
 }
 
 /// The milliseconds of a span of time with its unit, such as `15m` or `7d`.
@@ -133,6 +154,7 @@ pub fn parse_size(text: &str) -> Option<i64> {
     with_unit(&text.to_lowercase(), &SIZES)
 }
 
+/// Parses a whole number followed by one of `units`, and multiplies it by that unit's factor.
 fn with_unit(text: &str, units: &[(&str, i64)]) -> Option<i64> {
     let text = text.trim();
     let (count, unit) = text.split_at(text.find(|letter: char| !letter.is_ascii_digit())?);

@@ -154,11 +154,11 @@ pub struct TopicIdPartition {
 
 /// Groups values of partitions under their topics, as requests arrange them.
 pub fn by_topic<'a, P>(
-    each: impl IntoIterator<Item = (&'a TopicPartition, P)>,
+    values: impl IntoIterator<Item = (&'a TopicPartition, P)>,
 ) -> BTreeMap<&'a str, Vec<P>> {
     let mut topics: BTreeMap<&str, Vec<P>> = BTreeMap::new();
-    for (place, what) in each {
-        topics.entry(&place.topic).or_default().push(what);
+    for (partition, value) in values {
+        topics.entry(&partition.topic).or_default().push(value);
     }
     topics
 }

@@ -1,7 +1,7 @@
 //! The values of `vltava undo`, which are stored and sent as JSON. `operations::undo` explains how they work together.
 //!
-//! An [`Act`] passes the controller, and is stored in the metadata. A [`Note`] lies on a broker's disk, beside the
-//! records that it describes.
+//! An [`Act`] is a destructive change that passes the controller, and is stored in the metadata. A
+//! [`Note`] lies on a broker's disk, beside the deleted records that it describes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -31,7 +31,7 @@ pub struct Act {
     /// The id of the act that this one takes back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undoes: Option<String>,
-    /// For a deleted topic: the things around it that may change until it returns.
+    /// For a deleted topic: the related state that may change before the topic is restored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub account: Option<Account>,
 }
@@ -43,13 +43,13 @@ pub struct Dated {
     pub time: Millis,
 }
 
-/// The surroundings of a topic at its deletion.
+/// The state outside of a topic that was related to it when it was deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
     /// The ACLs that applied to it.
     pub acls: Vec<Acl>,
-    /// The places of the notes on its groups' offsets: each broker and log directory that led partitions of
-    /// `__consumer_offsets`, with these.
+    /// Where the notes on its groups' offsets are: each broker and log directory that led
+    /// partitions of `__consumer_offsets`, with those partitions.
     pub coordinators: Vec<(NodeId, Uuid, Vec<PartitionId>)>,
 }
 
@@ -66,7 +66,7 @@ pub enum Change {
     Restored(String, Source),
 }
 
-/// A topic, as far as its return needs it.
+/// The properties of a topic that are needed to restore it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topic {
     /// Its name.
@@ -134,7 +134,7 @@ pub struct Source {
     pub topic: String,
     /// Its id.
     pub topic_id: TopicId,
-    /// None for a deleted topic. Otherwise the topic has lost them from this time on.
+    /// The time from which on the topic has lost the records, or `None` if it was deleted.
     pub since: Option<Millis>,
     /// The first leader epoch of the new topic, above those of the records.
     pub epoch: LeaderEpoch,
@@ -170,11 +170,12 @@ impl Source {
 
     /// The offset that the kept records of a partition reach.
     pub fn end(&self, partition: PartitionId) -> Offset {
-        usize::try_from(partition).ok().and_then(|at| self.ends.get(at)).map_or(0, |end| *end)
+        let Ok(index) = usize::try_from(partition) else { return 0 };
+        self.ends.get(index).copied().unwrap_or(0)
     }
 }
 
-/// The description of a folder that a broker keeps.
+/// The description of a folder in which a broker keeps deleted data, so that it can be restored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Note {
     /// The name of the topic.
@@ -301,7 +302,7 @@ pub struct Position {
     pub after: Option<Offset>,
 }
 
-/// A folder on a broker.
+/// A folder of deleted data on a broker, as the broker reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Held {
     /// Its note.
@@ -371,20 +372,22 @@ pub struct Holdings {
     pub unnoted: Vec<Unnoted>,
     /// If the question names a topic: the places that have deleted records of it.
     pub traces: Vec<String>,
-    /// And the topic id, the partition and the log start offset of each of its replicas.
+    /// If the question names a topic: the topic id, the partition and the log start offset of each
+    /// of its replicas.
     pub starts: Vec<(TopicId, PartitionId, Offset)>,
-    /// And the reason why the object store may have its records.
+    /// If the question names a topic: the reason why the object store may have its records.
     pub in_store: Option<String>,
-    /// And the reason why an Iceberg table may have them.
+    /// If the question names a topic: the reason why an Iceberg table may have its records.
     pub in_table: Option<String>,
 }
 
-/// The order to erase all that was deleted from topics of one name, up to a time. It is written `NAME@TIME`.
+/// The order to erase everything that was deleted from topics of one name, up to a time. It is
+/// written `NAME@TIME`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Order<'a> {
-    /// The name.
+    /// The name of the topics.
     pub topic: &'a str,
-    /// The time.
+    /// The time up to which deleted data is erased.
     pub time: Millis,
 }
 
@@ -403,14 +406,15 @@ pub fn undoes(tags: &UnknownTags) -> Option<String> {
     Some(String::from_utf8_lossy(id).into_owned())
 }
 
-/// The tagged fields that name a topic's id in a request that has only its name.
+/// Returns tagged fields with a topic's id, for a request that otherwise has only its name.
 pub fn naming(id: TopicId) -> UnknownTags {
     let mut tags = UnknownTags::default();
     tags.push(tag::TOPIC_ID, id.as_bytes());
     tags
 }
 
-/// Whether the tagged fields name no other topic than this one.
+/// Whether a request with these tagged fields may be meant for the topic `id`: they have this id,
+/// or none.
 pub fn may_mean(tags: &UnknownTags, id: TopicId) -> bool {
     tags.get(tag::TOPIC_ID).is_none_or(|named| named == id.as_bytes())
 }

@@ -23,9 +23,10 @@ pub struct Position {
 pub struct Unread {
     /// The high watermark.
     pub end: Offset,
-    /// Whether a record waits. Markers and aborted records do not count: many consumers never commit past them.
+    /// Whether there is an unread record. Markers and aborted records do not count: many consumers
+    /// never commit past them.
     pub waits: bool,
-    /// The age of the first one, if it has a timestamp.
+    /// The age of the first unread record, if it has a timestamp.
     pub age_ms: Option<Millis>,
     /// The size of the local log from that record on.
     pub bytes: u64,
@@ -35,6 +36,6 @@ pub struct Unread {
     pub is_in_transaction: bool,
     /// The age at which records are deleted.
     pub retention_ms: Option<Millis>,
-    /// The size beyond which they are.
+    /// The size of the log beyond which records are deleted.
     pub retention_bytes: Option<u64>,
 }

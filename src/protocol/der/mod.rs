@@ -65,7 +65,8 @@ impl<'a> Element<'a> {
         Reader(self.content)
     }
 
-    /// The elements within this one, as a list; none if one is damaged, which a reader would mistake for the end.
+    /// Returns the elements within this one, or `None` if any is damaged. A [`Reader`] would mistake
+    /// the damage for the end.
     pub fn parts(&self) -> Option<Vec<Self>> {
         let mut reader = self.inside();
         let parts = reader.by_ref().collect();
@@ -121,6 +122,8 @@ impl<'a> Iterator for Reader<'a> {
     fn next(&mut self) -> Option<Element<'a>> {
         let (&tag, rest) = self.0.split_first()?;
         let (&first, rest) = rest.split_first()?;
+
+        // A length below 128 is one byte. Otherwise that byte counts the bytes of the length.
         let (length, rest) = match first {
             0..=0x7f => (usize::from(first), rest),
             0x81..=0x84 => {
@@ -129,6 +132,7 @@ impl<'a> Iterator for Reader<'a> {
             }
             _ => return None,
         };
+
         let (content, rest) = rest.split_at_checked(length)?;
         let whole = &self.0[..self.0.len() - rest.len()];
         self.0 = rest;
@@ -139,16 +143,23 @@ impl<'a> Iterator for Reader<'a> {
 /// The nesting limit. Real key stores stay below it.
 const DEPTH_MAX: usize = 16;
 
-/// The first element of `bytes`, as DER. Some programs write key stores as BER: an element may then end by two zeros
-/// instead of having a length, and a string may come in pieces.
+/// Converts the first element of `bytes` from BER to DER.
+///
+/// Some programs write key stores as BER. An element may then end with two zeros instead of having
+/// a length, and a string may come in pieces.
 pub fn from_ber(bytes: &[u8]) -> Option<Vec<u8>> {
     convert(&mut &*bytes, DEPTH_MAX)
 }
 
+/// Converts the element at the start of `rest` to DER, and moves `rest` past it. Returns `None` if
+/// the element is malformed, or is nested more than `depth` levels deep.
 fn convert(rest: &mut &[u8], depth: usize) -> Option<Vec<u8>> {
     let tag = *rest.first()?;
+    let is_constructed = tag & CONSTRUCTED != 0;
+    let has_indefinite_length = rest.get(1) == Some(&0x80);
+
     let mut parts = Vec::new();
-    if rest.get(1) == Some(&0x80) && tag & CONSTRUCTED != 0 {
+    if is_constructed && has_indefinite_length {
         *rest = &rest[2..];
         while !rest.starts_with(&[0, 0]) {
             parts.push(convert(rest, depth.checked_sub(1)?)?);
@@ -156,16 +167,18 @@ fn convert(rest: &mut &[u8], depth: usize) -> Option<Vec<u8>> {
         *rest = &rest[2..];
     } else {
         let mut reader = Reader::new(rest);
-        let whole = reader.next()?;
+        let outer = reader.next()?;
         *rest = reader.0;
-        if tag & CONSTRUCTED == 0 {
-            return Some(whole.whole.to_vec());
+        if !is_constructed {
+            return Some(outer.whole.to_vec());
         }
-        let mut inside = whole.content;
+        let mut inside = outer.content;
         while !inside.is_empty() {
             parts.push(convert(&mut inside, depth.checked_sub(1)?)?);
         }
     }
+
+    // DER has no strings in pieces.
     if tag == OCTET_STRING | CONSTRUCTED {
         return Some(element(OCTET_STRING, &[&joined(&parts.concat())]));
     }

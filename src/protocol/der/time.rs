@@ -3,12 +3,13 @@
 use super::{Element, GENERALIZED_TIME, UTC_TIME, element};
 use crate::calendar;
 
-/// Seconds since 1970 of `991231235959Z` or `20991231235959Z`.
+/// Reads a time such as `991231235959Z` or `20991231235959Z`, as seconds since 1970.
 pub fn read(element: &Element<'_>) -> Option<i64> {
     let text = std::str::from_utf8(element.content).ok()?.strip_suffix('Z')?;
     if !text.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
+
     let (year, rest) = match (element.tag, text.len()) {
         (UTC_TIME, 12) => {
             let year = text.get(..2)?.parse::<i64>().ok()?;
@@ -17,12 +18,20 @@ pub fn read(element: &Element<'_>) -> Option<i64> {
         (GENERALIZED_TIME, 14) => (text.get(..4)?.parse().ok()?, text.get(4..)?),
         _ => return None,
     };
-    let part = |from: usize| rest.get(from..from + 2)?.parse::<i64>().ok();
-    let day = part(2)?;
-    let second = part(8)?;
+
+    let two_digits = |from: usize| rest.get(from..from + 2)?.parse::<i64>().ok();
+    let month = two_digits(0)?;
+    let day = two_digits(2)?;
+    let hour = two_digits(4)?;
+    let minute = two_digits(6)?;
+    let second = two_digits(8)?;
+
     // Second 60 (a leap second) is accepted. A day beyond the month's end rolls into the next month.
-    let start = calendar::seconds([year, part(0)?, 1, part(4)?, part(6)?, 0])?;
-    ((1..=31).contains(&day) && second <= 60).then(|| start + (day - 1) * 86_400 + second)
+    if !(1..=31).contains(&day) || second > 60 {
+        return None;
+    }
+    let on_first_day = calendar::seconds([year, month, 1, hour, minute, 0])?;
+    Some(on_first_day + (day - 1) * 86_400 + second)
 }
 
 /// The time as `20991231235959Z`, with its tag and length.

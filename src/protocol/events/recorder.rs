@@ -11,21 +11,31 @@ use crate::types::Millis;
 
 /// The most events of one class that wait.
 const WAITING_MAX: usize = 2_000;
-/// The number of the latest events that a new one may join.
+/// How many of the latest events are tried for merging with a new one.
 const COMPARED_MAX: usize = 32;
 /// The most bytes of a text, and of a name or a value. Clients choose many of them.
 const TEXT_BYTES_MAX: usize = 1_000;
 const NAME_BYTES_MAX: usize = 255;
-/// An event of partitions or members waits for more of them until none has come for this long, or it has this age.
+/// An event about partitions or members stays in the queue, so that similar events can be merged
+/// into it. It leaves when none has come for `QUIET_MS`, or at the age of `WAIT_MAX_MS`.
 const QUIET_MS: Millis = 1_000;
 const WAIT_MAX_MS: Millis = 10_000;
 
+/// An event in the queue.
 #[derive(Debug)]
 struct Waiting {
     event: Event,
-    /// The monotonic times of its first and its last part.
+    /// The monotonic times of the first and the last event that were merged into it.
     first: Millis,
     last: Millis,
+}
+
+impl Waiting {
+    /// Whether the event no longer waits for similar events.
+    fn is_due(&self, now: Millis) -> bool {
+        let may_grow = self.event.has_names() && self.event.user.is_empty();
+        !may_grow || now - self.last >= QUIET_MS || now - self.first >= WAIT_MAX_MS
+    }
 }
 
 #[derive(Debug, Default)]
@@ -47,27 +57,30 @@ impl Recorder {
         Self { clock, queues: Arc::default() }
     }
 
-    /// Records that something has happened now. The node's history also writes it to the log.
+    /// Records that `event` has happened now. The node's history also writes it to the log.
+    ///
+    /// The event is merged into a recent similar one if possible, and is dropped if the queue of
+    /// its class is full.
     pub fn record(&self, mut event: Event) {
-        shorten(&mut event.text, TEXT_BYTES_MAX);
-        let change = event.change.iter_mut();
-        let values = change.flat_map(|it| [Some(&mut it.name), it.old.as_mut(), it.new.as_mut()]);
-        let names = [&mut event.user, &mut event.group].into_iter().chain(&mut event.members);
-        names.chain(values.flatten()).for_each(|name| shorten(name, NAME_BYTES_MAX));
+        shorten_texts(&mut event);
         event.time = self.clock.now();
         let now = self.clock.monotonic();
+
         let queue = &mut self.queues.lock()[event.class() as usize];
         for earlier in queue.waiting.iter_mut().rev().take(COMPARED_MAX) {
             if earlier.event.absorb(&event) {
                 earlier.last = now;
                 return;
             }
-            // Else the deletion of a topic could come to stand before its creation.
-            let is_named = |topic| earlier.event.topics.contains_key(topic);
-            if event.kind == Kind::Topic && event.topics.keys().any(is_named) {
+            // Stop at an event about the same topic. Merging into an even earlier event could put
+            // the deletion of a topic before its creation.
+            if event.kind == Kind::Topic
+                && event.topics.keys().any(|topic| earlier.event.topics.contains_key(topic))
+            {
                 break;
             }
         }
+
         if queue.waiting.len() < WAITING_MAX {
             queue.waiting.push(Waiting { event, first: now, last: now });
         } else {
@@ -75,17 +88,15 @@ impl Recorder {
         }
     }
 
-    /// Takes the events that wait for no further parts, or all of them. The oldest comes first.
+    /// Takes the events that no longer wait for similar ones, or every event if `all` is set. The
+    /// oldest comes first. Dropped events are reported as a gap.
     pub fn take(&self, all: bool) -> Vec<Event> {
         let now = self.clock.monotonic();
-        let is_due = |it: &mut Waiting| {
-            let has_names = !it.event.topics.is_empty() || !it.event.members.is_empty();
-            let may_grow = has_names && it.event.user.is_empty();
-            all || !may_grow || now - it.last >= QUIET_MS || now - it.first >= WAIT_MAX_MS
-        };
         let mut taken = Vec::new();
         for (queue, class) in self.queues.lock().iter_mut().zip(Class::ALL) {
-            taken.extend(queue.waiting.extract_if(.., is_due).map(|it| it.event));
+            let due = queue.waiting.extract_if(.., |waiting| all || waiting.is_due(now));
+            taken.extend(due.map(|waiting| waiting.event));
+
             if queue.dropped > 0 {
                 let count = counted(std::mem::take(&mut queue.dropped), "event");
                 let text =
@@ -93,11 +104,29 @@ impl Recorder {
                 taken.push(Event { time: self.clock.now(), ..Kind::Gap.event(text) });
             }
         }
+
         taken.sort_by_key(|event| event.time);
         taken
     }
 }
 
+/// Limits the length of each text in `event` that a client may have chosen.
+fn shorten_texts(event: &mut Event) {
+    shorten(&mut event.text, TEXT_BYTES_MAX);
+    shorten(&mut event.user, NAME_BYTES_MAX);
+    shorten(&mut event.group, NAME_BYTES_MAX);
+    for member in &mut event.members {
+        shorten(member, NAME_BYTES_MAX);
+    }
+    if let Some(change) = &mut event.change {
+        shorten(&mut change.name, NAME_BYTES_MAX);
+        for value in change.old.iter_mut().chain(&mut change.new) {
+            shorten(value, NAME_BYTES_MAX);
+        }
+    }
+}
+
+/// Cuts `text` to at most `bytes_max` bytes between two characters, and marks the cut with `…`.
 fn shorten(text: &mut String, bytes_max: usize) {
     if text.len() > bytes_max {
         let start = (0..=bytes_max).rev().find_map(|end| text.get(..end));

@@ -44,7 +44,8 @@ pub fn hash_code(text: &str) -> i32 {
     units.fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
 
-/// The capacity of a `HashMap` with so many elements that was made with a capacity of `initial`.
+/// Returns the capacity that a `HashMap` with the capacity `initial` has grown to when it holds
+/// `elements` entries.
 pub fn table_capacity(initial: usize, elements: usize) -> usize {
     let mut capacity = initial.max(1).next_power_of_two();
     while elements * 4 > capacity * 3 {
@@ -71,10 +72,14 @@ pub fn parse_double(text: &str) -> Option<f64> {
     if matches!(unsigned, "NaN" | "Infinity") {
         return text.parse().ok();
     }
+
     // Rust reads `inf` and `nan` in any case, Java does not.
     let number = text.strip_suffix(['f', 'F', 'd', 'D']).unwrap_or(text);
     let is_decimal = number.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte));
-    number.parse().ok().filter(|_| is_decimal)
+    if !is_decimal {
+        return None;
+    }
+    number.parse().ok()
 }
 
 /// The milliseconds of a duration, as `Duration.parse` reads it: `P1DT2H3M4.5S`, `PT0,5S`, `-PT1S`.
@@ -83,25 +88,32 @@ pub fn parse_duration(text: &str) -> Option<Millis> {
         let pattern = r"(?i)^([+-])?P(?:([+-]?[0-9]+)D)?(T(?:([+-]?[0-9]+)H)?(?:([+-]?[0-9]+)M)?(?:([+-]?[0-9]+)(?:[.,]([0-9]{0,9}))?S)?)?$";
         Regex::new(pattern).expect("the pattern is a constant")
     });
-    let found = PATTERN.captures(text)?;
-    let part = |group: usize| found.get(group).map(|part| part.as_str());
-    let parts = [part(2), part(4), part(5), part(6)];
+    let captures = PATTERN.captures(text)?;
+    let [sign, days, time, hours, minutes, seconds, fraction] =
+        [1, 2, 3, 4, 5, 6, 7].map(|group| captures.get(group).map(|part| part.as_str()));
+
     // `P` and `P1DT` are incomplete.
-    if parts.iter().all(Option::is_none) || part(3).is_some_and(|time| time.len() == 1) {
+    let amounts = [days, hours, minutes, seconds];
+    if amounts.iter().all(Option::is_none) || time.is_some_and(|time| time.len() == 1) {
         return None;
     }
-    let mut seconds: i64 = 0;
-    for (part, unit) in parts.into_iter().zip([86_400, 3600, 60, 1]) {
-        if let Some(part) = part {
-            seconds = seconds.checked_add(part.parse::<i64>().ok()?.checked_mul(unit)?)?;
+
+    let mut total_seconds: i64 = 0;
+    for (amount, unit) in amounts.into_iter().zip([86_400, 3600, 60, 1]) {
+        if let Some(amount) = amount {
+            total_seconds =
+                total_seconds.checked_add(amount.parse::<i64>().ok()?.checked_mul(unit)?)?;
         }
     }
-    let fraction = part(7).unwrap_or_default();
+
+    // The fraction has the sign of the seconds.
+    let fraction = fraction.unwrap_or_default();
     let millis: i64 = format!("{fraction:0<3}").get(..3)?.parse().ok()?;
-    let is_negative = part(6).is_some_and(|seconds| seconds.starts_with('-'));
+    let is_negative = seconds.is_some_and(|seconds| seconds.starts_with('-'));
     let millis = if is_negative { -millis } else { millis };
-    let total = seconds.checked_mul(1000)?.checked_add(millis)?;
-    if part(1) == Some("-") { total.checked_neg() } else { Some(total) }
+
+    let total = total_seconds.checked_mul(1000)?.checked_add(millis)?;
+    if sign == Some("-") { total.checked_neg() } else { Some(total) }
 }
 
 /// The elements of a list, as `String.split` gives them: empty ones at the end are left out.

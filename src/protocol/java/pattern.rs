@@ -48,7 +48,7 @@ pub struct Pattern {
 }
 
 impl Pattern {
-    /// Compiles an expression; none where it is not one.
+    /// Compiles an expression. Returns `None` if it is invalid.
     pub fn new(expression: &str) -> Option<Self> {
         let translated = translate(expression)?;
         let compile =
@@ -75,16 +75,20 @@ impl Pattern {
     }
 }
 
+/// Translates `expression` from Java's syntax to that of `fancy-regex`. Returns `None` if it has an
+/// invalid escape sequence.
 fn translate(expression: &str) -> Option<String> {
     let mut out = String::with_capacity(expression.len());
     let mut rest = expression;
     // How many brackets are open: classes may contain classes.
     let mut depth = 0_usize;
+
     while let Some(next) = rest.chars().next() {
         if next == '\\' {
-            rest = escape(&rest[1..], &mut out)?;
+            rest = translate_escape(&rest[1..], &mut out)?;
             continue;
         }
+
         rest = &rest[next.len_utf8()..];
         match next {
             '[' => {
@@ -112,15 +116,17 @@ fn translate(expression: &str) -> Option<String> {
 }
 
 /// Translates the escape sequence at the start of `rest`, which follows a backslash. Returns the remaining text.
-fn escape<'a>(rest: &'a str, out: &mut String) -> Option<&'a str> {
+fn translate_escape<'a>(rest: &'a str, out: &mut String) -> Option<&'a str> {
     if let Some(quoted) = rest.strip_prefix('Q') {
         let (literal, behind) = quoted.split_once("\\E").unwrap_or((quoted, ""));
-        literal.chars().for_each(|letter| push(out, letter));
+        for letter in literal.chars() {
+            push_literal(out, letter);
+        }
         return Some(behind);
     }
+
     let letter = rest.chars().next()?;
     let behind = &rest[letter.len_utf8()..];
-    let class = |class: &str| format!("[{class}]");
     match letter {
         'd' => out.push_str("[0-9]"),
         'D' => out.push_str("[^0-9]"),
@@ -128,23 +134,26 @@ fn escape<'a>(rest: &'a str, out: &mut String) -> Option<&'a str> {
         'W' => out.push_str("[^0-9A-Za-z_]"),
         's' => out.push_str(r"[ \t\n\x0B\f\r]"),
         'S' => out.push_str(r"[^ \t\n\x0B\f\r]"),
-        'h' => out.push_str(&class(HORIZONTAL_SPACE)),
-        'H' => out.push_str(&class(&format!("^{HORIZONTAL_SPACE}"))),
-        'v' => out.push_str(&class(VERTICAL_SPACE)),
-        'V' => out.push_str(&class(&format!("^{VERTICAL_SPACE}"))),
-        'p' | 'P' => return property(letter == 'P', behind, out),
+        'h' => out.push_str(&format!("[{HORIZONTAL_SPACE}]")),
+        'H' => out.push_str(&format!("[^{HORIZONTAL_SPACE}]")),
+        'v' => out.push_str(&format!("[{VERTICAL_SPACE}]")),
+        'V' => out.push_str(&format!("[^{VERTICAL_SPACE}]")),
+        'p' | 'P' => return translate_property(letter == 'P', behind, out),
         'c' => {
             let control = behind.chars().next().filter(char::is_ascii)?;
-            push(out, char::from_u32(u32::from(control) ^ 64)?);
+            push_literal(out, char::from_u32(u32::from(control) ^ 64)?);
             return Some(&behind[1..]);
         }
         '0' => {
-            let is_octal = |byte: &u8| matches!(byte, b'0'..=b'7');
             // An octal escape has at most three digits, and is at most `\0377`.
-            let most = if behind.starts_with(['0', '1', '2', '3']) { 3 } else { 2 };
-            let count = behind.bytes().take(most).take_while(is_octal).count();
+            let digits_max = if behind.starts_with(['0', '1', '2', '3']) { 3 } else { 2 };
+            let count = behind
+                .bytes()
+                .take(digits_max)
+                .take_while(|byte| matches!(byte, b'0'..=b'7'))
+                .count();
             let (digits, behind) = behind.split_at(count);
-            push(out, char::from_u32(u32::from_str_radix(digits, 8).ok()?)?);
+            push_literal(out, char::from_u32(u32::from_str_radix(digits, 8).ok()?)?);
             return Some(behind);
         }
         // These escapes mean the same in Java and in `fancy-regex`.
@@ -169,22 +178,24 @@ fn escape<'a>(rest: &'a str, out: &mut String) -> Option<&'a str> {
             out.push(letter);
         }
         other if other.is_ascii_alphabetic() => return None,
-        other => push(out, other),
+        other => push_literal(out, other),
     }
     Some(behind)
 }
 
-/// Writes the class of the property that `rest` begins with.
-fn property<'a>(is_negated: bool, rest: &'a str, out: &mut String) -> Option<&'a str> {
+/// Translates the name after `\p` or `\P`, with which `rest` begins. Returns the remaining text.
+fn translate_property<'a>(is_negated: bool, rest: &'a str, out: &mut String) -> Option<&'a str> {
     let (name, behind) = match rest.strip_prefix('{') {
         Some(inner) => inner.split_once('}')?,
         None => rest.split_at_checked(1)?,
     };
+
     if let Some((_, class)) = POSIX_CLASSES.iter().find(|(java, _)| *java == name) {
         let not = if is_negated { "^" } else { "" };
         out.push_str(&format!("[[:{not}{class}:]]"));
         return Some(behind);
     }
+
     let name = match name {
         "javaLowerCase" => "Lowercase",
         "javaUpperCase" => "Uppercase",
@@ -196,7 +207,7 @@ fn property<'a>(is_negated: bool, rest: &'a str, out: &mut String) -> Option<&'a
 }
 
 /// Writes a character that stands for itself.
-fn push(out: &mut String, letter: char) {
+fn push_literal(out: &mut String, letter: char) {
     out.push_str(&format!("\\x{{{:X}}}", u32::from(letter)));
 }
 

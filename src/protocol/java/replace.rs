@@ -5,7 +5,8 @@ use fancy_regex::Captures;
 use super::Pattern;
 
 impl Pattern {
-    /// `text` with all matches replaced, or only the first. None if that takes too long, or the replacement is invalid.
+    /// Returns `text` with the first match replaced, or all matches if `is_global`. Returns `None`
+    /// if matching takes too long, or the replacement is invalid.
     ///
     /// In the replacement, `$1` stands for a group, and a backslash makes the next character text. A number without a
     /// group is text too, as in Kafka's rules for names.
@@ -14,14 +15,15 @@ impl Pattern {
         let mut copied = 0;
         let mut from = 0;
         while from <= text.len() {
-            let Some(found) = self.part.captures_from_pos(text, from).ok()? else { break };
-            let whole = found.get(0)?;
+            let Some(captures) = self.part.captures_from_pos(text, from).ok()? else { break };
+            let whole = captures.get(0)?;
             out.push_str(&text[copied..whole.start()]);
-            self.expand(&found, replacement, &mut out)?;
+            self.expand(&captures, replacement, &mut out)?;
             copied = whole.end();
             if !is_global {
                 break;
             }
+
             // Java looks for an empty match right behind another match, but only once at each place.
             let next = text[whole.end()..].chars().next().map_or(1, char::len_utf8);
             from = if whole.start() == whole.end() { whole.end() + next } else { whole.end() };
@@ -30,7 +32,14 @@ impl Pattern {
         Some(out)
     }
 
-    fn expand(&self, found: &Captures<'_, str>, replacement: &str, out: &mut String) -> Option<()> {
+    /// Appends `replacement` to `out`, with the text of the group in place of each `$1`, `$2` and
+    /// so on. Returns `None` if a `$` has no digit after it, or a backslash ends the replacement.
+    fn expand(
+        &self,
+        captures: &Captures<'_, str>,
+        replacement: &str,
+        out: &mut String,
+    ) -> Option<()> {
         let groups = self.groups();
         let mut rest = replacement.chars().peekable();
         while let Some(letter) = rest.next() {
@@ -43,6 +52,7 @@ impl Pattern {
                         out.push_str(&group.to_string());
                         continue;
                     }
+
                     // Further digits extend the group number after `$` as long as such a group exists.
                     while let Some(digit) = rest.peek().and_then(|next| next.to_digit(10)) {
                         let longer = group * 10 + digit as usize;
@@ -52,7 +62,7 @@ impl Pattern {
                         group = longer;
                         rest.next();
                     }
-                    out.push_str(found.get(group).map_or("", |group| group.as_str()));
+                    out.push_str(captures.get(group).map_or("", |group| group.as_str()));
                 }
                 _ => out.push(letter),
             }

@@ -73,7 +73,7 @@ const FILTERS: [&str; 9] = [
 ];
 const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 /// The suffixes of the TLS and SASL settings whose values may be shown. All others count as secrets.
-const OPEN_ENDS: [&str; 7] =
+const PUBLIC_SUFFIXES: [&str; 7] =
     [".mechanism", ".location", ".type", ".algorithm", ".protocol", ".protocols", ".name"];
 /// The secrets that are sent to the source, or used to get a token for it.
 const CREDENTIALS: [&str; 3] = [
@@ -82,7 +82,7 @@ const CREDENTIALS: [&str; 3] = [
     "sasl.oauthbearer.client.credentials.client.secret",
 ];
 /// The prefixes of the settings that decide where and how the credentials are sent.
-const WAY: [&str; 7] = [
+const ROUTE_PREFIXES: [&str; 7] = [
     BOOTSTRAP,
     OPENED_BY,
     PROTOCOL,
@@ -114,19 +114,24 @@ impl fmt::Debug for Link {
     }
 }
 
-fn is_of_security(key: &str) -> bool {
+fn is_security_setting(key: &str) -> bool {
     key.starts_with("ssl.") || key.starts_with("sasl.")
 }
 
 /// Whether the value of a link's setting is never shown.
 pub fn is_secret(key: &str) -> bool {
-    is_of_security(key) && !OPEN_ENDS.iter().any(|end| key.ends_with(end))
+    is_security_setting(key) && !PUBLIC_SUFFIXES.iter().any(|end| key.ends_with(end))
 }
 
-/// The vendor's term for a topic whose settings put its records in object storage; none for other topics.
+/// Returns the vendor's term for a topic whose settings put its records in object storage, or `None`
+/// for other topics. `setting` looks up a setting of the topic.
 pub fn remote_kind<'a>(setting: impl Fn(&str) -> Option<&'a str>) -> Option<&'static str> {
-    let is_on = |key: &str| setting(key).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
-    REMOTE_SWITCHES.into_iter().find(|(key, _)| is_on(key)).map(|(_, kind)| kind)
+    REMOTE_SWITCHES
+        .into_iter()
+        .find(|(key, _)| {
+            setting(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+        })
+        .map(|(_, kind)| kind)
 }
 
 /// The registry's context for the schemas of a link that renames topics.
@@ -134,47 +139,69 @@ pub fn context_of(link: &str) -> String {
     format!(".{link}")
 }
 
-/// The regular expressions of a list. A comma within any brackets, or in a quotation, is part of its expression.
-fn expressions(list: &str) -> Vec<&str> {
-    let mut found = Vec::new();
-    let mut from = 0;
-    let mut at = 0;
+/// Splits a list of regular expressions at its commas, and drops empty items.
+///
+/// A comma that is escaped, within any brackets, or within `\Q…\E` is part of its expression.
+fn split_expressions(list: &str) -> Vec<&str> {
+    let mut items = Vec::new();
+    let mut item_start = 0;
+    let mut position = 0;
     // The expected closing brackets, innermost last.
     let mut open: Vec<char> = Vec::new();
-    while let Some(letter) = list[at..].chars().next() {
-        at += letter.len_utf8();
-        let rest = &list[at..];
+
+    while let Some(letter) = list[position..].chars().next() {
+        position += letter.len_utf8();
+        let rest = &list[position..];
         let is_in_class = open.last() == Some(&']');
-        let through = |end: &str| rest.find(end).map_or(rest.len(), |at| at + end.len());
         match letter {
-            '\\' if rest.starts_with('Q') => at += through("\\E"),
-            '\\' => at += rest.chars().next().map_or(0, char::len_utf8),
+            '\\' if rest.starts_with('Q') => position += length_through(rest, "\\E"),
+            '\\' => position += rest.chars().next().map_or(0, char::len_utf8),
+            // Skip a named class such as `[:alpha:]`, whose `]` does not end the class around it.
             '[' if is_in_class && rest.starts_with(':') && rest.contains(":]") => {
-                at += through(":]")
+                position += length_through(rest, ":]");
             }
-            _ if open.last() == Some(&letter) => drop(open.pop()),
+            _ if open.last() == Some(&letter) => {
+                open.pop();
+            }
             _ if is_in_class => {}
             '[' => {
                 open.push(']');
                 // A `]` at the start of a character class is a literal.
-                at += ["]", "^]"].iter().find(|it| rest.starts_with(**it)).map_or(0, |it| it.len());
+                let literal = ["]", "^]"].into_iter().find(|start| rest.starts_with(start));
+                position += literal.map_or(0, str::len);
             }
             '(' => open.push(')'),
             // Skip a repetition such as `{2,3}`. Any other brace is a literal.
-            '{' if rest
-                .trim_start_matches(|it: char| it.is_ascii_digit() || it == ',')
-                .starts_with('}') =>
-            {
-                at += through("}");
-            }
+            '{' if continues_repetition(rest) => position += length_through(rest, "}"),
             ',' if open.is_empty() => {
-                found.push(&list[from..at - 1]);
-                from = at;
+                items.push(&list[item_start..position - 1]);
+                item_start = position;
             }
             _ => {}
         }
     }
-    found.into_iter().chain([&list[from..]]).map(str::trim).filter(|it| !it.is_empty()).collect()
+    items.push(&list[item_start..]);
+
+    items.into_iter().map(str::trim).filter(|item| !item.is_empty()).collect()
+}
+
+/// Returns the length of `text` up to and including the first `end`, or else its whole length.
+fn length_through(text: &str, end: &str) -> usize {
+    text.find(end).map_or(text.len(), |start| start + end.len())
+}
+
+/// Whether `rest`, which follows a `{`, has only digits and commas before its `}`.
+fn continues_repetition(rest: &str) -> bool {
+    rest.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == ',')
+        .starts_with('}')
+}
+
+/// Compiles each regular expression in `list`.
+fn compile_list(list: &str) -> Vec<re2::Pattern> {
+    let compiled: Result<_, _> = split_expressions(list).into_iter().map(re2::compile).collect();
+    // Earlier releases split at each comma, and may have stored a list that compiles only in that way.
+    compiled
+        .unwrap_or_else(|_| list_items(list).filter_map(|item| re2::compile(item).ok()).collect())
 }
 
 /// Selects names by include and exclude regular expressions.
@@ -198,24 +225,27 @@ impl Filter {
 }
 
 impl Link {
-    /// The filter of `topics`, `remote.topics`, `topic.properties`, `groups`, `schemas` or `acls`.
+    /// Builds the filter from the settings `mirror.KIND.include` and `mirror.KIND.exclude`. `kind` is
+    /// `topics`, `remote.topics`, `topic.properties`, `groups`, `schemas` or `acls`.
     pub fn filter(&self, kind: &str) -> Filter {
-        let patterns = |end: &str, default: &str| -> Vec<re2::Pattern> {
-            let list = self.get(&format!("mirror.{kind}.{end}")).unwrap_or(default);
-            // Earlier releases split at each comma, and may have stored a list that compiles only in that way.
-            let whole: Result<_, _> = expressions(list).into_iter().map(re2::compile).collect();
-            whole.unwrap_or_else(|_| {
-                list_items(list).filter_map(|item| re2::compile(item).ok()).collect()
-            })
-        };
-        let is_all = kind == "topic.properties" || (kind == "groups" && self.prefix().is_none());
-        let mut exclude = patterns("exclude", "");
-        for (key, _) in self.topic_settings().filter(|_| kind == "topic.properties") {
-            // Otherwise the source's other limit would empty an archive.
-            let is_archive = key.starts_with("retention.") || key == "remote.storage.enable";
-            exclude.extend(re2::compile(if is_archive { "retention.*" } else { key }));
+        let list = |end: &str| self.get(&format!("mirror.{kind}.{end}"));
+
+        let mut exclude = compile_list(list("exclude").unwrap_or(""));
+        if kind == "topic.properties" {
+            // The link's own settings for topics take the place of the source's.
+            for (key, _) in self.topic_settings() {
+                // An archive takes over neither limit of retention: the source's other limit would
+                // empty it.
+                let is_archive = key.starts_with("retention.") || key == "remote.storage.enable";
+                exclude.extend(re2::compile(if is_archive { "retention.*" } else { key }));
+            }
         }
-        Filter { include: patterns("include", if is_all { ".*" } else { "" }), exclude }
+
+        let includes_all_by_default =
+            kind == "topic.properties" || (kind == "groups" && self.prefix().is_none());
+        let default = if includes_all_by_default { ".*" } else { "" };
+        let include = compile_list(list("include").unwrap_or(default));
+        Filter { include, exclude }
     }
 
     /// The settings of [`TOPIC_CONFIG`], by their names for topics.
@@ -235,9 +265,14 @@ impl Link {
         format!("{}{topic}", self.prefix().unwrap_or_default())
     }
 
-    /// The addresses with which a client of the other cluster begins.
+    /// Returns the bootstrap servers of the other cluster. A link whose source opens the connections
+    /// needs none, and gets [`ANY_BROKER`].
     pub fn bootstrap(&self) -> &str {
-        self.get(BOOTSTRAP).or(self.get(OPENED_BY).map(|_| ANY_BROKER)).unwrap_or_default()
+        match self.get(BOOTSTRAP) {
+            Some(servers) => servers,
+            None if self.get(OPENED_BY).is_some() => ANY_BROKER,
+            None => "",
+        }
     }
 
     /// Whether this is the source's end of a link, which only opens connections.
@@ -262,10 +297,12 @@ impl Link {
         self.settings.get(key).map(String::as_str)
     }
 
-    /// [`THROTTLE`], [`REFRESH_MS`] or [`SYNC_MS`], or its default.
+    /// Returns the value of [`THROTTLE`], [`REFRESH_MS`] or [`SYNC_MS`], or its default. A value below
+    /// the setting's minimum is raised to it.
     pub fn number(&self, key: &str) -> i64 {
-        let known = NUMBERS.iter().find(|(name, ..)| *name == key);
-        let Some(&(_, least, default)) = known else { return 0 };
+        let Some(&(_, least, default)) = NUMBERS.iter().find(|(name, ..)| *name == key) else {
+            return 0;
+        };
         self.get(key).and_then(|value| value.trim().parse().ok()).unwrap_or(default).max(least)
     }
 
@@ -285,57 +322,77 @@ impl Link {
                 "The settings of a cluster mirror may have at most {LINK_BYTES_MAX} bytes in total."
             ));
         }
+
         let servers = self.bootstrap();
-        let is_address = |item: &str| Address::parse(item).is_ok_and(|it| !it.host.is_empty());
+        let is_address =
+            |item: &str| Address::parse(item).is_ok_and(|address| !address.host.is_empty());
         if list_items(servers).next().is_none() || !list_items(servers).all(is_address) {
             return Err(format!("{BOOTSTRAP} must be a list of host:port."));
         }
         if !PROTOCOLS.contains(&self.protocol().as_str()) {
             return Err(format!("{PROTOCOL} must be one of {}.", PROTOCOLS.join(", ")));
         }
-        self.settings.iter().try_for_each(|(key, value)| self.check_one(key, value))?;
-        self.check_prefix().and_then(|()| self.check_opening())
+
+        for (key, value) in &self.settings {
+            self.check_setting(key, value)?;
+        }
+        self.check_prefix()?;
+        self.check_opening()
     }
 
+    /// Checks [`PREFIX`], and the settings that only work with it or without it.
     fn check_prefix(&self) -> Result<(), String> {
-        let is_legal = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
-        Err(match self.prefix() {
-            None if self.get(SUBJECTS).is_some() => {
-                format!("{SUBJECTS} has no effect without {PREFIX}.")
+        let Some(prefix) = self.prefix() else {
+            if self.get(SUBJECTS).is_some() {
+                return Err(format!("{SUBJECTS} has no effect without {PREFIX}."));
             }
-            Some(it) if it.is_empty() || it.starts_with('_') || !it.chars().all(is_legal) => {
-                format!("{PREFIX} must be the beginning of a topic's name, without a leading _.")
-            }
-            Some(_) if !self.filter("acls").is_empty() => {
-                format!("With {PREFIX} no ACLs are copied: they would apply to other topics here.")
-            }
-            Some(_) if self.name == "tags" || self.name.starts_with('_') => {
-                format!(
-                    "The schema registry needs the context .{} itself: choose another name.",
-                    self.name
-                )
-            }
-            _ => return Ok(()),
-        })
+            return Ok(());
+        };
+
+        let has_legal_letters =
+            prefix.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
+        if prefix.is_empty() || prefix.starts_with('_') || !has_legal_letters {
+            return Err(format!(
+                "{PREFIX} must be the beginning of a topic's name, without a leading _."
+            ));
+        }
+        if !self.filter("acls").is_empty() {
+            return Err(format!(
+                "With {PREFIX} no ACLs are copied: they would apply to other topics here."
+            ));
+        }
+        // A link with a prefix keeps its schemas in a context that is named after the link.
+        if self.name == "tags" || self.name.starts_with('_') {
+            return Err(format!(
+                "The schema registry needs the context .{} itself: choose another name.",
+                self.name
+            ));
+        }
+        Ok(())
     }
 
+    /// Checks the settings of a link whose connections the source opens: [`OPENED_BY`] at the
+    /// destination, and [`OFFER_LISTENER`] with [`OFFER_USER`] at the source.
     fn check_opening(&self) -> Result<(), String> {
-        let is_principal =
-            |it: &str| it.contains(':') && !matches!(it.trim(), "User:*" | "User:ANONYMOUS");
-        if let Some(key) =
-            [OPENED_BY, OFFER_USER].iter().find(|key| !self.get(key).is_none_or(is_principal))
-        {
-            return Err(format!("{key} must be one principal that logs in, such as User:link."));
+        for key in [OPENED_BY, OFFER_USER] {
+            let Some(user) = self.get(key) else { continue };
+            if !user.contains(':') || matches!(user.trim(), "User:*" | "User:ANONYMOUS") {
+                return Err(format!(
+                    "{key} must be one principal that logs in, such as User:link."
+                ));
+            }
         }
         if self.is_offer() != self.get(OFFER_USER).is_some() {
             return Err(format!("{OFFER_LISTENER} and {OFFER_USER} go together."));
         }
+
         let is_opened = self.get(OPENED_BY).is_some();
         if is_opened && !self.protocol().starts_with("SASL") {
             return Err(format!(
                 "With {OPENED_BY} the link must log in at its source: set {PROTOCOL}=SASL_SSL."
             ));
         }
+
         for key in self.settings.keys().map(String::as_str) {
             if is_opened && key.starts_with("ssl.") {
                 return Err(format!(
@@ -354,14 +411,19 @@ impl Link {
         Ok(())
     }
 
-    /// Checks a change from `before` by a request with the settings `given`. Changing how the source is reached
-    /// requires the credentials again: otherwise the brokers could be made to send them to any server.
+    /// Checks a change from `before` to this link, by a request that has the settings `given`.
+    ///
+    /// Changing how the source is reached requires the credentials again. Otherwise the brokers
+    /// could be made to send the stored credentials to any server.
     pub fn check_change(&self, before: &Self, given: &[&str]) -> Result<(), String> {
         if self.prefix() != before.prefix() || self.is_offer() != before.is_offer() {
             return Err("The prefix and the direction of a cluster mirror cannot change: create another one.".to_owned());
         }
-        let is_of_way = |key: &str| WAY.iter().any(|start| key.starts_with(start));
-        let changed = given.iter().find(|key| is_of_way(key) && self.get(key) != before.get(key));
+
+        let changed = given.iter().find(|key| {
+            ROUTE_PREFIXES.iter().any(|start| key.starts_with(start))
+                && self.get(key) != before.get(key)
+        });
         let kept = CREDENTIALS.iter().find(|key| self.get(key).is_some() && !given.contains(*key));
         match changed.zip(kept) {
             Some((changed, kept)) => Err(format!("To change {changed}, give {kept} again.")),
@@ -369,29 +431,35 @@ impl Link {
         }
     }
 
-    fn check_one(&self, key: &str, value: &str) -> Result<(), String> {
+    /// Checks that a link has a setting `key`, and that `value` is valid for it.
+    fn check_setting(&self, key: &str, value: &str) -> Result<(), String> {
         if key.len() > KEY_BYTES_MAX || value.len() > VALUE_BYTES_MAX {
             return Err("The name or the value of a setting is too long.".to_owned());
         }
+
         if let Some(&(_, least, _)) = NUMBERS.iter().find(|(name, ..)| *name == key) {
-            let is_valid = value.trim().parse::<i64>().is_ok_and(|number| number >= least);
-            return is_valid
-                .then_some(())
-                .ok_or(format!("{key} must be a number of at least {least}."));
+            return match value.trim().parse::<i64>() {
+                Ok(number) if number >= least => Ok(()),
+                _ => Err(format!("{key} must be a number of at least {least}.")),
+            };
         }
         if [QUOTAS, SCHEMAS, FOLLOW_LOSSES, REPLACE_MASKED, ACCEPT_MASKED].contains(&key) {
-            let is_valid = value.trim().to_ascii_lowercase().parse::<bool>().is_ok();
-            return is_valid.then_some(()).ok_or(format!("{key} must be true or false."));
+            return match value.trim().to_ascii_lowercase().parse::<bool>() {
+                Ok(_) => Ok(()),
+                Err(_) => Err(format!("{key} must be true or false.")),
+            };
         }
         if FILTERS.contains(&key) {
-            let compiled =
-                expressions(value).into_iter().try_for_each(|item| re2::compile(item).map(drop));
-            return compiled.map_err(|why| format!("{key}: {why}"));
+            for expression in split_expressions(value) {
+                re2::compile(expression).map_err(|why| format!("{key}: {why}"))?;
+            }
+            return Ok(());
         }
-        if is_of_security(key) && self.get(PROTOCOL).is_none() {
+
+        if is_security_setting(key) && self.get(PROTOCOL).is_none() {
             return Err(format!("{key} has no effect without {PROTOCOL}."));
         }
-        let others = [
+        let text_settings = [
             BOOTSTRAP,
             PROTOCOL,
             SCHEMAS_TOPIC,
@@ -401,7 +469,8 @@ impl Link {
             OFFER_LISTENER,
             OFFER_USER,
         ];
-        if is_of_security(key) || key.starts_with(TOPIC_CONFIG) || others.contains(&key) {
+        if is_security_setting(key) || key.starts_with(TOPIC_CONFIG) || text_settings.contains(&key)
+        {
             Ok(())
         } else {
             Err(format!("A cluster mirror has no setting {key}."))
@@ -432,7 +501,7 @@ mod tests {
             r"\[",
             "x{",
         ];
-        assert_eq!(expressions(&all.join(", ")), all);
+        assert_eq!(split_expressions(&all.join(", ")), all);
         let counted = link(&[("mirror.groups.include", "w-[0-9]{1,2},other")]);
         assert_eq!(counted.check(), Ok(()));
         let matches = ["w-7", "other", "w-123"].map(|name| counted.filter("groups").matches(name));

@@ -23,9 +23,9 @@ pub enum Part {
     Quotas,
     /// New topics.
     Topics,
-    /// The fencing of the source after a failover. No round does it.
+    /// The fencing of the source after a failover. It is not part of a sync round.
     Fence,
-    /// The connections that a source opens to its destination. No round does it.
+    /// The connections that a source opens to its destination. They are not part of a sync round.
     Offers,
 }
 
@@ -93,19 +93,22 @@ pub struct SyncStatus {
     pub parts: BTreeMap<Part, Outcome>,
 }
 
+/// A line for each kind of metadata, with the time of day and the outcome of its last sync.
 impl fmt::Display for SyncStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "The sync writes as {}.", self.owner)?;
         if self.parts.is_empty() {
             writeln!(f, "It has finished no round yet.")?;
         }
+
         for (part, Outcome { at, seen, copied, skipped, problem }) in &self.parts {
             let name = part.name();
-            let second = at.div_euclid(1_000).rem_euclid(86_400);
-            let hour = second / 3_600;
-            let minute = second / 60 % 60;
-            let second = second % 60;
+            let second_of_day = at.div_euclid(1_000).rem_euclid(86_400);
+            let hour = second_of_day / 3_600;
+            let minute = second_of_day / 60 % 60;
+            let second = second_of_day % 60;
             write!(f, "{name:<8}  {hour:02}:{minute:02}:{second:02} UTC  ")?;
+
             match part {
                 Part::Offers => {
                     write!(f, "{copied} of the destination's {seen} brokers take connections")?

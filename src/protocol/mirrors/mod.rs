@@ -36,22 +36,24 @@ pub const fn is_of_mirrors(kind: i8) -> bool {
     matches!(kind, LINK..=SWITCH)
 }
 
-/// A resource with its action and further entries. An entry without a value is deleted.
+/// Builds the resource of a mirror request: its type and name, its action, and further entries.
+/// An entry without a value is deleted.
 pub fn resource_with<K: Into<String>>(
     (resource_type, name): (i8, &str),
     action: &str,
     entries: impl IntoIterator<Item = (K, Option<String>)>,
 ) -> AlterConfigsResource {
-    let config = |name: String, value: Option<String>| AlterableConfig {
-        name,
-        config_operation: i8::from(value.is_none()),
-        value,
-        ..Default::default()
-    };
-    let mut configs = vec![config(ACTION.to_owned(), Some(action.to_owned()))];
-    configs.extend(entries.into_iter().map(|(name, value)| config(name.into(), value)));
+    let mut configs = vec![config_entry(ACTION.to_owned(), Some(action.to_owned()))];
+    configs.extend(entries.into_iter().map(|(name, value)| config_entry(name.into(), value)));
     let resource_name = name.to_owned();
     AlterConfigsResource { resource_type, resource_name, configs, ..Default::default() }
+}
+
+/// Builds an entry that sets `name` to `value`, or deletes it if there is no value.
+fn config_entry(name: String, value: Option<String>) -> AlterableConfig {
+    // The protocol's operations are 0 for SET and 1 for DELETE.
+    let config_operation = i8::from(value.is_none());
+    AlterableConfig { name, config_operation, value, ..Default::default() }
 }
 
 /// The value of a resource's entry.

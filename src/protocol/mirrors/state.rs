@@ -11,10 +11,12 @@ use crate::types::{LeaderEpoch, Millis, NodeId, Offset, PartitionId, TopicId};
 pub const ABORTED_LISTED_MAX: usize = 500;
 const REASON_CHARS_MAX: usize = 1_000;
 
+/// Parses the value of the line `name=value` in `text`. Returns `None` if it is missing or invalid.
 fn field<T: FromStr>(text: &str, name: &str) -> Option<T> {
     text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='))?.parse().ok()
 }
 
+/// Appends the line `name=value` to `text`, if there is a value. Line breaks in it become spaces.
 fn put(text: &mut String, name: &str, value: Option<impl Display>) {
     if let Some(value) = value {
         // Writing to a string cannot fail.
@@ -24,8 +26,11 @@ fn put(text: &mut String, name: &str, value: Option<impl Display>) {
 
 /// A failure reason as one short line. It may quote the source, so control characters are removed before printing.
 pub fn plain_reason(reason: &str) -> String {
-    let each = reason.chars().take(REASON_CHARS_MAX);
-    each.map(|one| if one.is_control() { ' ' } else { one }).collect()
+    reason
+        .chars()
+        .take(REASON_CHARS_MAX)
+        .map(|letter| if letter.is_control() { ' ' } else { letter })
+        .collect()
 }
 
 /// The phase of a mirrored topic. It rejects writes in all phases but the last.
@@ -54,11 +59,11 @@ impl Phase {
         (Self::Stopped, "stopped"),
     ];
 
-    /// The phase in an encoded state. One of a later release counts as paused.
+    /// Reads the phase from an encoded [`Mirror`]. A phase of a later release counts as paused.
     pub fn of(text: &str) -> Option<Self> {
         let name: String = field(text, "phase")?;
-        let known = Self::NAMES.into_iter().find(|(_, known)| *known == name);
-        Some(known.map_or(Self::Paused, |(phase, _)| phase))
+        let entry = Self::NAMES.into_iter().find(|(_, phase_name)| *phase_name == name);
+        Some(entry.map_or(Self::Paused, |(phase, _)| phase))
     }
 
     /// The phase's name in the encoded state.
@@ -90,7 +95,7 @@ impl Handover {
     pub fn of(name: &str) -> Option<Self> {
         [Self::Switched, Self::FenceDue, Self::Fenced, Self::Unfenced]
             .into_iter()
-            .find(|it| it.name() == name)
+            .find(|handover| handover.name() == name)
     }
 }
 
@@ -111,14 +116,15 @@ pub struct Mirror {
     pub may_cut: bool,
     /// Whether the stop is graceful: the source has confirmed that all records have arrived.
     pub is_in_order: bool,
-    /// None after a stop that leaves the source alone.
+    /// How the stopped mirror has replaced its source. It is `None` after a stop that leaves the
+    /// source alone.
     pub handover: Option<Handover>,
     /// The topic's name at the source, if its link renames topics.
     pub source_name: Option<String>,
 }
 
 impl Mirror {
-    /// The name at the source of the topic that has the name `here` in this cluster.
+    /// Returns the topic's name at the source. `here` is its name in this cluster.
     pub fn name_at_source<'a>(&'a self, here: &'a str) -> &'a str {
         self.source_name.as_deref().unwrap_or(here)
     }
@@ -130,6 +136,7 @@ impl Mirror {
             None => self.source_cluster.clone(),
         }
     }
+
     /// The clusters in which the topic takes writes, in words.
     pub const fn writers(&self) -> &'static str {
         match (self.phase, self.handover) {
@@ -187,8 +194,8 @@ impl Point {
     pub const NOTHING: Self = Self { offset: 0, epoch: -1 };
 
     fn read(text: &str, name: &str) -> Option<Self> {
-        let both: String = field(text, name)?;
-        let (offset, epoch) = both.split_once('@')?;
+        let point: String = field(text, name)?;
+        let (offset, epoch) = point.split_once('@')?;
         Some(Self { offset: offset.parse().ok()?, epoch: epoch.parse().ok()? })
     }
 
@@ -214,6 +221,28 @@ pub struct Stop {
     pub is_sealed: bool,
 }
 
+impl Stop {
+    /// Reads the lines about the stop from an encoded [`Stored`], if it has them.
+    fn read(text: &str) -> Option<Self> {
+        let listed: String = field(text, "aborted")?;
+        let aborted = listed
+            .split(',')
+            .filter_map(|transaction| {
+                let (producer_id, first_offset) = transaction.split_once('@')?;
+                Some((producer_id.parse().ok()?, first_offset.parse().ok()?))
+            })
+            .collect();
+        Some(Self {
+            at: Point::read(text, "stop")?,
+            own_epoch: field(text, "own.epoch")?,
+            source_end: field(text, "stop.source.end"),
+            aborted,
+            aborted_count: field(text, "aborted.count")?,
+            is_sealed: field(text, "sealed")?,
+        })
+    }
+}
+
 /// Where the records of a partition's last truncation are set aside.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Aside {
@@ -227,8 +256,8 @@ pub struct Aside {
 
 impl Aside {
     fn read(text: &str) -> Option<Self> {
-        let all: String = field(text, "aside")?;
-        let mut words = all.splitn(3, ' ');
+        let line: String = field(text, "aside")?;
+        let mut words = line.splitn(3, ' ');
         let until = words.next()?.parse().ok()?;
         let broker = words.next()?.parse().ok()?;
         Some(Self { until, broker, path: words.next()?.to_owned() })
@@ -307,7 +336,7 @@ impl Stored {
 
     /// The state after a recovery. Without `truncate` the partition is compared with its source again.
     pub fn recovered(self, truncate: bool) -> Self {
-        let keep = self.proposed.filter(|_| truncate).or(self.keep);
+        let keep = if truncate { self.proposed.or(self.keep) } else { self.keep };
         Self { keep, proposed: None, failure: None, ..self }
     }
 
@@ -323,6 +352,7 @@ impl Stored {
         put(&mut text, "aside", self.aside.as_ref().map(Aside::text));
         put(&mut text, "masked.from", self.masked_from);
         put(&mut text, "failure", self.failure.as_deref().map(plain_reason));
+
         if let Some(stop) = &self.stop {
             let listed: Vec<_> = stop
                 .aborted
@@ -342,28 +372,13 @@ impl Stored {
 
     /// Parses the encoded form.
     pub fn decode(text: &str) -> Self {
-        let transaction = |both: &str| {
-            let (id, first) = both.split_once('@')?;
-            Some((id.parse().ok()?, first.parse().ok()?))
-        };
-        let stop = || {
-            let aborted: String = field(text, "aborted")?;
-            Some(Stop {
-                at: Point::read(text, "stop")?,
-                own_epoch: field(text, "own.epoch")?,
-                source_end: field(text, "stop.source.end"),
-                aborted: aborted.split(',').filter_map(transaction).collect(),
-                aborted_count: field(text, "aborted.count")?,
-                is_sealed: field(text, "sealed")?,
-            })
-        };
         Self {
             keep: Point::read(text, "keep"),
             keep_from: field(text, "keep.from"),
             may_cut: field(text, "may.cut").unwrap_or_default(),
             proposed: Point::read(text, "proposed"),
             failure: field(text, "failure"),
-            stop: stop(),
+            stop: Stop::read(text),
             expired: field(text, "expired"),
             caught_up_at: field(text, "caught.up.at"),
             aside: Aside::read(text),

@@ -84,20 +84,24 @@ pub struct Switch {
 }
 
 impl Switch {
-    /// Whether a cluster may go from the state `known` to this one. A request that arrives late never may.
-    pub fn may_follow(&self, known: Option<&Self>) -> bool {
+    /// Whether a cluster that has stored the state `stored` may go on to this state. A request that
+    /// arrives late is always refused.
+    pub fn may_follow(&self, stored: Option<&Self>) -> bool {
         use Stage::{Awaiting, Cancelled, Leaving, Left, Opening, Serving, Staying};
-        match known {
-            Some(known) if known.serial >= self.serial => {
-                (known.serial, &known.terms) == (self.serial, &self.terms)
-                    && matches!(
-                        (known.stage, self.stage),
-                        (Awaiting, Opening | Cancelled)
-                            | (Opening, Serving)
-                            | (Leaving, Left | Staying)
-                    )
+        match stored {
+            // The same switch can only go on to its next stage, and an earlier one is over.
+            Some(stored) if stored.serial >= self.serial => {
+                let is_same_switch = stored.serial == self.serial && stored.terms == self.terms;
+                let is_next_stage = matches!(
+                    (stored.stage, self.stage),
+                    (Awaiting, Opening | Cancelled)
+                        | (Opening, Serving)
+                        | (Leaving, Left | Staying)
+                );
+                is_same_switch && is_next_stage
             }
-            Some(known) if known.stage.is_under_way() => false,
+            // A new switch must wait for the end of the previous one.
+            Some(stored) if stored.stage.is_under_way() => false,
             _ => self.serial > 0 && matches!(self.stage, Awaiting | Leaving | Staying),
         }
     }

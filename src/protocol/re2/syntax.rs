@@ -38,9 +38,10 @@ const CATEGORIES: [(char, &str); 7] = [
     ('Z', "lps"),
 ];
 
-/// `expression` in the syntax of the `regex` crate.
+/// Translates `expression` to the syntax of the `regex` crate. The error is RE2/J's message.
 pub(super) fn translate(expression: &str) -> Result<String, &'static str> {
     let mut translator = Translator { rest: expression, out: String::new(), names: Vec::new() };
+    // RE2/J refuses a repetition that follows another one, as in `a**`.
     let mut after_repetition = false;
     while let Some(next) = translator.rest.chars().next() {
         after_repetition = match next {
@@ -50,7 +51,7 @@ pub(super) fn translate(expression: &str) -> Result<String, &'static str> {
                 true
             }
             '{' => {
-                match translator.count()? {
+                match translator.take_counted_repetition()? {
                     Some(count) => translator.repeat(&count, after_repetition)?,
                     None => translator.literal('{'),
                 }
@@ -66,6 +67,7 @@ pub(super) fn translate(expression: &str) -> Result<String, &'static str> {
     Ok(translator.out)
 }
 
+/// Consumes an expression from its front, and appends the translation to `out`.
 struct Translator<'a> {
     /// The part of the expression that is not translated yet.
     rest: &'a str,
@@ -88,10 +90,11 @@ impl<'a> Translator<'a> {
         Some(next)
     }
 
+    /// Takes `prefix` off the expression if it comes next. Returns whether it did.
     fn take_prefix(&mut self, prefix: &str) -> bool {
-        let found = self.rest.starts_with(prefix);
-        self.take(if found { prefix.len() } else { 0 });
-        found
+        let Some(rest) = self.rest.strip_prefix(prefix) else { return false };
+        self.rest = rest;
+        true
     }
 
     /// Translates a character that stands for itself.
@@ -100,10 +103,12 @@ impl<'a> Translator<'a> {
         self.push(letter);
     }
 
+    /// Writes `letter` as an escape sequence, so that it cannot be taken for an operator.
     fn push(&mut self, letter: char) {
         self.out.push_str(&format!("\\x{{{:x}}}", u32::from(letter)));
     }
 
+    /// Writes a repetition `operator`, with the `?` that makes it lazy if one comes next.
     fn repeat(&mut self, operator: &str, after_repetition: bool) -> Result<(), &'static str> {
         self.out.push_str(operator);
         if self.take_prefix("?") {
@@ -112,8 +117,8 @@ impl<'a> Translator<'a> {
         if after_repetition { Err(BAD_REPETITION) } else { Ok(()) }
     }
 
-    /// Takes `{2}`, `{2,}` or `{2,3}`; none where the brace begins something else.
-    fn count(&mut self) -> Result<Option<String>, &'static str> {
+    /// Takes `{2}`, `{2,}` or `{2,3}`. Returns `None` if the brace begins something else.
+    fn take_counted_repetition(&mut self) -> Result<Option<String>, &'static str> {
         let Some((inner, _)) = self.rest[1..].split_once('}') else { return Ok(None) };
         let (min, max) = inner.split_once(',').unwrap_or((inner, inner));
         let is_number = |text: &str| {
@@ -123,6 +128,7 @@ impl<'a> Translator<'a> {
         if min.is_empty() || !is_number(min) || !is_number(max) {
             return Ok(None);
         }
+
         let number = |text: &str| text.parse().unwrap_or(u32::MAX);
         let least = number(min);
         let most = if max.is_empty() { number(min) } else { number(max) };
@@ -150,22 +156,34 @@ impl<'a> Translator<'a> {
         }
     }
 
-    /// Translates the beginning of a group with a name or with flags, or flags alone.
+    /// Translates what begins with `(?`: the start of a named group, or flags.
     fn group(&mut self) -> Result<(), &'static str> {
         if self.take_prefix("(?P<") || self.take_prefix("(?<") {
-            let (name, rest) = self.rest.split_once('>').ok_or(BAD_GROUP_NAME)?;
-            let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
-            if name.is_empty() || !name.bytes().all(is_letter) {
-                return Err(BAD_GROUP_NAME);
-            }
-            if self.names.contains(&name) {
-                return Err(TWICE_NAMED);
-            }
-            self.names.push(name);
-            self.rest = rest;
-            self.out.push('(');
-            return Ok(());
+            self.group_name()
+        } else {
+            self.flags()
         }
+    }
+
+    /// Checks the `name>` of a named group, and begins a group without a name in its place.
+    fn group_name(&mut self) -> Result<(), &'static str> {
+        let (name, rest) = self.rest.split_once('>').ok_or(BAD_GROUP_NAME)?;
+        let is_word = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+        if name.is_empty() || !is_word {
+            return Err(BAD_GROUP_NAME);
+        }
+        if self.names.contains(&name) {
+            return Err(TWICE_NAMED);
+        }
+
+        self.names.push(name);
+        self.rest = rest;
+        self.out.push('(');
+        Ok(())
+    }
+
+    /// Translates flags such as `(?i-s)`, or the start of a group with flags such as `(?i:`.
+    fn flags(&mut self) -> Result<(), &'static str> {
         let end = self.rest.find([':', ')']).ok_or(BAD_FLAGS)?;
         let flags = self.take(end + 1);
         let inner = &flags[2..end];
@@ -175,6 +193,7 @@ impl<'a> Translator<'a> {
         if !are_known || inner.ends_with('-') {
             return Err(BAD_FLAGS);
         }
+
         // The `regex` crate accepts each flag only once, and no empty list of flags.
         let on: String = FLAGS.chars().filter(|f| on.contains(*f) && !off.contains(*f)).collect();
         let off: String = FLAGS.chars().filter(|f| off.contains(*f)).collect();
@@ -190,10 +209,13 @@ impl<'a> Translator<'a> {
     fn escape(&mut self) -> Result<(), &'static str> {
         if self.take_prefix("\\Q") {
             let (quoted, rest) = self.rest.split_once("\\E").unwrap_or((self.rest, ""));
-            quoted.chars().for_each(|letter| self.push(letter));
+            for letter in quoted.chars() {
+                self.push(letter);
+            }
             self.rest = rest;
             return Ok(());
         }
+
         for (escape, translated) in
             [("\\A", "\\A"), ("\\b", "(?-u:\\b)"), ("\\B", "\\B"), ("\\z", "\\z")]
         {
@@ -202,6 +224,7 @@ impl<'a> Translator<'a> {
                 return Ok(());
             }
         }
+
         if !self.escaped_class()? {
             let letter = self.escaped_letter()?;
             self.push(letter);
@@ -209,7 +232,8 @@ impl<'a> Translator<'a> {
         Ok(())
     }
 
-    /// Translates `\d`, `\pL`, `\p{Greek}` and their like, if that is what comes next.
+    /// Translates a class such as `\d`, `\pL` or `\p{Greek}`. Returns `false`, and consumes nothing,
+    /// if something else comes next.
     fn escaped_class(&mut self) -> Result<bool, &'static str> {
         const PERL: [(&str, &str); 6] = [
             ("\\d", "[0-9]"),
@@ -223,11 +247,14 @@ impl<'a> Translator<'a> {
             self.out.push_str(class);
             return Ok(true);
         }
+
         let mut is_negated = self.rest.starts_with("\\P");
         if !is_negated && !self.rest.starts_with("\\p") {
             return Ok(false);
         }
         self.take(2);
+
+        // The name of a Unicode property is one letter, or stands in braces. A `^` negates it.
         let mut name = match self.take_char().ok_or(BAD_CLASS)? {
             '{' => {
                 let (name, rest) = self.rest.split_once('}').ok_or(BAD_CLASS)?;
@@ -240,12 +267,14 @@ impl<'a> Translator<'a> {
             is_negated = !is_negated;
             name = inverted.to_owned();
         }
+
         let is_category = CATEGORIES.iter().any(|(letter, others)| {
             let second = name.strip_prefix(*letter);
             second.is_some_and(|rest| rest.is_empty() || (rest.len() == 1 && others.contains(rest)))
         });
         let is_script =
             name.len() > 2 && name.starts_with(|letter: char| letter.is_ascii_uppercase());
+
         let property = match name.as_str() {
             "Any" => name,
             _ if is_category => name,
@@ -267,34 +296,42 @@ impl<'a> Translator<'a> {
             'r' => 13,
             't' => 9,
             'v' => 11,
-            '0'..='7' => {
-                let is_octal = |byte: &u8| matches!(byte, b'0'..=b'7');
-                let more = self.rest.bytes().take(2).take_while(is_octal).count();
-                // A single non-zero digit would be a back-reference, which RE2 does not support.
-                if more == 0 && letter != '0' {
-                    return Err(BAD_ESCAPE);
-                }
-                let digits = format!("{letter}{}", self.take(more));
-                u32::from_str_radix(&digits, 8).map_err(|_| BAD_ESCAPE)?
-            }
-            'x' => {
-                let digits = match self.take_prefix("{") {
-                    true => {
-                        let (digits, rest) = self.rest.split_once('}').ok_or(BAD_ESCAPE)?;
-                        self.rest = rest;
-                        digits
-                    }
-                    false if self.rest.is_char_boundary(2) && self.rest.len() > 1 => self.take(2),
-                    false => return Err(BAD_ESCAPE),
-                };
-                let is_hexadecimal = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-                let number = u32::from_str_radix(digits, 16).ok().filter(|_| is_hexadecimal);
-                number.ok_or(BAD_ESCAPE)?
-            }
+            '0'..='7' => self.take_octal(letter)?,
+            'x' => self.take_hexadecimal()?,
             other if other.is_ascii() && !other.is_ascii_alphanumeric() => u32::from(other),
             _ => return Err(BAD_ESCAPE),
         };
         char::from_u32(number).ok_or(BAD_ESCAPE)
+    }
+
+    /// Takes the rest of an octal escape that begins with the digit `first`, and returns its value.
+    fn take_octal(&mut self, first: char) -> Result<u32, &'static str> {
+        let more = self.rest.bytes().take(2).take_while(|byte| matches!(byte, b'0'..=b'7')).count();
+        // A single non-zero digit would be a back-reference, which RE2 does not support.
+        if more == 0 && first != '0' {
+            return Err(BAD_ESCAPE);
+        }
+        let digits = format!("{first}{}", self.take(more));
+        u32::from_str_radix(&digits, 8).map_err(|_| BAD_ESCAPE)
+    }
+
+    /// Takes the digits after `\x`, which are two or stand in braces, and returns their value.
+    fn take_hexadecimal(&mut self) -> Result<u32, &'static str> {
+        let digits = if self.take_prefix("{") {
+            let (digits, rest) = self.rest.split_once('}').ok_or(BAD_ESCAPE)?;
+            self.rest = rest;
+            digits
+        } else if self.rest.is_char_boundary(2) && self.rest.len() > 1 {
+            self.take(2)
+        } else {
+            return Err(BAD_ESCAPE);
+        };
+
+        // `from_str_radix` alone would accept a leading `+`.
+        if !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+            return Err(BAD_ESCAPE);
+        }
+        u32::from_str_radix(digits, 16).map_err(|_| BAD_ESCAPE)
     }
 
     /// Translates a class in brackets.
@@ -304,19 +341,24 @@ impl<'a> Translator<'a> {
         if self.take_prefix("^") {
             self.out.push('^');
         }
+
         let mut is_first = true;
         loop {
             if self.rest.is_empty() {
                 return Err(MISSING_BRACKET);
             }
+            // A `]` at the start of the class is a literal.
             if !is_first && self.take_prefix("]") {
                 self.out.push(']');
                 return Ok(());
             }
             is_first = false;
+
             if self.posix_class()? || self.escaped_class()? {
                 continue;
             }
+
+            // A single character, or a range. A `-` at the end of the class is a literal.
             let first = self.class_letter()?;
             self.push(first);
             if self.rest.starts_with('-') && !self.rest.starts_with("-]") {
@@ -331,7 +373,8 @@ impl<'a> Translator<'a> {
         }
     }
 
-    /// Translates `[:alpha:]` and its like, if that is what comes next.
+    /// Translates a class such as `[:alpha:]`. Returns `false`, and consumes nothing, if something
+    /// else comes next.
     fn posix_class(&mut self) -> Result<bool, &'static str> {
         let Some(end) = self.rest.strip_prefix("[:").and_then(|rest| rest.find(":]")) else {
             return Ok(false);
@@ -345,6 +388,7 @@ impl<'a> Translator<'a> {
         Ok(true)
     }
 
+    /// Consumes one character within a class, which may be escaped.
     fn class_letter(&mut self) -> Result<char, &'static str> {
         if self.rest.starts_with('\\') {
             return self.escaped_letter();

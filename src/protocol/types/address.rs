@@ -37,7 +37,10 @@ impl<'a> Address<'a> {
 
     /// Reads `NAME://host:port`. The name of a listener is required, and may have any characters.
     pub fn of_listener(text: &'a str) -> Option<Self> {
-        Self::with_any_protocol(text).ok().filter(|_| text.contains("://"))
+        if !text.contains("://") {
+            return None;
+        }
+        Self::with_any_protocol(text).ok()
     }
 
     /// Reads the address of an HTTP listener, which may end with a slash as URLs do.
@@ -64,8 +67,8 @@ impl fmt::Display for Address<'_> {
     }
 }
 
-/// The host without brackets and the text of the port, where the port is optional: in a URL, a header, or `krb5.conf`.
-/// An IPv6 address needs brackets to have a port there.
+/// Splits `host[:port]` as it appears in a URL, a header, or `krb5.conf`. Returns the host without
+/// brackets, and the text of the port if there is one. An IPv6 address needs brackets to have a port.
 pub fn split_authority(text: &str) -> (&str, Option<&str>) {
     let (host, port) = match text.rsplit_once(':') {
         Some((host, port)) if !host.contains(':') || host.ends_with(']') => (host, Some(port)),
@@ -80,7 +83,8 @@ pub fn without_brackets(host: &str) -> &str {
     host.strip_suffix(']').unwrap_or(host)
 }
 
-/// The items of a list with commas, trimmed, the empty ones too: for callers that refuse those, as Kafka does.
+/// Splits a list at its commas, and trims the items. Empty items are kept, for callers that refuse
+/// them as Kafka does.
 pub fn list_entries(text: &str) -> impl Iterator<Item = &str> + Clone {
     text.split(',').map(str::trim)
 }
@@ -94,6 +98,7 @@ fn is_digits(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
+/// Whether `text` has only ASCII letters, digits, and the characters in `others`.
 fn is_word(text: &str, others: &[u8]) -> bool {
     text.bytes().all(|byte| byte.is_ascii_alphanumeric() || others.contains(&byte))
 }

@@ -33,10 +33,11 @@ pub fn frame<R: Request>(
     let mut writer = Writer::with_capacity(512);
     writer.put(&[0; LENGTH_BYTES]);
     write(&mut writer, request, version, correlation_id, client_id)?;
+
     let mut frame = writer.into_buffer();
     let length = frame.len() - LENGTH_BYTES;
-    let told = i32::try_from(length).map_err(|_| EncodeError::Length(length))?;
-    frame[..LENGTH_BYTES].copy_from_slice(&told.to_be_bytes());
+    let length_field = i32::try_from(length).map_err(|_| EncodeError::Length(length))?;
+    frame[..LENGTH_BYTES].copy_from_slice(&length_field.to_be_bytes());
     Ok(frame.freeze())
 }
 

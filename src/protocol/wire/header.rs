@@ -24,21 +24,24 @@ pub struct RequestHeader {
 }
 
 impl RequestHeader {
-    /// Reads a header of `version`, and returns the correlation id and the client id. `known_as` converts the client
-    /// id, which is nearly always the same on a connection. The caller knows the API key and version that come first.
-    /// Tagged fields are skipped.
+    /// Reads a header of `version`, and returns the correlation id and the client id.
+    ///
+    /// `convert_client_id` gets the bytes of the client id. They are nearly always the same on a
+    /// connection, so the caller can reuse its value. Tagged fields are skipped.
     pub fn open<T>(
         reader: &mut Reader,
         version: i16,
-        known_as: impl FnOnce(&[u8]) -> Result<T, DecodeError>,
+        convert_client_id: impl FnOnce(&[u8]) -> Result<T, DecodeError>,
     ) -> Result<(i32, Option<T>), DecodeError> {
         reader.set_flexible(false);
+        // Skip the API key and its version, which the caller has read already.
         reader.slice(4)?;
         let correlation_id = reader.i32()?;
         let client_id = match reader.string_size()? {
-            Some(size) => Some(known_as(reader.slice(size)?)?),
+            Some(size) => Some(convert_client_id(reader.slice(size)?)?),
             None => None,
         };
+
         if version >= Self::FLEXIBLE_FROM {
             for _ in 0..reader.tag_count()? {
                 let (_, size) = reader.tag()?;
@@ -60,6 +63,7 @@ impl Wire for RequestHeader {
             client_id: Wire::read(reader, version)?,
             unknown_tags: UnknownTags::default(),
         };
+
         reader.set_flexible(flexible);
         if flexible {
             for _ in 0..reader.tag_count()? {

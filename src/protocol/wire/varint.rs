@@ -32,6 +32,7 @@ pub(super) fn read_varlong(bytes: &[u8]) -> Result<(i64, usize), VarintError> {
     Ok(((raw >> 1) as i64 ^ -((raw & 1) as i64), length))
 }
 
+/// Reads an unsigned varint of up to `length_max` bytes, and returns its size too.
 #[inline(never)]
 fn read_raw(bytes: &[u8], length_max: usize) -> Result<(u64, usize), VarintError> {
     let mut raw = 0_u64;
@@ -80,6 +81,7 @@ pub(super) const fn varlong_size(value: i64) -> usize {
     raw_size((value << 1 ^ value >> 63) as u64)
 }
 
+/// The size of an unsigned varint: its significant bits divided by 7, rounded up, and at least 1.
 const fn raw_size(raw: u64) -> usize {
     (70 - (raw | 1).leading_zeros() as usize) / 7
 }

@@ -63,14 +63,14 @@ impl Reader {
         self.flexible = flexible;
     }
 
-    fn left(&self) -> &[u8] {
+    fn unread(&self) -> &[u8] {
         self.bytes.get(self.position..).unwrap_or_default()
     }
 
     /// The next `N` bytes.
     #[inline]
     pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
-        let array = *self.left().first_chunk::<N>().ok_or(DecodeError::Truncated)?;
+        let array = *self.unread().first_chunk::<N>().ok_or(DecodeError::Truncated)?;
         self.position += N;
         Ok(array)
     }

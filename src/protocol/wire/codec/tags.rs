@@ -52,12 +52,15 @@ impl UnknownTags {
         })
     }
 
-    /// Writes the fields with numbers from `from` up to, but not including `to`: a known tagged field of the struct
-    /// comes next.
+    /// Writes the fields whose tags are in `from..to`. A field of the struct itself has the tag `to`,
+    /// and comes next.
+    ///
+    /// Fails if the tags are not ascending, or if one of them is `to`.
     pub(crate) fn write(&self, writer: &mut Writer, from: u32, to: u32) -> Result<(), EncodeError> {
         if self.is_empty() {
             return Ok(());
         }
+
         let mut last = None;
         for (tag, body) in self.iter() {
             if last.is_some_and(|last| last >= tag) || tag == to {

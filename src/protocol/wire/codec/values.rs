@@ -186,7 +186,7 @@ impl Wire for Bytes {
 /// The number of elements of an array; none for null. Every element takes at least one byte, so a count beyond the
 /// remaining bytes is refused.
 #[inline]
-pub(super) fn count(reader: &mut Reader) -> Result<Option<usize>, DecodeError> {
+pub(super) fn read_count(reader: &mut Reader) -> Result<Option<usize>, DecodeError> {
     let Ok(count) = usize::try_from(reader.length()?) else { return Ok(None) };
     if count > reader.remaining() { Err(DecodeError::Truncated) } else { Ok(Some(count)) }
 }
@@ -198,17 +198,18 @@ const ELEMENT_BYTES_MIN: usize = 64;
 /// Reads the elements of an array. Reserves no more memory than the remaining bytes could fill, however small the
 /// elements are on the wire.
 #[inline]
-pub(super) fn items<T: Wire>(
+pub(super) fn read_items<T: Wire>(
     reader: &mut Reader,
     version: i16,
     count: usize,
 ) -> Result<Vec<T>, DecodeError> {
     reader.take_room(count, size_of::<T>().max(ELEMENT_BYTES_MIN))?;
-    let mut items = Vec::with_capacity(count.min(reader.remaining() / size_of::<T>().max(1) + 1));
+    let capacity = count.min(reader.remaining() / size_of::<T>().max(1) + 1);
+    let mut elements = Vec::with_capacity(capacity);
     for _ in 0..count {
-        items.push(T::read(reader, version)?);
+        elements.push(T::read(reader, version)?);
     }
-    Ok(items)
+    Ok(elements)
 }
 
 impl<T: Wire> Wire for Vec<T> {
@@ -228,7 +229,7 @@ impl<T: Wire> Wire for Vec<T> {
     }
 
     fn read_nullable(reader: &mut Reader, version: i16) -> Result<Option<Self>, DecodeError> {
-        count(reader)?.map(|count| items(reader, version, count)).transpose()
+        read_count(reader)?.map(|count| read_items(reader, version, count)).transpose()
     }
 
     fn write_null(writer: &mut Writer) {
@@ -255,10 +256,10 @@ impl<T: Wire> Wire for SmallVec<[T; 1]> {
     }
 
     fn read_nullable(reader: &mut Reader, version: i16) -> Result<Option<Self>, DecodeError> {
-        match count(reader)? {
+        match read_count(reader)? {
             None => Ok(None),
             Some(1) => Ok(Some(Self::from([T::read(reader, version)?]))),
-            Some(count) => Ok(Some(items(reader, version, count)?.into())),
+            Some(count) => Ok(Some(read_items(reader, version, count)?.into())),
         }
     }
 

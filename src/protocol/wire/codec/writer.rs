@@ -68,7 +68,7 @@ impl Writer {
         if code == 0 {
             return;
         }
-        match self.errors.iter_mut().find(|(known, _)| *known == code) {
+        match self.errors.iter_mut().find(|(noted, _)| *noted == code) {
             Some((_, count)) => *count = count.saturating_add(1),
             None => self.errors.push((code, 1)),
         }
@@ -151,6 +151,7 @@ impl Writer {
     ) -> Result<(), EncodeError> {
         self.uvarint(tag);
         let start = self.buffer.len();
+        // The size is known only afterwards. Reserve one byte for it, which is usually enough.
         self.buffer.put_u8(0);
         body(self)?;
         self.put_size(start)
@@ -160,17 +161,18 @@ impl Writer {
     fn put_size(&mut self, start: usize) -> Result<(), EncodeError> {
         let end = self.buffer.len();
         let size = u32::try_from(end - start - 1).map_err(|_| EncodeError::Length(end - start))?;
-        let more = uvarint_size(size) - 1;
-        if more > 0 {
-            self.buffer.resize(end + more, 0);
-            self.buffer.copy_within(start + 1..end, start + 1 + more);
+        let extra_bytes = uvarint_size(size) - 1;
+        if extra_bytes > 0 {
+            self.buffer.resize(end + extra_bytes, 0);
+            self.buffer.copy_within(start + 1..end, start + 1 + extra_bytes);
         }
+
         let mut rest = size;
-        for byte in self.buffer.iter_mut().skip(start).take(more) {
+        for byte in self.buffer.iter_mut().skip(start).take(extra_bytes) {
             *byte = rest as u8 | 0x80;
             rest >>= 7;
         }
-        if let Some(last) = self.buffer.get_mut(start + more) {
+        if let Some(last) = self.buffer.get_mut(start + extra_bytes) {
             *last = rest as u8;
         }
         Ok(())

@@ -24,11 +24,21 @@ const PLAIN: u32 = 1 << 31;
 /// The highest compression ratio: one compressed byte expands to at most this many.
 const RATIO_MAX: usize = 255;
 
+// The bits in the flags of a frame's header. The two highest bits are the format's version.
+const DICTIONARY: u8 = 0x01;
+const RESERVED: u8 = 0x02;
+const CONTENT_CHECKSUM: u8 = 0x04;
+const CONTENT_SIZE: u8 = 0x08;
+const BLOCK_CHECKSUMS: u8 = 0x10;
+const INDEPENDENT_BLOCKS: u8 = 0x20;
+
+/// The properties of a frame, from its header.
 #[derive(Clone, Copy, Debug)]
 struct Descriptor {
     block_bytes_max: usize,
     block_checksums: bool,
     content_checksum: bool,
+    /// The decompressed size of the whole frame, if the header declares it.
     content_bytes: Option<u64>,
 }
 
@@ -39,13 +49,14 @@ pub(super) struct Lz4Reader<'a> {
     ended: bool,
     /// The length of the blocks so far.
     content_bytes: u64,
+    /// The checksum of the decompressed blocks so far.
     content: XxHash32,
     window: Window,
     /// The present block, if it is uncompressed.
     plain: Option<&'a [u8]>,
     /// The length of the present block, and how much of it was read.
     length: usize,
-    at: usize,
+    position: usize,
 }
 
 impl<'a> Lz4Reader<'a> {
@@ -60,28 +71,30 @@ impl<'a> Lz4Reader<'a> {
             window: Window::take(),
             plain: None,
             length: 0,
-            at: 0,
+            position: 0,
         })
     }
 
     pub(super) fn fill_buf(&mut self) -> io::Result<&[u8]> {
-        while self.at == self.length && self.next_block()? {}
+        while self.position == self.length && self.next_block()? {}
         let block = match self.plain {
             Some(bytes) => bytes,
             None => self.window.bytes(self.length),
         };
-        Ok(&block[self.at..])
+        Ok(&block[self.position..])
     }
 
     pub(super) fn consume(&mut self, bytes: usize) {
-        self.at += bytes;
+        self.position += bytes;
     }
 
-    /// Goes to the next block, which may be empty. False at the end.
+    /// Checks and decompresses the next block, which may be empty. Returns `false` at the end of the
+    /// frame.
     fn next_block(&mut self) -> io::Result<bool> {
         if self.ended {
             return Ok(false);
         }
+
         let size = u32::from_le_bytes(take(&mut self.rest)?);
         let length = (size & !PLAIN) as usize;
         if length == 0 {
@@ -92,13 +105,15 @@ impl<'a> Lz4Reader<'a> {
         if length > self.frame.block_bytes_max {
             return Err(invalid("an lz4 block that is larger than its frame allows"));
         }
+
         let (block, rest) =
             self.rest.split_at_checked(length).ok_or(io::ErrorKind::UnexpectedEof)?;
         self.rest = rest;
         if self.frame.block_checksums && take(&mut self.rest)? != checksum(block) {
             return Err(invalid("an lz4 block with a wrong checksum"));
         }
-        self.at = 0;
+
+        self.position = 0;
         if size & PLAIN != 0 {
             self.plain = Some(block);
             self.length = length;
@@ -106,6 +121,7 @@ impl<'a> Lz4Reader<'a> {
             self.plain = None;
             self.unpack(block)?;
         }
+
         self.content_bytes += self.length as u64;
         if self.frame.content_checksum {
             self.content.write(self.plain.unwrap_or_else(|| self.window.bytes(self.length)));
@@ -113,6 +129,7 @@ impl<'a> Lz4Reader<'a> {
         Ok(true)
     }
 
+    /// Decompresses `block` into the window.
     fn unpack(&mut self, block: &[u8]) -> io::Result<()> {
         // Reset the length first: after an error the block buffer has no valid bytes.
         self.length = 0;
@@ -122,6 +139,7 @@ impl<'a> Lz4Reader<'a> {
         Ok(())
     }
 
+    /// Ends the frame, and checks the size and the checksum of its whole content.
     fn end(&mut self) -> io::Result<()> {
         self.ended = true;
         if self.frame.content_bytes.is_some_and(|claimed| claimed != self.content_bytes) {
@@ -136,23 +154,26 @@ impl<'a> Lz4Reader<'a> {
 }
 
 impl Descriptor {
-    /// Parses the header, and removes it from `rest`.
+    /// Parses and checks the header of a frame, and removes it from `rest`.
     fn take(rest: &mut &[u8]) -> io::Result<Self> {
         if take(rest)? != MAGIC {
             return Err(invalid("not an lz4 frame"));
         }
-        let described = *rest;
+
+        let descriptor_start = *rest;
         let [flags, sizes] = take(rest)?;
         let has = |flag: u8| flags & flag != 0;
-        if flags >> 6 != 1 || has(0x02) || sizes & 0x8f != 0 {
+        let has_reserved_bits = has(RESERVED) || sizes & 0x8f != 0;
+        if flags >> 6 != 1 || has_reserved_bits {
             return Err(invalid("an lz4 frame of an unknown format"));
         }
-        if !has(0x20) {
+        if !has(INDEPENDENT_BLOCKS) {
             return Err(invalid("an lz4 frame of dependent blocks"));
         }
-        if has(0x01) {
+        if has(DICTIONARY) {
             return Err(invalid("an lz4 frame with a dictionary"));
         }
+
         let block_bytes_max = match sizes >> 4 {
             4 => 64 << 10,
             5 => 256 << 10,
@@ -160,15 +181,22 @@ impl Descriptor {
             7 => 4 << 20,
             _ => return Err(invalid("an lz4 frame with an unknown block size")),
         };
-        let content_bytes = if has(0x08) { Some(u64::from_le_bytes(take(rest)?)) } else { None };
-        let length = described.len() - rest.len();
+        let content_bytes =
+            if has(CONTENT_SIZE) { Some(u64::from_le_bytes(take(rest)?)) } else { None };
+
+        // The header ends with the second byte of the checksum of all that follows the magic.
+        let length = descriptor_start.len() - rest.len();
         let [sum] = take(rest)?;
-        if checksum(&described[..length])[1] != sum {
+        if checksum(&descriptor_start[..length])[1] != sum {
             return Err(invalid("an lz4 frame whose header is damaged"));
         }
-        let block_checksums = has(0x10);
-        let content_checksum = has(0x04);
-        Ok(Self { block_bytes_max, block_checksums, content_checksum, content_bytes })
+
+        Ok(Self {
+            block_bytes_max,
+            block_checksums: has(BLOCK_CHECKSUMS),
+            content_checksum: has(CONTENT_CHECKSUM),
+            content_bytes,
+        })
     }
 }
 
@@ -264,17 +292,17 @@ mod tests {
     fn damage_is_found_as_the_reference_finds_it() {
         for info in described(400).into_iter().take(8) {
             let packed = pack(info, &content(400));
-            for at in 0..packed.len() {
+            for position in 0..packed.len() {
                 for flip in [1, 0x20, 0x80, 0xff] {
                     let mut damaged = packed.clone();
-                    damaged[at] ^= flip;
-                    if damaged[..=at].ends_with(&[0, 0, 0, 0x80]) {
+                    damaged[position] ^= flip;
+                    if damaged[..=position].ends_with(&[0, 0, 0, 0x80]) {
                         continue; // An empty uncompressed block ends the lz4 frame, as in Kafka.
                     }
                     let mut reference = Vec::new();
                     let known = FrameDecoder::new(&damaged[..]).read_to_end(&mut reference).is_ok();
                     if let Ok(ours) = read(&damaged) {
-                        assert!(known && ours == reference, "{at} {flip}");
+                        assert!(known && ours == reference, "{position} {flip}");
                     }
                 }
             }
@@ -286,8 +314,8 @@ mod tests {
         let mut all = FrameInfo::new().block_mode(BlockMode::Independent);
         let wrong_at_the_end = |info: FrameInfo, behind: usize| {
             let mut packed = pack(info, b"some content, some content, some content");
-            let at = packed.len() - behind;
-            packed[at] ^= 1;
+            let position = packed.len() - behind;
+            packed[position] ^= 1;
             read(&packed).unwrap_err().to_string()
         };
         let content_checksum = all.clone().content_checksum(true);

@@ -75,7 +75,7 @@ impl Codec {
     }
 }
 
-/// Two readers at a time: the second has its own decompression buffer.
+/// A codec with its compression level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Compression {
     /// The codec.
@@ -179,6 +179,7 @@ const BUFFER: usize = 16 * 1024;
 /// A codec with blocks gives access to the block itself, so skipped bytes are not copied.
 pub struct Decompressor<'a> {
     source: Source<'a>,
+    /// The number of decompressed bytes that may still be read.
     left: u64,
 }
 
@@ -223,8 +224,8 @@ impl BufRead for Decompressor<'_> {
             Source::Lz4(reader) => reader.fill_buf()?,
             Source::Zstd(reader) => reader.fill_buf()?,
         };
-        let most = usize::try_from(self.left).unwrap_or(usize::MAX);
-        Ok(&available[..available.len().min(most)])
+        let allowed = usize::try_from(self.left).unwrap_or(usize::MAX);
+        Ok(&available[..available.len().min(allowed)])
     }
 
     fn consume(&mut self, bytes: usize) {
@@ -250,6 +251,7 @@ impl Read for Decompressor<'_> {
 /// Unpacks all of `data`. More than `max_bytes` is an error of kind [`io::ErrorKind::FileTooLarge`].
 pub fn decompress(codec: Codec, data: &[u8], max_bytes: usize) -> io::Result<Vec<u8>> {
     let mut out = Vec::with_capacity(data.len().saturating_mul(4).min(max_bytes).min(1 << 20));
+    // One byte beyond the maximum is enough to tell that the data is too large.
     let limit = u64::try_from(max_bytes).unwrap_or(u64::MAX).saturating_add(1);
     Decompressor::new(codec, data, limit)?.read_to_end(&mut out)?;
     if out.len() > max_bytes {

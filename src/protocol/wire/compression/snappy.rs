@@ -34,16 +34,18 @@ impl SnappyWriter {
         self.out.len()
     }
 
+    /// Compresses the buffered bytes as one block, and appends it to the output after its length.
     fn flush_block(&mut self) -> io::Result<()> {
         if self.block.is_empty() {
             return Ok(());
         }
-        let at = self.out.len();
-        self.out.resize(at + 4 + snap::raw::max_compress_len(self.block.len()), 0);
-        let (length, room) = self.out[at..].split_at_mut(4);
+
+        let start = self.out.len();
+        self.out.resize(start + 4 + snap::raw::max_compress_len(self.block.len()), 0);
+        let (length, room) = self.out[start..].split_at_mut(4);
         let packed = self.encoder.compress(&self.block, room)?;
         length.copy_from_slice(&u32::try_from(packed).expect("a block is 32 KiB").to_be_bytes());
-        self.out.truncate(at + 4 + packed);
+        self.out.truncate(start + 4 + packed);
         self.block.clear();
         Ok(())
     }
@@ -75,15 +77,16 @@ pub(super) struct SnappyReader<'a> {
     window: Window,
     /// The length of the present block, and how much of it was read.
     length: usize,
-    at: usize,
+    position: usize,
 }
 
 impl<'a> SnappyReader<'a> {
     pub(super) fn new(data: &'a [u8]) -> io::Result<Self> {
-        let mut reader = Self { rest: data, window: Window::take(), length: 0, at: 0 };
+        let mut reader = Self { rest: data, window: Window::take(), length: 0, position: 0 };
         if data.is_empty() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         if data.len() >= XERIAL_HEADER.len() && data.starts_with(&XERIAL_MAGIC) {
             reader.rest = &data[XERIAL_HEADER.len()..];
         } else {
@@ -93,13 +96,16 @@ impl<'a> SnappyReader<'a> {
         Ok(reader)
     }
 
+    /// Decompresses one block into the window.
     fn unpack(&mut self, packed: &[u8]) -> io::Result<()> {
         let length = snap::raw::decompress_len(packed)?;
         if length > packed.len().saturating_mul(SNAPPY_RATIO_MAX) {
             return Err(invalid("a snappy block that declares an impossible decompressed size"));
         }
+
+        // Reset the length first: after an error the window has no valid bytes.
         self.length = 0;
-        self.at = 0;
+        self.position = 0;
         self.length = snap::raw::Decoder::new().decompress(packed, self.window.room(length))?;
         Ok(())
     }
@@ -117,6 +123,7 @@ impl<'a> SnappyReader<'a> {
                     self.rest.get(XERIAL_HEADER.len()..).ok_or(io::ErrorKind::UnexpectedEof)?;
                 continue;
             }
+
             let length = usize::try_from(i32::from_be_bytes(*length))
                 .map_err(|_| invalid("a snappy block with a negative length"))?;
             let (packed, rest) =
@@ -130,11 +137,11 @@ impl<'a> SnappyReader<'a> {
 
 impl SnappyReader<'_> {
     pub(super) fn fill_buf(&mut self) -> io::Result<&[u8]> {
-        while self.at == self.length && self.next_block()? {}
-        Ok(&self.window.bytes(self.length)[self.at..])
+        while self.position == self.length && self.next_block()? {}
+        Ok(&self.window.bytes(self.length)[self.position..])
     }
 
     pub(super) fn consume(&mut self, bytes: usize) {
-        self.at += bytes;
+        self.position += bytes;
     }
 }

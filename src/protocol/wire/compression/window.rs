@@ -30,7 +30,7 @@ impl Window {
         &mut self.0[..bytes]
     }
 
-    /// The first `length` bytes, or fewer if there was less room.
+    /// The first `length` bytes. There must have been room for as many.
     pub(super) fn bytes(&self, length: usize) -> &[u8] {
         &self.0[..length]
     }

@@ -33,10 +33,10 @@ pub(super) struct ZstdReader<'a> {
     context: Option<Box<Context>>,
     packed: InBuffer<'a>,
     /// Whether a frame has begun and not ended. At least one frame is needed.
-    within: bool,
+    is_in_frame: bool,
     /// The length of the last output, and how much of it was read.
     length: usize,
-    at: usize,
+    position: usize,
 }
 
 impl<'a> ZstdReader<'a> {
@@ -54,35 +54,37 @@ impl<'a> ZstdReader<'a> {
             }
         };
         let packed = InBuffer::around(data);
-        Ok(Self { context: Some(context), packed, within: true, length: 0, at: 0 })
+        Ok(Self { context: Some(context), packed, is_in_frame: true, length: 0, position: 0 })
     }
 
     pub(super) fn fill_buf(&mut self) -> io::Result<&[u8]> {
-        while self.at == self.length && self.unpack()? {}
+        while self.position == self.length && self.unpack()? {}
         let unpacked = self.context.as_ref().map_or(&[][..], |context| &context.unpacked);
-        Ok(&unpacked[self.at..self.length])
+        Ok(&unpacked[self.position..self.length])
     }
 
     pub(super) fn consume(&mut self, bytes: usize) {
-        self.at += bytes;
+        self.position += bytes;
     }
 
     /// Decompresses the next piece, which may be empty. Returns false at the end of the stream.
     fn unpack(&mut self) -> io::Result<bool> {
-        let ended = self.packed.pos() == self.packed.src.len();
-        if ended && !self.within {
+        let is_input_used_up = self.packed.pos() == self.packed.src.len();
+        if is_input_used_up && !self.is_in_frame {
             return Ok(false);
         }
         let Some(context) = &mut self.context else { return Ok(false) };
+
         self.length = 0;
-        self.at = 0;
+        self.position = 0;
         let mut unpacked = OutBuffer::around(&mut context.unpacked[..]);
         let hint = context.decoder.decompress_stream(&mut unpacked, &mut self.packed);
         let length = unpacked.pos();
         // The decoder's hint for the next input size is 0 at the end of a frame.
-        self.within = hint.map_err(failed)? > 0;
+        self.is_in_frame = hint.map_err(failed)? > 0;
         self.length = length;
-        if ended && self.within && length == 0 {
+
+        if is_input_used_up && self.is_in_frame && length == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         Ok(true)

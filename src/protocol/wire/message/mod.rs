@@ -96,9 +96,9 @@ pub trait Request: Message {
 
 /// Whether a message has the versions of its API. The compiler checks this for each request and each response.
 pub(crate) const fn has_versions_of<M: Message>(key: ApiKey) -> bool {
-    let own = M::VERSIONS;
+    let defined = M::VERSIONS;
     let listed = key.versions();
-    *own.start() == *listed.start() && *own.end() == *listed.end()
+    *defined.start() == *listed.start() && *defined.end() == *listed.end()
 }
 
 /// Kafka's name of a field: `topic_id` is `topicId`. Only `kRaft…` does not follow from its snake case.
@@ -148,7 +148,9 @@ macro_rules! in_versions {
     };
 }
 
-/// Handles a value of a field that the version lacks.
+/// Fails the encoding if a field that the version lacks has a value other than its default, unless
+/// the field is ignorable. The three rules are for a field of all versions, an ignorable field, and
+/// any other field.
 macro_rules! absent {
     ($message:ident $version:ident $name:ident, $type:ty, [$($default:expr)?]) => {};
     ($message:ident $version:ident $name:ident, $type:ty, [$($default:expr)?] $versions:pat, $ignorable:ident) => {};
@@ -207,9 +209,12 @@ macro_rules! message {
                     $($tag_field: default_value!($tag_type $(, $tag_default)?),)*
                     unknown_tags: UnknownTags::default(),
                 };
+
+                // Fields that are nullable only in some versions.
                 $($(if message.$field.is_none() && !matches!(version, $null) {
                     return Err(DecodeError::Null);
                 })?)*
+
                 if reader.is_flexible() {
                     for _ in 0..reader.tag_count()? {
                         let (tag, size) = reader.tag()?;
@@ -238,6 +243,8 @@ macro_rules! message {
                         $crate::wire::message::note_error!(self writer $field);
                     }
                 )*
+
+                // Count the tagged fields. A variable named after each one says whether it is written.
                 let mut tags = self.unknown_tags.len();
                 $(
                     absent!(self version $tag_field, $tag_type, [$($tag_default)?]
@@ -247,6 +254,8 @@ macro_rules! message {
                     tags += usize::from($tag_field);
                 )*
                 writer.tag_count(tags)?;
+
+                // Tags must ascend, so the unknown fields are written between the known ones.
                 let mut next_tag = 0;
                 $(if $tag_field {
                     self.unknown_tags.write(writer, next_tag, $tag)?;
@@ -301,6 +310,7 @@ macro_rules! note_error {
     ($message:ident $writer:ident $other:ident) => {};
 }
 
+/// The first flexible version of a message: the stated one, or none.
 macro_rules! flexible_from {
     () => {
         crate::wire::message::NEVER_FLEXIBLE

@@ -16,12 +16,17 @@ const MEMORY: &str = "writing to memory cannot fail, and every compression level
 pub struct BatchBuilder {
     header: BatchHeader,
     compression: Compression,
+    /// The timestamp of all records, if the batch has the type `LogAppendTime`.
     append_time: Option<Millis>,
     delete_horizon: Option<Millis>,
+    /// The offset of the next record, counted from the base offset.
     next_delta: i32,
+    /// The last offset delta of the header, if it is not that of the last record.
     last_delta: Option<i32>,
     compressor: Option<Compressor>,
+    /// Without compression the whole batch so far. With it, the record that is being encoded.
     scratch: Vec<u8>,
+    /// The size of the batch so far in bytes, before compression.
     uncompressed: usize,
 }
 
@@ -155,6 +160,8 @@ impl BatchBuilder {
         self.append_with(delta, record.timestamp, key, value, headers);
     }
 
+    /// Returns the offset of `record`, counted from the base offset. If that does not fit into a
+    /// delta, the record gets the next offset.
     fn delta_of(&self, record: &super::Record<'_>) -> i32 {
         i32::try_from(record.offset.wrapping_sub(self.header.base_offset))
             .unwrap_or(self.next_delta)
@@ -171,6 +178,7 @@ impl BatchBuilder {
         );
     }
 
+    /// Encodes a record at the offset `delta`, counted from the base offset, and updates the header.
     fn append_with<'h>(
         &mut self,
         delta: i32,
@@ -184,17 +192,21 @@ impl BatchBuilder {
         self.header.last_offset_delta = delta;
         self.header.records_count += 1;
         self.next_delta = delta.saturating_add(1);
+
+        // A record begins with its size, so that is computed first. The 1 is its attributes.
         let timestamp_delta = timestamp.wrapping_sub(self.header.base_timestamp);
+        let headers_size: usize = headers
+            .clone()
+            .map(|header| field_size(Some(header.key)) + field_size(header.value))
+            .sum();
         let size = 1
             + varlong_size(timestamp_delta)
             + varint_size(delta)
             + field_size(key)
             + field_size(value)
             + varint_size(length(headers.len()))
-            + headers
-                .clone()
-                .map(|header| field_size(Some(header.key)) + field_size(header.value))
-                .sum::<usize>();
+            + headers_size;
+
         let out = &mut self.scratch;
         let before = out.len();
         write_varint(out, length(size));
@@ -209,13 +221,15 @@ impl BatchBuilder {
             write_field(out, header.value);
         }
         self.uncompressed += out.len() - before;
+
         if let Some(compressor) = &mut self.compressor {
             compressor.write_all(out).expect(MEMORY);
             out.clear();
         }
     }
 
-    /// Starts the batch. For an uncompressed batch the buffer is the batch; otherwise the compressor holds it.
+    /// Starts the batch before its first record, with room for the header. That room is in `scratch`
+    /// for an uncompressed batch, and else in the compressor's output.
     fn begin(&mut self, first_timestamp: Millis) {
         if self.header.records_count > 0 {
             return;
@@ -257,6 +271,7 @@ impl BatchBuilder {
             Some(compressor) => compressor.finish().expect(MEMORY),
             None => self.scratch,
         };
+
         let header = &mut self.header;
         header.set_codec(self.compression.codec);
         header.set_has_delete_horizon(self.delete_horizon.is_some());
@@ -265,6 +280,7 @@ impl BatchBuilder {
             header.max_timestamp = time;
         }
         header.last_offset_delta = self.last_delta.unwrap_or(header.last_offset_delta);
+
         seal_into(header, &mut bytes);
         bytes.into()
     }
@@ -295,10 +311,12 @@ fn length(length: usize) -> i32 {
     i32::try_from(length).expect("a batch is below 2 GiB")
 }
 
+/// The number of bytes that [`write_field`] appends.
 fn field_size(field: Option<&[u8]>) -> usize {
     field.map_or(varint_size(-1), |bytes| varint_size(length(bytes.len())) + bytes.len())
 }
 
+/// Appends a key or a value after its length, which is −1 for null.
 fn write_field(out: &mut Vec<u8>, field: Option<&[u8]>) {
     match field {
         None => write_varint(out, -1),

@@ -114,7 +114,10 @@ impl BatchHeader {
     /// The position of the largest timestamp in a batch.
     pub const MAX_TIMESTAMP_AT: usize = 35;
 
-    /// The header at the start of `bytes`, which need not contain the whole batch. None if there are too few bytes.
+    /// Parses the header at the start of `bytes`, which need not contain the whole batch. Returns
+    /// `None` if there are too few bytes. The length and the magic byte are checked as soon as they
+    /// are there.
+    ///
     /// Errors: [`RecordsError::Length`], `TooLong`, `Magic`, `OldMagic`, `Header`.
     pub fn parse(bytes: &[u8]) -> Result<Option<Self>, RecordsError> {
         let Some(overhead) = bytes.first_chunk::<LOG_OVERHEAD>() else { return Ok(None) };
@@ -125,12 +128,14 @@ impl BatchHeader {
         if batch_length > i32::MAX - LOG_OVERHEAD as i32 {
             return Err(RecordsError::TooLong(batch_length));
         }
+
         let Some(front) = bytes.first_chunk::<MAGIC_END>() else { return Ok(None) };
         match front[MAGIC_END - 1] as i8 {
             Self::MAGIC => {}
             old @ 0..2 => return Err(RecordsError::OldMagic(old)),
             magic => return Err(RecordsError::Magic(magic)),
         }
+
         if (batch_length as usize) < Self::SIZE - LOG_OVERHEAD {
             return Err(RecordsError::Header(batch_length as usize + LOG_OVERHEAD));
         }
@@ -289,7 +294,9 @@ pub const fn decrement_sequence(sequence: i32, by: i32) -> i32 {
 /// The CRC-32C of the bytes of all `parts`, one after the other.
 pub fn checksum_of(parts: [&[u8]; 2]) -> u32 {
     let mut digest = crc_fast::Digest::new(CrcAlgorithm::Crc32Iscsi);
-    parts.into_iter().for_each(|part| digest.update(part));
+    for part in parts {
+        digest.update(part);
+    }
     digest.finalize() as u32
 }
 
@@ -299,14 +306,14 @@ pub fn checksum(bytes: &[u8]) -> u32 {
 }
 
 /// Reads an integer at a position within the array.
-fn i64_at<const N: usize>(bytes: &[u8; N], at: usize) -> i64 {
-    i64::from_be_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
+fn i64_at<const N: usize>(bytes: &[u8; N], position: usize) -> i64 {
+    i64::from_be_bytes(bytes[position..position + 8].try_into().expect("eight bytes"))
 }
 
-pub(super) fn i32_at<const N: usize>(bytes: &[u8; N], at: usize) -> i32 {
-    i32::from_be_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
+pub(super) fn i32_at<const N: usize>(bytes: &[u8; N], position: usize) -> i32 {
+    i32::from_be_bytes(bytes[position..position + 4].try_into().expect("four bytes"))
 }
 
-fn i16_at<const N: usize>(bytes: &[u8; N], at: usize) -> i16 {
-    i16::from_be_bytes(bytes[at..at + 2].try_into().expect("two bytes"))
+fn i16_at<const N: usize>(bytes: &[u8; N], position: usize) -> i16 {
+    i16::from_be_bytes(bytes[position..position + 2].try_into().expect("two bytes"))
 }

@@ -18,10 +18,13 @@ pub struct RecordError {
 /// Collects the errors of single records, and their latest timestamp.
 pub(super) struct Inspector<'a> {
     options: &'a Options<'a>,
+    /// Whether the batch has the timestamp type `LogAppendTime`, which only a leader may set.
     claims_append_time: bool,
+    /// The index of the next record in the batch.
     index: i32,
     max_timestamp: Millis,
-    out_of_time: bool,
+    /// Whether any error is about a timestamp, which decides the error code.
+    has_timestamp_error: bool,
     /// The number of records that lack a key.
     keyless: u32,
     errors: Vec<RecordError>,
@@ -37,12 +40,13 @@ impl<'a> Inspector<'a> {
             claims_append_time: matches!(header.timestamp_type(), TimestampType::LogAppendTime),
             index: 0,
             max_timestamp: NO_TIMESTAMP,
-            out_of_time: false,
+            has_timestamp_error: false,
             keyless: 0,
             errors: Vec::new(),
         }
     }
 
+    /// Whether `timestamp` is further in the past or the future than the topic allows.
     #[inline(always)]
     pub(super) const fn is_out_of_range(&self, timestamp: Millis) -> bool {
         let Options { now, timestamp_before_max_ms: before, timestamp_after_max_ms: after, .. } =
@@ -51,22 +55,23 @@ impl<'a> Inspector<'a> {
             && (now.wrapping_sub(timestamp) > *before || timestamp.wrapping_sub(*now) > *after)
     }
 
-    /// Checks the next record. `class` is its class in Kafka, for the error text.
+    /// Checks the next record. `class` is the name of Kafka's Java class for it, which an error's
+    /// text has.
     #[inline(always)]
-    pub(super) fn see(&mut self, record: PartialRecord, class: &str) {
+    pub(super) fn inspect(&mut self, record: PartialRecord, class: &str) {
         let create_time = matches!(self.options.timestamp_type, TimestampType::CreateTime);
-        let keyless = self.options.compacted && record.key_size < 0;
-        let untimely = create_time && self.is_out_of_range(record.timestamp);
-        if keyless || untimely || self.claims_append_time {
-            self.doubt(record, class, keyless, untimely);
+        let lacks_key = self.options.compacted && record.key_size < 0;
+        let is_out_of_range = create_time && self.is_out_of_range(record.timestamp);
+        if lacks_key || is_out_of_range || self.claims_append_time {
+            self.report_error(record, class, lacks_key, is_out_of_range);
         }
         self.max_timestamp = self.max_timestamp.max(record.timestamp);
         self.index = self.index.wrapping_add(1);
     }
 
-    /// Runs the extra check `judge` on the next record, before [`Self::see`].
+    /// Runs the extra check `judge` on the next record. Call it before [`Self::inspect`].
     #[inline(always)]
-    pub(super) fn ask(&mut self, judge: Judge<'_>, record: &Record<'_>) {
+    pub(super) fn ask_judge(&mut self, judge: Judge<'_>, record: &Record<'_>) {
         if self.errors.len() < RECORD_ERRORS_MAX
             && let Err(message) = judge(record)
         {
@@ -74,17 +79,25 @@ impl<'a> Inspector<'a> {
         }
     }
 
+    /// Notes the error of a suspect record, with Kafka's text. If the record neither `lacks_key` nor
+    /// `is_out_of_range`, it is suspect because its batch claims `LogAppendTime`.
     #[cold]
-    fn doubt(&mut self, record: PartialRecord, class: &str, keyless: bool, untimely: bool) {
+    fn report_error(
+        &mut self,
+        record: PartialRecord,
+        class: &str,
+        lacks_key: bool,
+        is_out_of_range: bool,
+    ) {
         let PartialRecord { offset, timestamp, key_size: key, value_size: value } = record;
-        if keyless {
+        if lacks_key {
             self.keyless += 1;
             let topic = self.options.topic;
             let partition = self.options.partition;
             let what = "Compacted topic cannot accept message without key in topic partition";
             self.fail(format!("{what} {topic}-{partition}"));
-        } else if untimely {
-            self.out_of_time = true;
+        } else if is_out_of_range {
+            self.has_timestamp_error = true;
             let earliest = self.options.now.wrapping_sub(self.options.timestamp_before_max_ms);
             let latest = self.options.now.wrapping_add(self.options.timestamp_after_max_ms);
             self.fail(format!(
@@ -94,7 +107,8 @@ impl<'a> Inspector<'a> {
         } else if self.options.timestamp_type != TimestampType::CreateTime
             || timestamp == NO_TIMESTAMP
         {
-            self.out_of_time = true;
+            self.has_timestamp_error = true;
+            // Kafka prints a null key or value as 0 bytes for this class, and else as −1.
             let (key, value) =
                 if class == "DefaultRecord" { (key.max(0), value.max(0)) } else { (key, value) };
             self.fail(format!(
@@ -110,22 +124,28 @@ impl<'a> Inspector<'a> {
         }
     }
 
+    /// Returns the latest timestamp of the records, or the rejection if any record was invalid.
     pub(super) fn finish(self) -> Result<Millis, Rejected> {
         if self.errors.is_empty() {
             return Ok(self.max_timestamp);
         }
-        let (code, message) = if self.out_of_time {
+
+        let (code, message) = if self.has_timestamp_error {
             let message =
                 "One or more records have been rejected due to invalid timestamp".to_owned();
             (ErrorCode::InvalidTimestamp, message)
         } else {
-            let show = |error: &RecordError| {
-                format!(
-                    "RecordError(batchIndex={}, message='{}')",
-                    error.batch_index, error.message
-                )
-            };
-            let shown: Vec<_> = self.errors.iter().take(3).map(show).collect();
+            let shown: Vec<_> = self
+                .errors
+                .iter()
+                .take(3)
+                .map(|error| {
+                    format!(
+                        "RecordError(batchIndex={}, message='{}')",
+                        error.batch_index, error.message
+                    )
+                })
+                .collect();
             let message = format!(
                 "One or more records have been rejected due to {} record errors in total, and only showing the first \
                  three errors at most: [{}]",
@@ -134,6 +154,7 @@ impl<'a> Inspector<'a> {
             );
             (ErrorCode::InvalidRecord, message)
         };
+
         let fault = (self.keyless > 0).then_some(Fault::NoKey(self.keyless));
         Err(Rejected { code, message, record_errors: self.errors, fault })
     }

@@ -76,10 +76,10 @@ impl<'a> Iterator for Headers<'a> {
 
     fn next(&mut self) -> Option<RecordHeader<'a>> {
         self.count = self.count.checked_sub(1)?;
-        let mut cursor = Cursor { data: self.bytes, at: 0 };
+        let mut cursor = Cursor { data: self.bytes, position: 0 };
         let key = cursor.field().ok()??;
         let value = cursor.field().ok()?;
-        self.bytes = self.bytes.get(cursor.at..)?;
+        self.bytes = self.bytes.get(cursor.position..)?;
         Some(RecordHeader { key, value })
     }
 
@@ -129,9 +129,10 @@ impl Base {
 #[derive(Clone, Debug)]
 pub struct Records<'a> {
     base: Base,
+    /// The number of records that are still to come, by the header's count.
     left: i32,
     data: &'a [u8],
-    at: usize,
+    position: usize,
     ended: bool,
 }
 
@@ -141,35 +142,49 @@ impl<'a> Records<'a> {
             base: Base::new(header),
             left: header.records_count,
             data,
-            at: 0,
+            position: 0,
             ended: header.records_count == 0,
         }
     }
 
-    /// Calls `see` for the remaining records, without their keys, values and headers. Takes a third of the iterator's
-    /// time.
-    pub(crate) fn walk(mut self, mut see: impl FnMut(PartialRecord)) -> Result<(), RecordsError> {
-        let mut cursor = Cursor { data: self.data, at: self.at };
+    /// Calls `visit` for the remaining records, without their keys, values and headers. That takes a
+    /// third of the iterator's time.
+    pub(crate) fn walk(mut self, mut visit: impl FnMut(PartialRecord)) -> Result<(), RecordsError> {
+        let mut cursor = Cursor { data: self.data, position: self.position };
         while self.left > 0 && !self.ended {
             self.left -= 1;
-            see(cursor.partial(&self.base)?);
+            visit(cursor.partial(&self.base)?);
         }
-        self.at = cursor.at;
-        if self.ended { Ok(()) } else { self.end().map_or(Ok(()), |end| end.map(|_| ())) }
+        self.position = cursor.position;
+        self.check_end()
     }
 
-    /// Calls `see` for the remaining records.
+    /// Calls `visit` for the remaining records.
     pub(super) fn walk_whole(
         mut self,
-        mut see: impl FnMut(&Record<'a>),
+        mut visit: impl FnMut(&Record<'a>),
     ) -> Result<(), RecordsError> {
         while self.left > 0 && !self.ended {
             self.left -= 1;
-            see(&Record::parse(&self.base, self.data, &mut self.at)?);
+            visit(&Record::parse(&self.base, self.data, &mut self.position)?);
         }
-        if self.ended { Ok(()) } else { self.end().map_or(Ok(()), |end| end.map(|_| ())) }
+        self.check_end()
     }
 
+    /// Checks the end of the batch after a walk over its records.
+    #[inline(always)]
+    fn check_end(&mut self) -> Result<(), RecordsError> {
+        if self.ended {
+            return Ok(());
+        }
+        match self.end() {
+            Some(Err(error)) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Ends the iteration. Returns an error if the count of records is negative, or if bytes are
+    /// left after the last record.
     fn end(&mut self) -> Option<Result<Record<'a>, RecordsError>> {
         self.ended = true;
         if self.left < 0 {
@@ -178,7 +193,7 @@ impl<'a> Records<'a> {
                 self.left
             ))));
         }
-        (self.at < self.data.len()).then_some(Err(REMAINING))
+        (self.position < self.data.len()).then_some(Err(REMAINING))
     }
 }
 
@@ -194,7 +209,7 @@ impl<'a> Iterator for Records<'a> {
             return self.end();
         }
         self.left -= 1;
-        match Record::parse(&self.base, self.data, &mut self.at) {
+        match Record::parse(&self.base, self.data, &mut self.position) {
             Ok(record) => Some(Ok(record)),
             Err(fault) => {
                 self.ended = true;
@@ -204,7 +219,8 @@ impl<'a> Iterator for Records<'a> {
     }
 }
 
-/// An error of a record, in one or two machine words, so that the loop over the records keeps it in registers.
+/// An error of a record. It has only one or two machine words, so that the loop over the records
+/// keeps it in registers.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Eof,
@@ -251,6 +267,7 @@ pub(super) fn invalid(how: String) -> RecordsError {
     RecordsError::Record(Cow::Owned(how))
 }
 
+/// Kafka's error for an invalid length field of a record.
 pub(super) fn size_error(error: VarintError) -> RecordsError {
     match error {
         VarintError::Eof => EOF,
@@ -272,15 +289,15 @@ impl<'a> Record<'a> {
         PartialRecord { offset: self.offset, timestamp: self.timestamp, key_size, value_size }
     }
 
-    /// Reads the record at `at`, and moves `at` behind it.
+    /// Reads the record at `position`, and moves `position` behind it.
     #[inline(always)]
-    fn parse(base: &Base, data: &'a [u8], at: &mut usize) -> Result<Self, Fault> {
-        let mut cursor = Cursor { data, at: *at };
+    fn parse(base: &Base, data: &'a [u8], position: &mut usize) -> Result<Self, Fault> {
+        let mut cursor = Cursor { data, position: *position };
         let size = cursor.size()?;
-        let begin = cursor.at;
+        let begin = cursor.position;
         let record = Self::body(base, size, &mut cursor)?;
-        let size_in_bytes = record.size_in_bytes + begin - *at;
-        *at = cursor.at;
+        let size_in_bytes = record.size_in_bytes + begin - *position;
+        *position = cursor.position;
         Ok(Self { size_in_bytes, ..record })
     }
 
@@ -292,19 +309,21 @@ impl<'a> Record<'a> {
 
     /// Decodes a record from `body`. The record should have `size` bytes.
     pub(super) fn parse_body(base: &Base, size: i32, body: &'a [u8]) -> Result<Self, RecordsError> {
-        Ok(Self::body(base, size, &mut Cursor { data: body, at: 0 })?)
+        Ok(Self::body(base, size, &mut Cursor { data: body, position: 0 })?)
     }
 
+    /// Reads a record after its length field, and checks that it has `size` bytes.
     #[inline(always)]
     fn body(base: &Base, size: i32, cursor: &mut Cursor<'a>) -> Result<Self, Fault> {
-        let begin = cursor.at;
+        let begin = cursor.position;
         let attributes = cursor.byte()? as i8;
         let timestamp_delta = cursor.varlong()?;
         let offset_delta = cursor.varint()?;
         let key = cursor.field()?;
         let value = cursor.field()?;
         let headers = cursor.headers()?;
-        let read = cursor.at - begin;
+
+        let read = cursor.position - begin;
         if size as usize != read {
             return Err(Fault::Size { size, read });
         }
@@ -322,24 +341,25 @@ impl<'a> Record<'a> {
 }
 
 impl PartialRecord {
-    /// The record at the start of `data`, and its size; none if it is incomplete or malformed.
+    /// Reads the record at the start of `data`, and returns its size too. Returns `None` if it is
+    /// incomplete, malformed, or larger than `max_bytes`.
     #[inline(always)]
     pub(super) fn within(base: &Base, data: &[u8], max_bytes: usize) -> Option<(Self, usize)> {
-        let mut cursor = Cursor { data, at: 0 };
+        let mut cursor = Cursor { data, position: 0 };
         let size = cursor.size().ok()?;
         let bytes = usize::try_from(size).ok()?;
-        if bytes > max_bytes || bytes > data.len() - cursor.at {
+        if bytes > max_bytes || bytes > data.len() - cursor.position {
             return None;
         }
         let record = cursor.partial_body(base, size).ok()?;
-        Some((record, cursor.at))
+        Some((record, cursor.position))
     }
 }
 
 /// A position within a record.
 struct Cursor<'a> {
     data: &'a [u8],
-    at: usize,
+    position: usize,
 }
 
 impl<'a> Cursor<'a> {
@@ -353,14 +373,15 @@ impl<'a> Cursor<'a> {
     /// Skips a record after its length field.
     #[inline(always)]
     fn partial_body(&mut self, base: &Base, size: i32) -> Result<PartialRecord, Fault> {
-        let begin = self.at;
+        let begin = self.position;
         self.byte()?; // Skip the record's attributes.
         let timestamp_delta = self.varlong()?;
         let offset_delta = self.varint()?;
         let key_size = self.skip()?;
         let value_size = self.skip()?;
         self.headers()?;
-        let read = self.at - begin;
+
+        let read = self.position - begin;
         if size as usize != read {
             return Err(Fault::Size { size, read });
         }
@@ -374,37 +395,38 @@ impl<'a> Cursor<'a> {
     fn skip(&mut self) -> Result<i32, Fault> {
         let length = self.varint()?;
         if length > 0 {
-            if length as usize > self.data.len() - self.at {
+            if length as usize > self.data.len() - self.position {
                 return Err(Fault::Structure);
             }
-            self.at += length as usize;
+            self.position += length as usize;
         }
         Ok(length)
     }
 
     #[inline(always)]
     fn byte(&mut self) -> Result<u8, Fault> {
-        let byte = *self.data.get(self.at).ok_or(Fault::Eof)?;
-        self.at += 1;
+        let byte = *self.data.get(self.position).ok_or(Fault::Eof)?;
+        self.position += 1;
         Ok(byte)
     }
 
     /// Reads a number of one or two bytes, still in zig-zag form. Most lengths and deltas are that short.
     #[inline(always)]
     fn short(&mut self) -> Option<u32> {
-        let first = u32::from(*self.data.get(self.at)?);
+        let first = u32::from(*self.data.get(self.position)?);
         if first < 0x80 {
-            self.at += 1;
+            self.position += 1;
             return Some(first);
         }
-        let second = u32::from(*self.data.get(self.at + 1)?);
+        let second = u32::from(*self.data.get(self.position + 1)?);
         if second < 0x80 {
-            self.at += 2;
+            self.position += 2;
             return Some(first & 0x7f | second << 7);
         }
         None
     }
 
+    /// Reads the length field of a record.
     #[inline(always)]
     fn size(&mut self) -> Result<i32, Fault> {
         if let Some(raw) = self.short() {
@@ -434,16 +456,16 @@ impl<'a> Cursor<'a> {
 
     #[inline(never)]
     fn long_varint(&mut self) -> Result<i32, VarintError> {
-        let (value, length) = read_varint(self.data.get(self.at..).unwrap_or_default())?;
-        self.at += length;
+        let (value, length) = read_varint(self.data.get(self.position..).unwrap_or_default())?;
+        self.position += length;
         Ok(value)
     }
 
     #[inline(never)]
     fn long_varlong(&mut self) -> Result<i64, Fault> {
-        let rest = self.data.get(self.at..).unwrap_or_default();
+        let rest = self.data.get(self.position..).unwrap_or_default();
         let (value, length) = read_varlong(rest).map_err(|_| Fault::Structure)?;
-        self.at += length;
+        self.position += length;
         Ok(value)
     }
 
@@ -454,9 +476,9 @@ impl<'a> Cursor<'a> {
         if length < 0 {
             return Ok(None);
         }
-        let end = self.at.wrapping_add(length as usize);
-        let bytes = self.data.get(self.at..end).ok_or(Fault::Structure)?;
-        self.at = end;
+        let end = self.position.wrapping_add(length as usize);
+        let bytes = self.data.get(self.position..end).ok_or(Fault::Structure)?;
+        self.position = end;
         Ok(Some(bytes))
     }
 
@@ -464,26 +486,28 @@ impl<'a> Cursor<'a> {
     fn headers(&mut self) -> Result<Headers<'a>, Fault> {
         match self.varint()? {
             0 => Ok(Headers { count: 0, bytes: &[] }),
-            count => self.some_headers(count),
+            count => self.nonempty_headers(count),
         }
     }
 
+    /// Checks and skips `number` headers. Most records have none, so this is kept out of line.
     #[inline(never)]
-    fn some_headers(&mut self, number: i32) -> Result<Headers<'a>, Fault> {
+    fn nonempty_headers(&mut self, number: i32) -> Result<Headers<'a>, Fault> {
         let Ok(count) = usize::try_from(number) else { return Err(Fault::HeaderCount(number)) };
-        if count > self.data.len() - self.at {
+        if count > self.data.len() - self.position {
             return Err(Fault::HeadersBeyond(number));
         }
-        let begin = self.at;
+
+        let begin = self.position;
         for _ in 0..count {
             let length = self.varint()?;
             let Ok(length) = usize::try_from(length) else { return Err(Fault::HeaderKey(length)) };
-            if length > self.data.len() - self.at {
+            if length > self.data.len() - self.position {
                 return Err(Fault::Structure);
             }
-            self.at += length;
+            self.position += length;
             self.field()?;
         }
-        Ok(Headers { count, bytes: &self.data[begin..self.at] })
+        Ok(Headers { count, bytes: &self.data[begin..self.position] })
     }
 }

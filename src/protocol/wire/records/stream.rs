@@ -16,7 +16,8 @@ use crate::wire::varint::{VarintError, read_varint, read_varlong};
 /// Decompresses a batch's records one at a time: see [`super::Batch::stream`].
 pub struct RecordStream<'a> {
     base: Base,
-    promised: i32,
+    /// The number of records by the header, and how many of them are still to come.
+    declared_count: i32,
     left: i32,
     max_bytes: usize,
     max_record_bytes: usize,
@@ -32,6 +33,7 @@ impl<'a> RecordStream<'a> {
         packed: &'a [u8],
         max_bytes: usize,
     ) -> Result<Self, RecordsError> {
+        // One byte beyond the maximum is enough to tell that the batch is too large.
         let limit = u64::try_from(max_bytes).unwrap_or(u64::MAX).saturating_add(1);
         let reader = Decompressor::new(header.codec()?, packed, limit)?;
         if header.records_count < 0 {
@@ -42,7 +44,7 @@ impl<'a> RecordStream<'a> {
         }
         Ok(Self {
             base: Base::new(&header),
-            promised: header.records_count,
+            declared_count: header.records_count,
             left: header.records_count,
             max_bytes,
             max_record_bytes: usize::MAX,
@@ -60,12 +62,14 @@ impl<'a> RecordStream<'a> {
 
     /// The next record; none after the last.
     pub fn next_record(&mut self) -> Result<Option<Record<'_>>, RecordsError> {
-        if !self.begin()? {
+        if !self.begin_record()? {
             return Ok(None);
         }
+
         let (size, size_length) = self.varint(size_error)?;
-        self.check_record(size)?;
+        self.check_record_size(size)?;
         let Ok(length) = u64::try_from(size) else { return Err(STRUCTURE) };
+
         self.body.clear();
         let read = self.reader.by_ref().take(length).read_to_end(&mut self.body)?;
         if (read as u64) < length {
@@ -74,30 +78,40 @@ impl<'a> RecordStream<'a> {
                 "Invalid record size: expected {size} bytes in record payload, but the record payload reached EOF."
             )));
         }
+
         let record = Record::parse_body(&self.base, size, &self.body)?;
         Ok(Some(Record { size_in_bytes: size_length + record.size_in_bytes, ..record }))
     }
 
     /// The next record without its key, value and headers; none after the last.
     pub fn next_partial(&mut self) -> Result<Option<PartialRecord>, RecordsError> {
-        if !self.begin()? {
+        if !self.begin_record()? {
             return Ok(None);
         }
+
         if let Some((record, length)) =
             PartialRecord::within(&self.base, self.reader.fill_buf()?, self.max_record_bytes)
         {
             self.reader.consume(length);
             return Ok(Some(record));
         }
-        // Slow path: the record continues in the next decompressed block, or is malformed.
+
+        self.next_partial_slowly().map(Some)
+    }
+
+    /// Reads a record field by field, without its key, value and headers. This is the slow path, for
+    /// a record that continues in the next decompressed block or is malformed.
+    fn next_partial_slowly(&mut self) -> Result<PartialRecord, RecordsError> {
         let (size, _) = self.varint(size_error)?;
-        self.check_record(size)?;
+        self.check_record_size(size)?;
+
         self.taken = 0;
-        self.pass(1)?; // Skip the record's attributes.
+        self.skip_bytes(1)?; // Skip the record's attributes.
         let timestamp_delta = self.varlong()?;
         let (offset_delta, _) = self.varint(field_error)?;
-        let key_size = self.pass_field()?;
-        let value_size = self.pass_field()?;
+        let key_size = self.skip_field()?;
+        let value_size = self.skip_field()?;
+
         let (count, _) = self.varint(field_error)?;
         if count < 0 {
             return Err(invalid(format!("Found invalid number of record headers {count}")));
@@ -107,9 +121,10 @@ impl<'a> RecordStream<'a> {
             let Ok(length) = usize::try_from(length) else {
                 return Err(invalid(format!("Invalid negative header key size {length}")));
             };
-            self.pass(length)?;
-            self.pass_field()?;
+            self.skip_bytes(length)?;
+            self.skip_field()?;
         }
+
         if usize::try_from(size) != Ok(self.taken) {
             return Err(invalid(format!(
                 "Invalid record size: expected to read {size} bytes in record payload, but instead read {}",
@@ -118,70 +133,76 @@ impl<'a> RecordStream<'a> {
         }
         let offset = self.base.offset(offset_delta);
         let timestamp = self.base.timestamp(timestamp_delta);
-        Ok(Some(PartialRecord { offset, timestamp, key_size, value_size }))
+        Ok(PartialRecord { offset, timestamp, key_size, value_size })
     }
 
-    /// Calls `see` for all remaining records, without their keys, values and headers.
-    pub(crate) fn walk(&mut self, mut see: impl FnMut(PartialRecord)) -> Result<(), RecordsError> {
+    /// Calls `visit` for all remaining records, without their keys, values and headers.
+    pub(crate) fn walk(
+        &mut self,
+        mut visit: impl FnMut(PartialRecord),
+    ) -> Result<(), RecordsError> {
         loop {
             // Records that are completely in the buffer need no call of the reader.
             let buffer = self.reader.fill_buf()?;
-            let mut at = 0;
+            let mut position = 0;
             while self.left > 0
                 && let Some((record, length)) =
-                    PartialRecord::within(&self.base, &buffer[at..], self.max_record_bytes)
+                    PartialRecord::within(&self.base, &buffer[position..], self.max_record_bytes)
             {
-                at += length;
+                position += length;
                 self.left -= 1;
-                see(record);
+                visit(record);
             }
-            self.reader.consume(at);
+            self.reader.consume(position);
+
             // The buffer holds no whole record: it spans blocks, or the stream has ended, or is malformed.
             match self.next_partial()? {
-                Some(record) => see(record),
+                Some(record) => visit(record),
                 None => return Ok(()),
             }
         }
     }
 
-    /// Calls `see` for all remaining records. Only those that continue in another block are copied.
+    /// Calls `visit` for all remaining records. Only those that continue in another block are copied.
     pub(super) fn walk_whole(
         &mut self,
-        mut see: impl FnMut(&Record<'_>),
+        mut visit: impl FnMut(&Record<'_>),
     ) -> Result<(), RecordsError> {
         loop {
             let buffer = self.reader.fill_buf()?;
-            let mut at = 0;
+            let mut position = 0;
             while self.left > 0
                 && let Some(record) =
-                    Record::within(&self.base, &buffer[at..], self.max_record_bytes)
+                    Record::within(&self.base, &buffer[position..], self.max_record_bytes)
             {
-                at += record.size_in_bytes;
+                position += record.size_in_bytes;
                 self.left -= 1;
-                see(&record);
+                visit(&record);
             }
-            self.reader.consume(at);
+            self.reader.consume(position);
             match self.next_record()? {
-                Some(record) => see(&record),
+                Some(record) => visit(&record),
                 None => return Ok(()),
             }
         }
     }
 
-    /// Whether another record follows. Additional bytes after the last one are an error.
-    fn begin(&mut self) -> Result<bool, RecordsError> {
+    /// Counts the next record as read, and returns whether there is one. Additional bytes after the
+    /// last record are an error.
+    fn begin_record(&mut self) -> Result<bool, RecordsError> {
         if self.left > 0 {
             self.left -= 1;
             return Ok(true);
         }
-        if self.promised == 0 || self.reader.fill_buf()?.is_empty() {
+        if self.declared_count == 0 || self.reader.fill_buf()?.is_empty() {
             Ok(false)
         } else {
             Err(REMAINING)
         }
     }
 
-    /// Copies up to ten bytes, the longest varint: from the buffer, or byte by byte at its end.
+    /// Copies up to ten bytes, the longest varint, from the current block without consuming them.
+    /// Returns their number.
     fn peek(&mut self, into: &mut [u8; 10]) -> Result<usize, RecordsError> {
         let available = self.reader.fill_buf()?;
         let length = available.len().min(into.len());
@@ -200,6 +221,8 @@ impl<'a> RecordStream<'a> {
         self.read_int(10, read_varlong, field_error).map(|(value, _)| value)
     }
 
+    /// Reads a varint of up to `length_max` bytes with `read`, and returns it with its size.
+    /// `explain` converts the error of an invalid varint.
     fn read_int<T>(
         &mut self,
         length_max: usize,
@@ -215,7 +238,7 @@ impl<'a> RecordStream<'a> {
                 Ok((value, length))
             }
             Err(VarintError::Eof) => {
-                // the varint may continue after the buffer's end
+                // The varint may continue in the next block, so read the rest byte by byte.
                 self.reader.consume(available);
                 let mut length = available;
                 while length < length_max && self.reader.read(&mut bytes[length..=length])? == 1 {
@@ -224,6 +247,7 @@ impl<'a> RecordStream<'a> {
                         break;
                     }
                 }
+
                 if length == available {
                     self.check_limit()?;
                 }
@@ -234,15 +258,16 @@ impl<'a> RecordStream<'a> {
         }
     }
 
-    fn pass_field(&mut self) -> Result<i32, RecordsError> {
+    /// Skips a key or a value, and returns its length, which is negative for null.
+    fn skip_field(&mut self) -> Result<i32, RecordsError> {
         let (length, _) = self.varint(field_error)?;
         if let Ok(length) = usize::try_from(length) {
-            self.pass(length)?;
+            self.skip_bytes(length)?;
         }
         Ok(length)
     }
 
-    fn pass(&mut self, bytes: usize) -> Result<(), RecordsError> {
+    fn skip_bytes(&mut self, bytes: usize) -> Result<(), RecordsError> {
         if skip(&mut self.reader, bytes)? {
             self.taken = self.taken.saturating_add(bytes);
             return Ok(());
@@ -251,14 +276,15 @@ impl<'a> RecordStream<'a> {
         Err(EOF)
     }
 
-    fn check_record(&self, size: i32) -> Result<(), RecordsError> {
+    /// Fails if the `size` that a record states is above the limit for one record.
+    fn check_record_size(&self, size: i32) -> Result<(), RecordsError> {
         let too_large = usize::try_from(size).is_ok_and(|size| size > self.max_record_bytes);
         if !too_large {
             return Ok(());
         }
-        let most = self.max_record_bytes;
+        let max_bytes = self.max_record_bytes;
         Err(invalid(format!(
-            "Invalid record size: {size} bytes, and no record may have more than {most}"
+            "Invalid record size: {size} bytes, and no record may have more than {max_bytes}"
         )))
     }
 

@@ -172,14 +172,17 @@ pub struct Validated {
     pub is_converted: bool,
 }
 
-/// Checks the records of a produce request by its version alone, without the partition's settings.
+/// Checks the records that a produce request has for one partition, by the request's `version`
+/// alone: they must be exactly one batch of format 2, and use zstd only from version 7.
 pub fn check_request(records: &[u8], version: i16) -> Result<(), Rejected> {
-    let refuse = |code, what: &str| {
-        Err(Rejected::new(code, format!("Produce requests with version {version} {what}")))
-    };
+    // The usual case needs no parsing.
     if is_one_batch(records) && version >= 7 {
         return Ok(());
     }
+
+    let refuse = |code, what: &str| {
+        Err(Rejected::new(code, format!("Produce requests with version {version} {what}")))
+    };
     let mut batches = split(records);
     let first = match batches.next() {
         None => {
@@ -194,12 +197,14 @@ pub fn check_request(records: &[u8], version: i16) -> Result<(), Rejected> {
         }
         Some(first) => first?,
     };
+
     if version < 7 && first.header().codec() == Ok(Codec::Zstd) {
         return refuse(
             ErrorCode::UnsupportedCompressionType,
             "are not allowed to use ZStandard compression",
         );
     }
+
     match batches.next() {
         None => Ok(()),
         Some(Err(error)) if !matches!(error, RecordsError::OldMagic(_)) => Err(error.into()),
@@ -234,26 +239,29 @@ pub fn check_each(
 ) -> Result<Validated, Rejected> {
     let batch = only_batch(&records, options)?;
     check_header(batch.header(), options)?;
+
     let source = batch.header().codec()?;
     let target = match options.compression {
-        // control records are never compressed
+        // Control records are never compressed.
         Target::To(_) if source == Codec::None && batch.header().is_control() => source.into(),
         Target::To(target) => target,
         Target::Producer => source.into(),
     };
+
     let header = *batch.header();
     let validated = if source == target.codec {
         let max_timestamp = match (source, judge) {
-            (Codec::None, None) => walk_plain(&batch, options)?,
-            (Codec::None, Some(judge)) => judge_plain(&batch, options, judge)?,
-            (_, judge) => walk_packed(&batch, options, judge)?,
+            (Codec::None, None) => check_uncompressed(&batch, options)?,
+            (Codec::None, Some(judge)) => judge_uncompressed(&batch, options, judge)?,
+            (_, judge) => check_compressed(&batch, options, judge)?,
         };
         records.truncate(header.size_in_bytes());
-        in_place(records, header, max_timestamp, options)?
+        stamp_in_place(records, header, max_timestamp, options)?
     } else {
         rebuild(&batch, target, options, judge)?
     };
-    check_segment(&validated, options)?;
+
+    check_segment_size(&validated, options)?;
     Ok(validated)
 }
 
@@ -274,6 +282,7 @@ fn only_batch<'r>(records: &'r [u8], options: &Options<'_>) -> Result<Batch<'r>,
     })
 }
 
+/// Checks a batch's base offset, size and CRC.
 fn check_frame(batch: &Batch<'_>, options: &Options<'_>) -> Result<(), Rejected> {
     let Options { topic, partition, max_message_bytes: limit, .. } = options;
     let header = batch.header();
@@ -284,6 +293,7 @@ fn check_frame(batch: &Batch<'_>, options: &Options<'_>) -> Result<(), Rejected>
         );
         return Err(Rejected::new(ErrorCode::InvalidRecord, message));
     }
+
     let size = header.size_in_bytes();
     if is_over(size, *limit) {
         let message = format!(
@@ -292,6 +302,7 @@ fn check_frame(batch: &Batch<'_>, options: &Options<'_>) -> Result<(), Rejected>
         );
         return Err(Rejected::new(ErrorCode::MessageTooLarge, message));
     }
+
     if batch.check_crc().is_err() {
         let message = format!(
             "Record is corrupt (stored crc = {}) in topic partition {topic}-{partition}.",
@@ -302,11 +313,12 @@ fn check_frame(batch: &Batch<'_>, options: &Options<'_>) -> Result<(), Rejected>
     Ok(())
 }
 
+/// Whether `size` exceeds `limit`. A negative limit is no limit.
 fn is_over(size: usize, limit: i32) -> bool {
     usize::try_from(limit).is_ok_and(|limit| size > limit)
 }
 
-/// Checks the header of a producer's batch.
+/// Checks the offsets, the count and the sequence number in the header of a producer's batch.
 fn check_header(header: &BatchHeader, options: &Options<'_>) -> Result<(), Rejected> {
     if options.origin != Origin::Client {
         return Ok(());
@@ -314,12 +326,13 @@ fn check_header(header: &BatchHeader, options: &Options<'_>) -> Result<(), Rejec
     let base = header.base_offset;
     let last = header.last_offset();
     let count = header.records_count;
-    let range = last.wrapping_sub(base).wrapping_add(1);
-    let fault = if range <= 0 {
+    let offset_count = last.wrapping_sub(base).wrapping_add(1);
+
+    let fault = if offset_count <= 0 {
         format!("Batch has an invalid offset range: [{base}, {last}]")
     } else if count <= 0 {
         format!("Invalid reported count for record batch: {count}")
-    } else if range != i64::from(count) {
+    } else if offset_count != i64::from(count) {
         format!("Inconsistent batch offset range [{base}, {last}] and count of records {count}")
     } else if header.is_control() {
         "Clients are not allowed to write control records".to_owned()
@@ -330,27 +343,28 @@ fn check_header(header: &BatchHeader, options: &Options<'_>) -> Result<(), Rejec
     } else {
         return Ok(());
     };
+
     let message = format!("{fault} in topic partition {}-{}", options.topic, options.partition);
     Err(Rejected::new(ErrorCode::InvalidRecord, message).with_fault(Fault::OffsetOrSequence))
 }
 
 /// Checks uncompressed records, and returns their latest timestamp.
-fn walk_plain(batch: &Batch<'_>, options: &Options<'_>) -> Result<Millis, Rejected> {
+fn check_uncompressed(batch: &Batch<'_>, options: &Options<'_>) -> Result<Millis, Rejected> {
     let mut inspector = Inspector::new(batch.header(), options);
-    batch.payload(0)?.records().walk(|record| inspector.see(record, "DefaultRecord"))?;
+    batch.payload(0)?.records().walk(|record| inspector.inspect(record, "DefaultRecord"))?;
     inspector.finish()
 }
 
 /// Checks uncompressed records with `judge` as well, and returns their latest timestamp.
-fn judge_plain(
+fn judge_uncompressed(
     batch: &Batch<'_>,
     options: &Options<'_>,
     judge: Judge<'_>,
 ) -> Result<Millis, Rejected> {
     let mut inspector = Inspector::new(batch.header(), options);
     batch.payload(0)?.records().walk_whole(|record| {
-        inspector.ask(judge, record);
-        inspector.see(record.partial(), "DefaultRecord");
+        inspector.ask_judge(judge, record);
+        inspector.inspect(record.partial(), "DefaultRecord");
     })?;
     inspector.finish()
 }
@@ -359,7 +373,7 @@ fn judge_plain(
 ///
 /// Offsets must be 0, 1, 2 and so on. Kafka refuses others as well: it tries to assign new offsets, and fails because
 /// it has skipped the keys and values. Only a change of the codec assigns new offsets.
-fn walk_packed(
+fn check_compressed(
     batch: &Batch<'_>,
     options: &Options<'_>,
     judge: Option<Judge<'_>>,
@@ -368,25 +382,27 @@ fn walk_packed(
     if judge.is_none() && !needs_records(header, options) {
         return Ok(header.max_timestamp);
     }
+
     let mut inspector = Inspector::new(header, options);
     let mut stream = stream(batch, options)?;
     let mut in_order = true;
     let mut expected = header.base_offset;
-    let mut follow = |offset| {
+    let mut note_offset = |offset| {
         in_order &= offset == expected;
         expected = expected.wrapping_add(1);
     };
     match judge {
         None => stream.walk(|partial| {
-            follow(partial.offset);
-            inspector.see(partial, "PartialDefaultRecord");
+            note_offset(partial.offset);
+            inspector.inspect(partial, "PartialDefaultRecord");
         })?,
         Some(judge) => stream.walk_whole(|record| {
-            follow(record.offset);
-            inspector.ask(judge, record);
-            inspector.see(record.partial(), "PartialDefaultRecord");
+            note_offset(record.offset);
+            inspector.ask_judge(judge, record);
+            inspector.inspect(record.partial(), "PartialDefaultRecord");
         })?,
     }
+
     let max_timestamp = inspector.finish()?;
     if !in_order {
         let topic = options.topic;
@@ -414,9 +430,9 @@ fn needs_records(header: &BatchHeader, options: &Options<'_>) -> bool {
         || (create_time && Inspector::new(header, options).is_out_of_range(header.max_timestamp))
 }
 
-/// Keeps the batch, and changes only its timestamps. If they change and other parts of the program share the bytes, the
-/// batch is copied.
-fn in_place(
+/// Accepts the batch as it is, except that its header gets the topic's timestamp type and the true
+/// latest timestamp. The batch is copied only if the header changes and its memory is shared.
+fn stamp_in_place(
     batch: Bytes,
     header: BatchHeader,
     max_timestamp: Millis,
@@ -427,9 +443,11 @@ fn in_place(
         TimestampType::CreateTime => (max_timestamp, NO_TIMESTAMP),
         TimestampType::LogAppendTime => (options.now, options.now),
     };
+
     if header.timestamp_type() == kind && header.max_timestamp == max_timestamp {
         return Ok(Validated { bytes: batch, header, log_append_time, is_converted: false });
     }
+
     let mut bytes = batch.try_into_mut().unwrap_or_else(|shared| BytesMut::from(&shared[..]));
     let mut changed = BatchMut::parse(&mut bytes)?.expect("a whole batch was parsed here before");
     changed.set_max_timestamp(kind, max_timestamp);
@@ -437,7 +455,8 @@ fn in_place(
     Ok(Validated { bytes: bytes.freeze(), header, log_append_time, is_converted: false })
 }
 
-/// Builds the batch again with another codec. Needs memory for one record and the result.
+/// Checks the records, and compresses them again with the codec `target`. Needs memory for one
+/// record and the result, and stops as soon as the result exceeds `max.message.bytes`.
 fn rebuild(
     batch: &Batch<'_>,
     target: Compression,
@@ -452,35 +471,36 @@ fn rebuild(
         );
         Rejected::new(ErrorCode::MessageTooLarge, message)
     };
+
     let mut inspector = Inspector::new(batch.header(), options);
-    let mut builder = rebuilt(batch.header(), target, options);
+    let mut builder = builder_for(batch.header(), target, options);
     let mut stream = stream(batch, options)?;
     while let Some(record) = stream.next_record()? {
         if let Some(judge) = &mut judge {
-            inspector.ask(*judge, &record);
+            inspector.ask_judge(*judge, &record);
         }
-        inspector.see(record.partial(), "DefaultRecord");
+        inspector.inspect(record.partial(), "DefaultRecord");
         builder.append_renumbered(&record);
         if is_over(builder.size_so_far(), *limit) {
             return Err(too_large(builder.size_so_far()));
         }
     }
     inspector.finish()?;
+
     let bytes = builder.build();
     if is_over(bytes.len(), *limit) {
         return Err(too_large(bytes.len()));
     }
     let header = BatchHeader::parse(&bytes)?.expect("a batch just built has a header");
-    let append_time = options.timestamp_type == TimestampType::LogAppendTime;
-    Ok(Validated {
-        bytes,
-        header,
-        log_append_time: if append_time { options.now } else { NO_TIMESTAMP },
-        is_converted: true,
-    })
+    let log_append_time = match options.timestamp_type {
+        TimestampType::CreateTime => NO_TIMESTAMP,
+        TimestampType::LogAppendTime => options.now,
+    };
+    Ok(Validated { bytes, header, log_append_time, is_converted: true })
 }
 
-fn rebuilt(header: &BatchHeader, target: Compression, options: &Options<'_>) -> BatchBuilder {
+/// Starts a batch with the producer and the flags of `header`, and the compression `target`.
+fn builder_for(header: &BatchHeader, target: Compression, options: &Options<'_>) -> BatchBuilder {
     let builder = BatchBuilder::new()
         .compression(target)
         .producer(header.producer_id, header.producer_epoch, header.base_sequence)
@@ -492,7 +512,8 @@ fn rebuilt(header: &BatchHeader, target: Compression, options: &Options<'_>) -> 
     }
 }
 
-fn check_segment(validated: &Validated, options: &Options<'_>) -> Result<(), Rejected> {
+/// Checks that the batch fits into a log segment.
+fn check_segment_size(validated: &Validated, options: &Options<'_>) -> Result<(), Rejected> {
     let size = validated.bytes.len();
     let limit = options.segment_bytes;
     if !is_over(size, limit) {
