@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 /// How long a connection attempt runs before the next one starts in parallel.
 const LEAD: Duration = Duration::from_millis(250);
 /// How long a silent address is tried last.
-const SILENCE_COUNTS: Duration = Duration::from_secs(5 * 60);
+const SILENCE_REMEMBERED: Duration = Duration::from_secs(5 * 60);
 /// How many silent addresses are remembered.
 const SILENT_MAX: usize = 256;
 
@@ -44,7 +44,7 @@ impl Attempt {
     /// Notes that the peer has answered, even if with a refusal.
     pub fn answered(mut self) {
         if let Some(address) = self.0.take() {
-            SILENT.lock().retain(|(known, _)| *known != address);
+            SILENT.lock().retain(|(silent_address, _)| *silent_address != address);
         }
     }
 }
@@ -53,7 +53,7 @@ impl Drop for Attempt {
     fn drop(&mut self) {
         let Some(address) = self.0.take() else { return };
         let mut silent = SILENT.lock();
-        silent.retain(|(known, _)| *known != address);
+        silent.retain(|(silent_address, _)| *silent_address != address);
         if silent.len() == SILENT_MAX {
             silent.pop_front();
         }
@@ -66,18 +66,21 @@ pub(crate) type Exchange<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + S
 
 /// The addresses of a host. IPv4 and IPv6 alternate, because a network often blocks one of them entirely.
 pub(crate) async fn addresses(host: impl ToSocketAddrs) -> io::Result<Vec<SocketAddr>> {
-    let found = in_turns(lookup_host(host).await?.collect());
-    if found.is_empty() {
-        Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"))
-    } else {
-        Ok(found)
+    let addresses = alternate_families(lookup_host(host).await?.collect());
+    if addresses.is_empty() {
+        return Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
     }
+    Ok(addresses)
 }
 
-fn in_turns(found: Vec<SocketAddr>) -> Vec<SocketAddr> {
-    let (old, new): (Vec<_>, Vec<_>) = found.into_iter().partition(SocketAddr::is_ipv4);
-    let turns = 0..old.len().max(new.len());
-    turns.flat_map(|turn| [old.get(turn), new.get(turn)]).flatten().copied().collect()
+/// Orders `addresses` so that IPv4 and IPv6 alternate, beginning with IPv4.
+fn alternate_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    let (v4, v6): (Vec<_>, Vec<_>) = addresses.into_iter().partition(SocketAddr::is_ipv4);
+    (0..v4.len().max(v6.len()))
+        .flat_map(|index| [v4.get(index), v6.get(index)])
+        .flatten()
+        .copied()
+        .collect()
 }
 
 /// Connects to the first of the addresses that accepts. The caller limits the time.
@@ -85,7 +88,9 @@ pub(crate) async fn connect(
     addresses: Vec<SocketAddr>,
     buffers: Buffers,
 ) -> io::Result<(TcpStream, Attempt)> {
-    first(addresses, LEAD, &|at| Box::pin(connect_one(at, buffers))).await.map_err(main_error)
+    first(addresses, LEAD, &|address| Box::pin(connect_one(address, buffers)))
+        .await
+        .map_err(main_error)
 }
 
 async fn connect_one(address: SocketAddr, buffers: Buffers) -> io::Result<TcpStream> {
@@ -113,17 +118,22 @@ fn is_refusal(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::ConnectionRefused
 }
 
-/// The result of the first exchange that succeeds, or all errors. The next exchange begins when one fails, or when the
-/// latest has run for `lead`.
+/// Runs `exchange` with one address after the other, and returns the first result that is a success,
+/// or else all errors.
+///
+/// The next exchange begins when one fails, or when the latest has run for `lead`. Earlier ones keep
+/// running meanwhile. Addresses that were silent lately are tried last.
 pub(crate) async fn first<'a, A: Display + Copy, T>(
     mut addresses: Vec<A>,
     lead: Duration,
     exchange: &(dyn Fn(A) -> Exchange<'a, T> + Sync),
 ) -> Result<(T, Attempt), Vec<(A, io::Error)>> {
+    // Silence is only recorded if there is another address to prefer next time.
     let has_choice = addresses.len() > 1;
     if has_choice {
         addresses.sort_by_cached_key(|address| rank(&address.to_string()));
     }
+
     let mut waiting = addresses.into_iter();
     let mut running = Vec::<(A, Attempt, Exchange<'a, T>)>::new();
     let mut errors = Vec::new();
@@ -135,18 +145,21 @@ pub(crate) async fn first<'a, A: Display + Copy, T>(
         if running.is_empty() {
             return Err(errors);
         }
-        let mut turn = pin!(sleep(lead));
+
+        // Wait for an exchange to end. `None` means that it is time to start the next one.
+        let mut next_start = pin!(sleep(lead));
         let has_more = waiting.len() > 0;
         let ended = poll_fn(|cx| {
-            for (at, (_, _, exchange)) in running.iter_mut().enumerate() {
+            for (index, (_, _, exchange)) in running.iter_mut().enumerate() {
                 if let Poll::Ready(outcome) = exchange.as_mut().poll(cx) {
-                    return Poll::Ready(Some((at, outcome)));
+                    return Poll::Ready(Some((index, outcome)));
                 }
             }
-            if has_more { turn.as_mut().poll(cx).map(|()| None) } else { Poll::Pending }
+            if has_more { next_start.as_mut().poll(cx).map(|()| None) } else { Poll::Pending }
         });
-        let Some((at, outcome)) = ended.await else { continue };
-        let (address, attempt, _) = running.remove(at);
+        let Some((index, outcome)) = ended.await else { continue };
+
+        let (address, attempt, _) = running.remove(index);
         match outcome {
             Ok(result) => return Ok((result, attempt)),
             Err(error) => {
@@ -160,11 +173,12 @@ pub(crate) async fn first<'a, A: Display + Copy, T>(
     }
 }
 
-/// The sort key of an address: none if it was not silent, else its position in the list of silent addresses.
+/// Returns the sort key of an address: `None` if it was not silent lately, else its position in the
+/// list of silent addresses.
 fn rank(address: &str) -> Option<usize> {
-    let is_it =
-        |(known, since): &(String, Instant)| known == address && since.elapsed() < SILENCE_COUNTS;
-    SILENT.lock().iter().position(is_it)
+    SILENT.lock().iter().position(|(silent_address, since)| {
+        silent_address == address && since.elapsed() < SILENCE_REMEMBERED
+    })
 }
 
 #[cfg(test)]
@@ -202,7 +216,7 @@ mod tests {
         let names = ["dead 1", "refusing 1", "dead 2", "live 1"];
         assert_eq!(reach(&names).await, ("live 1", 2));
         assert_eq!(reach(&names).await, ("live 1", 0));
-        sleep(SILENCE_COUNTS).await;
+        sleep(SILENCE_REMEMBERED).await;
         assert_eq!(reach(&names).await, ("live 1", 2), "they may be back");
     }
 
@@ -234,7 +248,7 @@ mod tests {
     fn ipv4_comes_first_and_takes_turns_with_ipv6() {
         let all = |texts: [&str; 4]| texts.map(|text| text.parse().expect("an address")).to_vec();
         assert_eq!(
-            in_turns(all(["[::1]:1", "[::1]:2", "[::1]:3", "127.0.0.1:4"])),
+            alternate_families(all(["[::1]:1", "[::1]:2", "[::1]:3", "127.0.0.1:4"])),
             all(["127.0.0.1:4", "[::1]:1", "[::1]:2", "[::1]:3"])
         );
     }

@@ -33,8 +33,9 @@ pub struct Api {
     retry_time: Duration,
 }
 
+/// The source of the bearer token for requests.
 enum Token {
-    /// For `http:`, where others could read it.
+    /// No token is sent over `http:`, where others could read it.
     None,
     Text(String),
     /// A file, which the kubelet renews.
@@ -53,14 +54,18 @@ pub struct Object<'a> {
 }
 
 impl Object<'_> {
+    /// Returns the object's path in the API. Fails for a name that could change the path's meaning.
     fn path(&self) -> Result<String, String> {
         let is_name = |name: &str| {
             name.starts_with(|c: char| c.is_ascii_alphanumeric())
                 && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.'))
         };
-        if let Some(wrong) = self.namespace.into_iter().chain([self.name]).find(|it| !is_name(it)) {
+        if let Some(wrong) =
+            self.namespace.into_iter().chain([self.name]).find(|name| !is_name(name))
+        {
             return Err(format!("'{wrong}' is not a valid name in Kubernetes"));
         }
+
         let namespace = self.namespace.map(|name| format!("namespaces/{name}/"));
         Ok(format!("/api/v1/{}{}/{}", namespace.unwrap_or_default(), self.resource, self.name))
     }
@@ -84,21 +89,28 @@ impl std::fmt::Display for Object<'_> {
 }
 
 impl Api {
-    /// The API server that the variables name, with the pod's service account. Sends no request.
+    /// Creates a client for the API server that the environment `variables` name, with the pod's
+    /// service account. Sends no request.
     pub fn of_pod(variables: &BTreeMap<String, String>) -> Result<Self, String> {
         let variable = |name: &str| {
-            variables.get(name).map(|value| value.trim().to_owned()).filter(|it| !it.is_empty())
+            variables
+                .get(name)
+                .map(|value| value.trim().to_owned())
+                .filter(|value| !value.is_empty())
         };
-        let of_service = || {
+
+        let service_address = || {
             let port = variable("KUBERNETES_SERVICE_PORT").map_or(Ok(443), |port| port.parse());
             let host = host_port(&variable("KUBERNETES_SERVICE_HOST")?, port.ok()?);
             Some(format!("https://{host}"))
         };
-        let address = variable("KUBERNETES_MASTER").or_else(of_service).ok_or(
+        let address = variable("KUBERNETES_MASTER").or_else(service_address).ok_or(
             "KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT name no API server: is this a pod of Kubernetes?",
         )?;
         let url =
             Url::parse(&address).ok_or("the address of Kubernetes' API server is no valid URL")?;
+
+        // The token and the authority are files of the service account, unless variables name others.
         let file = |name: &str, usual: &str| variable(name).unwrap_or(format!("{ACCOUNT}/{usual}"));
         let token = match variable("KUBERNETES_AUTH_TOKEN") {
             _ if !url.origin().starts_with("https:") => Token::None,
@@ -112,6 +124,7 @@ impl Api {
         let endpoint = Endpoint::new(url, &trust).map_err(|why| {
             format!("cannot read the authority of Kubernetes' API server (is the service account mounted?): {why}")
         })?;
+
         let namespace = variable("KUBERNETES_NAMESPACE")
             .or_else(|| read_line(&Path::new(ACCOUNT).join("namespace")).ok());
         Ok(Self { endpoint: endpoint.direct(), token, namespace, retry_time: RETRY_TIME })
@@ -135,11 +148,15 @@ impl Api {
         body: Option<&Value>,
     ) -> Result<(u16, Value), String> {
         let authorization = self.authorization()?;
-        let kind =
+        let content_type =
             if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
         let mut headers = vec![("Accept", "application/json")];
-        headers.extend(body.map(|_| ("Content-Type", kind)));
-        headers.extend(authorization.as_deref().map(|proof| ("Authorization", proof)));
+        if body.is_some() {
+            headers.push(("Content-Type", content_type));
+        }
+        if let Some(authorization) = &authorization {
+            headers.push(("Authorization", authorization.as_str()));
+        }
         let message = Message {
             method,
             path: &format!("{}{path}", self.endpoint.url.path().trim_end_matches('/')),
@@ -147,12 +164,14 @@ impl Api {
             body: body.map(|body| body.to_string().into()),
             answer_max: ANSWER_MAX,
         };
+
         let response = self.endpoint.call(&message, [http::TIMEOUT; 2]).await.map_err(|why| {
             format!("the API server at {} does not answer: {why}", self.endpoint.url.host())
         })?;
         Ok((response.status, serde_json::from_slice(&response.body).unwrap_or_default()))
     }
 
+    /// Returns the value of the header `Authorization`. A token's file is read anew each time.
     fn authorization(&self) -> Result<Option<String>, String> {
         let token = match &self.token {
             Token::None => return Ok(None),
@@ -166,7 +185,7 @@ impl Api {
     /// Reads an object, and retries for two minutes while the API server is away. Blocks the thread, so it is for the
     /// start of a program. The error names the object, and the right that is missing.
     pub fn get(&self, object: &Object<'_>) -> Result<Value, String> {
-        // The caller may be inside a runtime already.
+        // The caller may be inside a runtime already, so the request gets a thread of its own.
         let reading = || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.map_err(|error| error.to_string())?.block_on(self.get_with_retries(object))
@@ -176,15 +195,18 @@ impl Api {
         read.map_err(|why| format!("cannot read {object}: {why}"))
     }
 
+    /// Reads `object`. Retries until `retry_time` has passed if the server does not answer, is busy
+    /// (429) or fails (5xx). Any other status is final.
     async fn get_with_retries(&self, object: &Object<'_>) -> Result<Value, String> {
         let path = object.path()?;
         let deadline = Instant::now() + self.retry_time;
         let mut backoff = BACKOFF;
         // Waiting does not bring a token that is not mounted.
         self.authorization()?;
+
         loop {
             let why = match self.send("GET", &path, None).await {
-                Ok((200, found)) if found.is_object() => return Ok(found),
+                Ok((200, json)) if json.is_object() => return Ok(json),
                 Ok((401, _)) => return Err("the API server refuses the pod's token".to_owned()),
                 Ok((403, _)) => {
                     return Err(format!(
@@ -203,6 +225,7 @@ impl Api {
                 }
                 Err(why) => why,
             };
+
             let pause = backoff.next_delay();
             if Instant::now() + pause > deadline {
                 return Err(why);
@@ -214,15 +237,18 @@ impl Api {
 
     /// The values of a Secret or a ConfigMap by their keys. Blocks like [`get`](Self::get).
     pub fn values(&self, object: &Object<'_>) -> Result<BTreeMap<String, Vec<u8>>, String> {
-        let found = self.get(object)?;
-        let value = |(key, value): (&String, &Value)| {
+        let json = self.get(object)?;
+
+        let mut values = BTreeMap::new();
+        for (key, value) in json.get("data").and_then(Value::as_object).into_iter().flatten() {
             let bytes = value.as_str().and_then(|text| match object.resource {
                 "secrets" => STANDARD.decode(text).ok(),
                 _ => Some(text.into()),
             });
-            Ok((key.clone(), bytes.ok_or_else(|| format!("{key} in {object} is malformed"))?))
-        };
-        found.get("data").and_then(Value::as_object).into_iter().flatten().map(value).collect()
+            let bytes = bytes.ok_or_else(|| format!("{key} in {object} is malformed"))?;
+            values.insert(key.clone(), bytes);
+        }
+        Ok(values)
     }
 }
 

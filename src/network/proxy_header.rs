@@ -10,6 +10,13 @@ const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 /// The longest line of version 1.
 const LINE_MAX: usize = 107;
 
+// The version and command of a binary header, and its address family and protocol.
+const LOCAL: u8 = 0x20;
+const PROXY: u8 = 0x21;
+const UNSPECIFIED: u8 = 0x00;
+const TCP_IPV4: u8 = 0x11;
+const TCP_IPV6: u8 = 0x21;
+
 /// Whether these first bytes of a connection are those of a header.
 pub fn begins(first: [u8; 4]) -> bool {
     SIGNATURE.starts_with(&first) || first == *b"PROX"
@@ -20,7 +27,8 @@ pub fn begins(first: [u8; 4]) -> bool {
 pub async fn client(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<SocketAddr>> {
     let mut start = [0; SIGNATURE.len()];
     stream.read_exact(&mut start).await?;
-    let found = if &start == SIGNATURE {
+
+    let parsed = if &start == SIGNATURE {
         let command = stream.read_u8().await?;
         let family = stream.read_u8().await?;
         let mut rest = vec![0; stream.read_u16().await?.into()];
@@ -35,13 +43,15 @@ pub async fn client(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<
     } else {
         None
     };
-    let invalid =
-        || io::Error::other("it does not begin with a valid header of the PROXY protocol");
-    let canonical = |it: SocketAddr| SocketAddr::new(it.ip().to_canonical(), it.port());
-    Ok(found.ok_or_else(invalid)?.map(canonical))
+
+    let client = parsed.ok_or_else(|| {
+        io::Error::other("it does not begin with a valid header of the PROXY protocol")
+    })?;
+    Ok(client.map(|address| SocketAddr::new(address.ip().to_canonical(), address.port())))
 }
 
-/// Version 1; none if it is invalid.
+/// Parses the line of version 1. Returns `None` if it is invalid, and `Some(None)` if it names no
+/// client.
 fn text(line: &[u8]) -> Option<Option<SocketAddr>> {
     let words = Vec::from_iter(str::from_utf8(line).ok()?.strip_suffix("\r\n")?.split(' '));
     match words[1..] {
@@ -53,12 +63,13 @@ fn text(line: &[u8]) -> Option<Option<SocketAddr>> {
     }
 }
 
-/// Version 2; none if it is invalid. `rest` has the addresses of source and destination, and then their ports.
+/// Parses a header of version 2, with the same results as [`text`]. `rest` has the addresses of
+/// source and destination, and then their ports.
 fn binary(command: u8, family: u8, rest: &[u8]) -> Option<Option<SocketAddr>> {
     let (ip, ports) = match (command, family) {
-        (0x20, _) | (0x21, 0x00) => return Some(None),
-        (0x21, 0x11) => (IpAddr::from(*rest.first_chunk::<4>()?), rest.get(8..12)?),
-        (0x21, 0x21) => (IpAddr::from(*rest.first_chunk::<16>()?), rest.get(32..36)?),
+        (LOCAL, _) | (PROXY, UNSPECIFIED) => return Some(None),
+        (PROXY, TCP_IPV4) => (IpAddr::from(*rest.first_chunk::<4>()?), rest.get(8..12)?),
+        (PROXY, TCP_IPV6) => (IpAddr::from(*rest.first_chunk::<16>()?), rest.get(32..36)?),
         _ => return None,
     };
     Some(Some(SocketAddr::new(ip, u16::from_be_bytes(*ports.first_chunk()?))))

@@ -1,7 +1,8 @@
 //! The refusals that all nodes of a cluster know, and the turns in which they try an account. Pure: time is passed in.
 //!
-//! A refusal names a secret by a mark of 12 bits. One in 4,096 of all secrets has the same, so it confirms no guess.
-//! Ledgers are merged by the later time of each entry, in any order and any number of times.
+//! A refusal names a secret by a mark, which is a hash of only 12 bits. One in 4,096 of all secrets
+//! has the same mark, so it cannot confirm a guess. Ledgers are merged by the later time of each
+//! entry, in any order and any number of times.
 
 use std::collections::BTreeMap;
 
@@ -36,56 +37,77 @@ impl Ledger {
     /// The marks of an account that must not be sent now.
     pub(super) fn marks(&self, account: u64, now: Millis) -> impl Iterator<Item = u16> {
         let since = self.end_of(account).max(now - PAUSE_MS);
-        let all = self.0.range((account, 0)..=(account, MARK));
-        all.filter(move |(_, at)| **at > since).map(|((_, mark), _)| *mark)
+        self.0
+            .range((account, 0)..=(account, MARK))
+            .filter(move |(_, refused_at)| **refused_at > since)
+            .map(|((_, mark), _)| *mark)
     }
 
+    /// Records that the secret with `mark` was refused. The refusal is dated after the account's
+    /// last end, so that it counts even if that end came from a clock that is ahead.
     pub(super) fn refuse(&mut self, account: u64, mark: u16, now: Millis) {
         self.add((account, mark), now.max(self.end_of(account) + 1));
     }
 
     /// Ends the refusals of an account, also those from clocks that are ahead.
     pub(super) fn end(&mut self, account: u64, now: Millis) {
-        let meant = self.0.iter().filter(|((of, _), _)| account == ALL || *of == account);
-        self.add((account, END), meant.fold(now, |latest, (_, at)| latest.max(*at)));
+        let latest = self
+            .0
+            .iter()
+            .filter(|((entry_account, _), _)| account == ALL || *entry_account == account)
+            .fold(now, |latest, (_, time)| latest.max(*time));
+        self.add((account, END), latest);
     }
 
-    fn add(&mut self, key: (u64, u16), at: Millis) {
-        self.0.entry(key).and_modify(|known| *known = at.max(*known)).or_insert(at);
-        let own = self.0.range((key.0, 0)..=(key.0, MARK));
-        let crowd = match own.clone().count() > MARKS_MAX {
-            true => own,
-            false if self.0.len() > ENTRIES_MAX => self.0.range(..),
-            false => return,
+    /// Adds an entry, or moves it to a later time. If its account or the whole ledger then has too
+    /// many entries, the oldest of them is dropped.
+    fn add(&mut self, key: (u64, u16), time: Millis) {
+        self.0.entry(key).and_modify(|stored| *stored = time.max(*stored)).or_insert(time);
+
+        let (account, _) = key;
+        let account_marks = self.0.range((account, 0)..=(account, MARK));
+        let overfull = if account_marks.clone().count() > MARKS_MAX {
+            account_marks
+        } else if self.0.len() > ENTRIES_MAX {
+            self.0.range(..)
+        } else {
+            return;
         };
-        if let Some((&oldest, _)) = crowd.min_by_key(|(_, at)| **at) {
+        if let Some((&oldest, _)) = overfull.min_by_key(|(_, time)| **time) {
             self.0.remove(&oldest);
         }
     }
 
     /// Adds the entries of another ledger's text, and drops those that are over. Other lines are skipped.
     pub(super) fn merge(&mut self, text: &str, now: Millis) {
-        let entry = |line: &str| {
-            let mut words = line.split_whitespace();
-            let account = u64::from_str_radix(words.next()?, 16).ok()?;
-            let mark = u16::from_str_radix(words.next()?, 16).ok()?;
-            let at: Millis = words.next()?.parse().ok()?;
-            (mark <= MARK || mark == END).then_some(((account, mark), at))
-        };
         // A clock that is far ahead must not make a pause endless.
-        let counts = |at: &Millis| (now - PAUSE_MS..now + PAUSE_MS).contains(at);
-        self.0.retain(|_, at| counts(at));
-        for (key, at) in text.lines().take(2 * ENTRIES_MAX).filter_map(entry) {
-            if counts(&at) {
-                self.add(key, at);
+        let current = now - PAUSE_MS..now + PAUSE_MS;
+        self.0.retain(|_, time| current.contains(time));
+        for (key, time) in text.lines().take(2 * ENTRIES_MAX).filter_map(parse_entry) {
+            if current.contains(&time) {
+                self.add(key, time);
             }
         }
     }
 
+    /// Encodes the ledger with a line for each entry: the account, the mark and the time.
     pub(super) fn text(&self) -> String {
-        let line = |((account, mark), at): (&(u64, u16), _)| format!("{account:x} {mark:x} {at}\n");
-        self.0.iter().map(line).collect::<Vec<_>>().concat()
+        let lines: Vec<String> = self
+            .0
+            .iter()
+            .map(|((account, mark), time)| format!("{account:x} {mark:x} {time}\n"))
+            .collect();
+        lines.concat()
     }
+}
+
+/// Parses a line of [`Ledger::text`].
+fn parse_entry(line: &str) -> Option<((u64, u16), Millis)> {
+    let mut words = line.split_whitespace();
+    let account = u64::from_str_radix(words.next()?, 16).ok()?;
+    let mark = u16::from_str_radix(words.next()?, 16).ok()?;
+    let time = words.next()?.parse().ok()?;
+    (mark <= MARK || mark == END).then_some(((account, mark), time))
 }
 
 /// For each account that is being tried: the holder of its turn, and the turn's end.
@@ -93,15 +115,22 @@ impl Ledger {
 pub(super) struct Turns(BTreeMap<u64, (u64, Millis)>);
 
 impl Turns {
-    /// Whether `holder` may try the account now.
+    /// Gives the account's turn to `holder` if it is free. Returns whether `holder` may try the
+    /// account now. If there is no room for another turn, it may do so without one.
     pub(super) fn take(&mut self, account: u64, holder: u64, now: Millis) -> bool {
         self.0.retain(|_, (_, until)| now < *until);
-        self.0.len() >= ENTRIES_MAX
-            || self.0.entry(account).or_insert((holder, now + TURN_MS)).0 == holder
+        if self.0.len() >= ENTRIES_MAX {
+            return true;
+        }
+        let (current_holder, _) = self.0.entry(account).or_insert((holder, now + TURN_MS));
+        *current_holder == holder
     }
 
+    /// Ends the account's turn if `holder` has it.
     pub(super) fn give_back(&mut self, account: u64, holder: u64) {
-        self.0.retain(|of, (one, _)| (*of, *one) != (account, holder));
+        if self.0.get(&account).is_some_and(|(current_holder, _)| *current_holder == holder) {
+            self.0.remove(&account);
+        }
     }
 }
 

@@ -5,11 +5,11 @@ use vltava_protocol::types::Millis;
 
 /// The most refusals in one memory. The oldest make room.
 const REFUSALS_MAX: usize = 32;
-/// How long a setback counts if nothing has needed the service since.
+/// How long a refusal or an outage is reported if nothing has needed the service since.
 const SETBACK_MS: Millis = 600_000;
 /// How long the failure of a single request is shown.
 const FAILURE_MS: Millis = 60_000;
-/// An end that is further away is not reported.
+/// How long before its expiry a credential is reported.
 pub(super) const WARNING_MS: Millis = 14 * 86_400_000;
 
 /// The keyed hash of a credential and of the place where it is valid.
@@ -19,6 +19,7 @@ pub struct Fingerprint(pub(super) [u8; 32]);
 struct Refusal {
     credential: Fingerprint,
     why: String,
+    /// The number of earlier refusals, which lengthens the pause.
     count: u32,
     until: Millis,
 }
@@ -30,13 +31,16 @@ pub(crate) struct Refusals(Vec<Refusal>);
 impl Refusals {
     /// The reason why the credential was refused, while its pause lasts.
     pub(crate) fn find(&self, credential: Fingerprint, now: Millis) -> Option<&str> {
-        let found = self.0.iter().find(|one| one.credential == credential && now < one.until);
-        found.map(|one| one.why.as_str())
+        self.0
+            .iter()
+            .find(|refusal| refusal.credential == credential && now < refusal.until)
+            .map(|refusal| refusal.why.as_str())
     }
 
+    /// Holds `credential` back for the next delay of `pause`.
     pub(crate) fn add(&mut self, credential: Fingerprint, why: &str, pause: Backoff, now: Millis) {
-        let earlier = self.0.iter().find(|one| one.credential == credential);
-        let count = earlier.map_or(0, |one| one.count.saturating_add(1));
+        let earlier = self.0.iter().find(|refusal| refusal.credential == credential);
+        let count = earlier.map_or(0, |refusal| refusal.count.saturating_add(1));
         self.forget(credential);
         let until = now + pause.after(count).delay_ms();
         self.0.insert(0, Refusal { credential, why: why.to_owned(), count, until });
@@ -44,7 +48,7 @@ impl Refusals {
     }
 
     pub(crate) fn forget(&mut self, credential: Fingerprint) {
-        self.0.retain(|one| one.credential != credential);
+        self.0.retain(|refusal| refusal.credential != credential);
     }
 }
 
@@ -97,31 +101,35 @@ pub(super) struct Events {
 }
 
 impl Events {
+    /// Returns the name and the end of the credential if it expires soon, or has expired.
     pub(super) fn near_end(&self, now: Millis) -> Option<&(String, Millis)> {
-        self.expiry.as_ref().filter(|(_, at)| at - now < WARNING_MS)
+        self.expiry.as_ref().filter(|(_, time)| time - now < WARNING_MS)
     }
 
-    /// The state, and all its reasons.
+    /// Returns the worst state that applies to the service, with the reasons for all that apply.
     pub(super) fn state(&self, now: Millis) -> (State, String) {
         let recent = |event: &Event, age_max: Millis, words: &str| {
-            let (why, _) = event.as_ref().filter(|(_, at)| now - at < age_max)?;
+            let (why, _) = event.as_ref().filter(|(_, time)| now - time < age_max)?;
             Some(format!("{words}: {why}"))
         };
-        let expiry = self.near_end(now).map(|(name, at)| match (at - now) / 1_000 {
+        let expiry = self.near_end(now).map(|(name, time)| match (time - now) / 1_000 {
             ..0 => format!("{name} has expired"),
             seconds @ 0..7_200 => format!("{name} expires in {seconds} s"),
             seconds => format!("{name} expires in {} hours", seconds / 3_600),
         });
-        let all = [
+
+        let worst_first = [
             (State::Refusing, recent(&self.refused, SETBACK_MS, "it refuses this node")),
             (State::Unavailable, recent(&self.unavailable, SETBACK_MS, "it is unavailable")),
             (State::Expiring, expiry),
             (State::Erring, recent(&self.failed, FAILURE_MS, "a request has failed")),
         ];
-        let works = self.has_answered && self.refused.is_none() && self.unavailable.is_none();
-        let worst = all.iter().find(|(_, why)| why.is_some()).map(|(state, _)| *state);
-        let reasons: Vec<_> = all.into_iter().filter_map(|(_, why)| why).collect();
-        (worst.unwrap_or(if works { State::Working } else { State::Idle }), reasons.join("; "))
+        let worst = worst_first.iter().find(|(_, why)| why.is_some()).map(|(state, _)| *state);
+        let reasons: Vec<_> = worst_first.into_iter().filter_map(|(_, why)| why).collect();
+
+        let is_working = self.has_answered && self.refused.is_none() && self.unavailable.is_none();
+        let otherwise = if is_working { State::Working } else { State::Idle };
+        (worst.unwrap_or(otherwise), reasons.join("; "))
     }
 }
 
@@ -131,7 +139,8 @@ mod tests {
 
     #[test]
     fn only_the_refused_credential_pauses_and_longer_each_time() {
-        let (mut refusals, [old, new]) = (Refusals::default(), [[1; 32], [2; 32]].map(Fingerprint));
+        let mut refusals = Refusals::default();
+        let [old, new] = [[1; 32], [2; 32]].map(Fingerprint);
         for (now, end) in [(0, 10), (10, 30), (30, 55)] {
             refusals.add(old, "no", Backoff::new(10, 25), now);
             assert_eq!([end - 1, end].map(|now| refusals.find(old, now)), [Some("no"), None]);

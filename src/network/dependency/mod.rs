@@ -1,4 +1,5 @@
-//! The one way to depend on another service. Its client sorts each outcome, and tells its [`Dependency`]:
+//! Tracks the state of the other services that a node depends on, such as LDAP or Vault. The client
+//! of a service classifies each outcome, and tells its [`Dependency`]:
 //!
 //! | outcome | call | consequence |
 //! |---|---|---|
@@ -36,14 +37,16 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::types::Millis;
 use vltava_runtime::blocking::spawn_blocking;
 
-/// The pause where failures lock an account.
+/// The pause after a refusal by a service that locks an account after too many failures.
 pub(crate) const LOCKING_PAUSE: Backoff = Backoff::new(ledger::PAUSE_MS, ledger::PAUSE_MS);
-/// The pauses where nothing is locked. There the remedy is often at the service, and the credential stays the same.
+/// The pauses after refusals by a service that locks no account. They are shorter, because the
+/// remedy is often at the service, and the credential stays the same.
 pub const PAUSE: Backoff = Backoff::new(30_000, 300_000);
 /// The shortest time between two readings of a refused secret's setting.
 const REREAD_MS: Millis = 2_000;
 
-static ALL: Mutex<Vec<Weak<Dependency>>> = Mutex::new(Vec::new());
+/// Every dependency of this process, for [`reports`].
+static DEPENDENCIES: Mutex<Vec<Weak<Dependency>>> = Mutex::new(Vec::new());
 static REFUSALS: LazyLock<Mutex<Refusals>> = LazyLock::new(Mutex::default);
 
 pub(crate) fn now() -> Millis {
@@ -58,6 +61,7 @@ impl Fingerprint {
             hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new())
                 .expect("the system has entropy")
         });
+
         let mut hash = hmac::Context::with_key(&KEY);
         for part in parts.iter().map(AsRef::as_ref) {
             hash.update(&part.len().to_be_bytes());
@@ -74,13 +78,13 @@ pub struct Dependency {
 }
 
 impl Dependency {
-    /// `service` is one word: its name in reports and metrics.
+    /// Registers a dependency on `service`, which is one word: its name in reports and metrics.
     pub fn on(service: &'static str) -> Arc<Self> {
-        let new = Arc::new(Self { service, events: Mutex::default() });
-        let mut all = ALL.lock();
-        all.retain(|one| one.strong_count() > 0);
-        all.push(Arc::downgrade(&new));
-        new
+        let dependency = Arc::new(Self { service, events: Mutex::default() });
+        let mut registered = DEPENDENCIES.lock();
+        registered.retain(|other| other.strong_count() > 0);
+        registered.push(Arc::downgrade(&dependency));
+        dependency
     }
 
     /// Fails with the earlier reason if the credential must not be sent now. Where failures lock an account, the
@@ -100,7 +104,8 @@ impl Dependency {
         why
     }
 
-    /// Notes that the service has refused the credential. The reasons here and below must have no secret.
+    /// Notes that the service has refused `credential`, which is then held back for `pause`. Here and
+    /// in the methods below, `why` must contain no secret.
     pub fn refused(&self, credential: Fingerprint, pause: Backoff, why: &str) {
         REFUSALS.lock().add(credential, why, pause, now());
         self.answered();
@@ -144,13 +149,18 @@ impl Dependency {
     }
 
     /// Sets the name and the remaining time of a credential that the node cannot replace by itself.
+    /// `None` means that it does not expire. Warns once when the end comes near.
     pub fn expires(&self, end: Option<(&str, Duration)>) {
         let millis = |left: Duration| Millis::try_from(left.as_millis()).unwrap_or(Millis::MAX);
         let expiry = end.map(|(name, left)| (name.to_owned(), now().saturating_add(millis(left))));
+
         let mut events = self.events.lock();
-        let is_new = events.near_end(now()).is_none();
+        let has_warned = events.near_end(now()).is_some();
         events.expiry = expiry;
-        if let Some((name, left)) = end.filter(|(_, left)| is_new && millis(*left) < WARNING_MS) {
+        if let Some((name, left)) = end
+            && !has_warned
+            && millis(left) < WARNING_MS
+        {
             tracing::warn!(service = self.service, "{name} expires in {} s", left.as_secs());
         }
     }
@@ -158,6 +168,15 @@ impl Dependency {
     /// Whether the last credential was refused, and none was accepted since.
     pub(crate) fn is_refusing(&self) -> bool {
         self.events.lock().refused.is_some()
+    }
+
+    fn report(&self) -> Report {
+        let events = self.events.lock();
+        let now = now();
+        let (state, why) = events.state(now);
+        let why = why.replace(char::is_control, " ");
+        let is_expiring = events.near_end(now).is_some();
+        Report { service: self.service, state, why, failures: events.failures, is_expiring }
     }
 }
 
@@ -179,13 +198,14 @@ impl Secret {
         self.get(dependency.is_refusing()).await
     }
 
-    /// Whether the setting has another value than `known` by now.
-    pub(crate) async fn has_replaced(&self, known: &str) -> bool {
+    /// Reads the setting again at once, and returns whether its value differs from `previous`.
+    pub(crate) async fn has_replaced(&self, previous: &str) -> bool {
         self.latest.lock().1 = Millis::MIN;
-        self.get(true).await != known
+        self.get(true).await != previous
     }
 
-    /// The value, from the setting if `is_suspect` and it was not read a moment ago.
+    /// Returns the value. If `is_suspect`, the setting is read again first, unless that was done a
+    /// moment ago.
     pub(crate) async fn get(&self, is_suspect: bool) -> String {
         if is_suspect && self.latest.lock().1 <= now() {
             self.latest.lock().1 = now() + REREAD_MS;
@@ -214,20 +234,22 @@ pub struct Report {
 
 /// A report for each service of this process, by name. Of several clients of a service, the worst state counts.
 pub fn reports() -> Vec<Report> {
-    let report = |one: Arc<Dependency>| {
-        let (events, now) = (one.events.lock(), now());
-        let (state, why) = events.state(now);
-        let why = why.replace(char::is_control, " ");
-        let is_expiring = events.near_end(now).is_some();
-        Report { service: one.service, state, why, failures: events.failures, is_expiring }
-    };
-    let mut all: Vec<_> = ALL.lock().iter().filter_map(Weak::upgrade).map(report).collect();
-    all.sort_by_key(|one| (one.service, std::cmp::Reverse(one.state)));
-    all.dedup_by(|next, worst| {
-        let is_same = next.service == worst.service;
-        worst.failures += if is_same { next.failures } else { 0 };
-        worst.is_expiring |= is_same && next.is_expiring;
-        is_same
+    let mut reports: Vec<_> = DEPENDENCIES
+        .lock()
+        .iter()
+        .filter_map(Weak::upgrade)
+        .map(|dependency| dependency.report())
+        .collect();
+
+    // Merge the reports on each service into the one with the worst state, which is sorted first.
+    reports.sort_by_key(|report| (report.service, std::cmp::Reverse(report.state)));
+    reports.dedup_by(|next, worst| {
+        let is_same_service = next.service == worst.service;
+        if is_same_service {
+            worst.failures += next.failures;
+            worst.is_expiring |= next.is_expiring;
+        }
+        is_same_service
     });
-    all
+    reports
 }

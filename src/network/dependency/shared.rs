@@ -1,4 +1,4 @@
-//! Lets a whole cluster send a wrong secret once, where failures lock an account.
+//! Makes sure that a whole cluster sends a wrong secret only once, where failures lock an account.
 //!
 //! A node that wants to send such a secret makes an [`Attempt`], and asks the active controller for the account's turn.
 //! Every question and answer carries the sender's whole `ledger`, so the next node knows of a refusal before its turn.
@@ -52,31 +52,39 @@ fn hash(parts: &[&[u8]]) -> u64 {
     u64::from_be_bytes(*hash.finish().as_ref().first_chunk().expect("SHA-256 has 32 bytes"))
 }
 
-/// Changes the ledger, and returns its text.
+/// Changes the ledger, and returns its text. Wakes the thread that writes the ledger's file, which
+/// is started with the first entry.
 fn update(change: impl FnOnce(&mut Ledger)) -> String {
     static KEEPER: Once = Once::new();
     let mut ledger = LEDGER.lock();
     let end = ledger.end_of(ALL);
     change(&mut ledger);
+    // An operator has ended all pauses, on this node or another one.
     if ledger.end_of(ALL) > end {
         *REFUSALS.lock() = Refusals::default();
     }
+
     let text = ledger.text();
     if let Some(path) = PATH.get()
         && !text.is_empty()
     {
-        let keeper = || std::thread::Builder::new().name("refusals".to_owned());
-        KEEPER.call_once(|| drop(keeper().spawn(|| keep_file(path))));
+        KEEPER.call_once(|| {
+            let keeper = std::thread::Builder::new().name("refusals".to_owned());
+            drop(keeper.spawn(|| keep_file(path)));
+        });
         CHANGED.notify_one();
     }
     text
 }
 
+/// Merges the text of another ledger into this node's, and returns the result. With an empty text,
+/// it only drops the entries that are over.
 fn merge(text: &str) -> String {
     update(|ledger| ledger.merge(text, Clock::System.now()))
 }
 
-/// Keeps the file equal to the ledger. It is not synced: a lost entry costs one more failure.
+/// Keeps the file equal to the ledger, for ever, and ends all pauses if somebody deletes the file.
+/// The file is not synced: a lost entry costs only one more failure.
 fn keep_file(path: &Path) {
     let mut written = String::new();
     let mut exists = false;
@@ -87,15 +95,18 @@ fn keep_file(path: &Path) {
             written = String::new();
             exists = false;
         }
+
         let text = merge("");
         if text.is_empty() && exists {
             exists = std::fs::remove_file(path).is_err();
         } else if text != written {
-            let new = path.with_extension("tmp");
-            exists |=
-                std::fs::write(&new, &text).and_then(|()| std::fs::rename(&new, path)).is_ok();
+            let temporary = path.with_extension("tmp");
+            exists |= std::fs::write(&temporary, &text)
+                .and_then(|()| std::fs::rename(&temporary, path))
+                .is_ok();
         }
         written = text;
+
         let mut ledger = LEDGER.lock();
         if ledger.text() == written {
             CHANGED.wait_for(&mut ledger, INTERVAL);
@@ -103,12 +114,16 @@ fn keep_file(path: &Path) {
     }
 }
 
-/// Reads the refusals of the node's earlier runs, and keeps later ones there. Only the first call counts. It takes
-/// settings that are not checked yet, because their references may need a login to Vault. Blocks.
+/// Reads the refusals of the node's earlier runs from its file, and keeps later ones there. Only the
+/// first call counts. Blocks.
+///
+/// `settings` are not resolved or checked yet, because their references may need a login to Vault.
+/// So a folder whose name has a reference cannot be used.
 pub fn remember_refusals(settings: &BTreeMap<String, String>) {
     let given = ["metadata.log.dir", "log.dirs", "log.dir"].map(|name| settings.get(name));
     let folder = given.into_iter().flatten().find_map(|list| list.split(',').next());
     let Some(folder) = folder.filter(|folder| !folder.contains("${")) else { return };
+
     let path = Path::new(folder.trim()).join(FILE);
     if PATH.set(path.clone()).is_ok() {
         merge(&std::fs::read_to_string(path).unwrap_or_default());
@@ -121,12 +136,16 @@ pub fn questions_for_controller() -> Option<mpsc::Receiver<Question>> {
     QUESTIONS.set(sender).ok().map(|()| receiver)
 }
 
-/// The active controller's answer to a node's question.
+/// Answers a node's question on the active controller.
+///
+/// The first line of a question is `take ACCOUNT HOLDER`, `give ACCOUNT HOLDER` or empty. That of
+/// the answer says whether the turn is granted. In both, the sender's ledger follows.
 pub fn answer_node(question: &str) -> String {
-    let (wish, theirs) = question.split_once('\n').unwrap_or((question, ""));
-    let mut words = wish.split(' ');
+    let (request, their_ledger) = question.split_once('\n').unwrap_or((question, ""));
+    let mut words = request.split(' ');
     let verb = words.next();
     let mut number = || u64::from_str_radix(words.next()?, 16).ok();
+
     // Held during the merge: a turn must not pass on before its refusal is known.
     let mut turns = TURNS.lock();
     let is_granted = match (verb, number().zip(number())) {
@@ -137,18 +156,22 @@ pub fn answer_node(question: &str) -> String {
         }
         _ => false,
     };
-    format!("{}\n{}", if is_granted { GRANTED } else { "" }, merge(theirs))
+
+    format!("{}\n{}", if is_granted { GRANTED } else { "" }, merge(their_ledger))
 }
 
-fn send(wish: &str) -> Option<oneshot::Receiver<String>> {
+/// Queues `request` with this node's ledger for the controller. Returns `None` if the node cannot
+/// send questions, or if too many wait.
+fn send(request: &str) -> Option<oneshot::Receiver<String>> {
     let (reply, answer) = oneshot::channel();
-    QUESTIONS.get()?.try_send((format!("{wish}\n{}", merge("")), reply)).ok()?;
+    QUESTIONS.get()?.try_send((format!("{request}\n{}", merge("")), reply)).ok()?;
     Some(answer)
 }
 
-/// Whether the controller grants a wish; none without an answer.
-async fn ask(wish: &str) -> Option<bool> {
-    let answer = timeout(ANSWER_MAX, send(wish)?).await;
+/// Sends `request` to the controller, and merges the ledger of its answer. Returns whether the turn
+/// is granted, or `None` without an answer.
+async fn ask(request: &str) -> Option<bool> {
+    let answer = timeout(ANSWER_MAX, send(request)?).await;
     IS_SILENT.store(answer.is_err(), Ordering::Relaxed);
     let answer = answer.ok()?.ok()?;
     merge(&answer);
@@ -159,7 +182,7 @@ async fn ask(wish: &str) -> Option<bool> {
 /// controller learns the refusals, and a node has them in its file before it restarts.
 pub async fn exchange_refusals() {
     loop {
-        if super::reports().iter().any(|one| ["ldap", "vault"].contains(&one.service)) {
+        if super::reports().iter().any(|report| ["ldap", "vault"].contains(&report.service)) {
             ask("").await;
         }
         sleep(INTERVAL).await;
@@ -183,9 +206,10 @@ impl Attempt {
     pub(crate) fn new(account: &str, version: &str, secret: &[u8]) -> Self {
         let mark = hash(&[account.as_bytes(), secret]) as u16 & MARK;
         let account = hash(&[account.as_bytes()]);
-        let mut new = Self { account, mark, versions: Vec::new(), holder: None, is_refused: false };
-        new.meets(version);
-        new
+        let mut attempt =
+            Self { account, mark, versions: Vec::new(), holder: None, is_refused: false };
+        attempt.meets(version);
+        attempt
     }
 
     /// Notes a later version of the account's secret, for which the outcome holds too.
@@ -207,12 +231,15 @@ impl Attempt {
         self.marks().len()
     }
 
-    /// Waits until no other node tries the account, or the secret is known to be wrong.
+    /// Waits until no other node tries the account, or the secret is known to be wrong. Waits no
+    /// longer than a turn lasts, and not at all for a controller that does not answer.
     pub(crate) async fn wait_for_turn(&mut self) {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let end = Instant::now() + Duration::from_millis(TURN_MS.unsigned_abs());
-        let own = Fingerprint::of(&[COUNT.fetch_add(1, Ordering::Relaxed).to_be_bytes()]);
-        let holder = hash(&[&own.0]);
+        // The fingerprint has a random key, so no other attempt of any node gets the same id.
+        let unique = Fingerprint::of(&[COUNT.fetch_add(1, Ordering::Relaxed).to_be_bytes()]);
+        let holder = hash(&[&unique.0]);
+
         let mut pauses = WAITING;
         while !self.is_held_back() && !IS_SILENT.load(Ordering::Relaxed) && Instant::now() < end {
             self.holder = Some(holder);
@@ -233,8 +260,10 @@ impl Attempt {
 
 impl Drop for Attempt {
     fn drop(&mut self) {
-        for version in self.versions.iter().filter(|_| self.is_refused) {
-            update(|ledger| ledger.refuse(*version, self.mark, Clock::System.now()));
+        if self.is_refused {
+            for version in &self.versions {
+                update(|ledger| ledger.refuse(*version, self.mark, Clock::System.now()));
+            }
         }
         if let Some(holder) = self.holder {
             drop(send(&format!("give {:x} {holder:x}", self.account)));

@@ -71,37 +71,49 @@ pub(super) struct UnauthenticatedConnections(Vec<Weak<AcceptedConnection>>);
 
 impl UnauthenticatedConnections {
     pub(super) fn add(&mut self, address: IpAddr) -> Rc<AcceptedConnection> {
+        // Forget ended connections only when the list is full, and then leave room for as many as
+        // remain, so that this costs little for each connection.
         if self.0.len() == self.0.capacity() {
             self.tidy();
             self.0.reserve(self.0.len());
         }
-        let (has_user, certified, dismissal) = Default::default();
-        let visit = Rc::new(AcceptedConnection { address, has_user, certified, dismissal });
-        self.0.push(Rc::downgrade(&visit));
-        visit
+
+        let connection = Rc::new(AcceptedConnection {
+            address,
+            has_user: Cell::new(false),
+            certified: OnceCell::new(),
+            dismissal: Notify::new(),
+        });
+        self.0.push(Rc::downgrade(&connection));
+        connection
     }
 
     /// Closes the oldest unauthenticated connection of the IP address that has the most of them.
     pub(super) fn dismiss_one(&mut self) {
         self.tidy();
-        let all: Vec<Rc<AcceptedConnection>> = self.0.iter().filter_map(Weak::upgrade).collect();
+        let connections: Vec<Rc<AcceptedConnection>> =
+            self.0.iter().filter_map(Weak::upgrade).collect();
+
         let mut counts: HashMap<IpAddr, usize> = HashMap::new();
-        for visit in &all {
-            *counts.entry(visit.address).or_default() += 1;
+        for connection in &connections {
+            *counts.entry(connection.address).or_default() += 1;
         }
         let most = counts.values().copied().max().unwrap_or(0);
-        let found = all.iter().position(|visit| counts[&visit.address] == most);
-        if let Some(at) = found
-            && all.len() > UNAUTHENTICATED_MIN
+
+        let oldest = connections.iter().position(|connection| counts[&connection.address] == most);
+        if let Some(index) = oldest
+            && connections.len() > UNAUTHENTICATED_MIN
         {
-            all[at].dismissal.notify_one();
-            self.0.remove(at);
+            connections[index].dismissal.notify_one();
+            self.0.remove(index);
         }
     }
 
     /// Forgets the connections that have ended or have a user.
     fn tidy(&mut self) {
-        self.0.retain(|visit| visit.upgrade().is_some_and(|visit| !visit.has_user.get()));
+        self.0.retain(|connection| {
+            connection.upgrade().is_some_and(|connection| !connection.has_user.get())
+        });
     }
 }
 

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use super::Head;
 
 fn is_listed(name: &str, names: &[String]) -> bool {
-    names.iter().any(|known| known.eq_ignore_ascii_case(name))
+    names.iter().any(|listed| listed.eq_ignore_ascii_case(name))
 }
 
 /// Whether a name is one that no outsider controls: an address, `localhost`, or a listed one.
@@ -30,11 +30,11 @@ impl Head {
     fn is_from_browser(&self) -> bool {
         let has = |name: &'static str| self.header(name).is_some();
         // PowerShell and many health checkers use a browser-like `User-Agent`.
-        let is_of_browser = |agent: &str| {
+        let has_browser_agent = self.header("User-Agent").is_some_and(|agent| {
             agent.starts_with("Mozilla/")
                 && !["PowerShell/", "compatible;"].iter().any(|word| agent.contains(word))
-        };
-        self.header("User-Agent").is_some_and(is_of_browser)
+        });
+        has_browser_agent
             || has("Sec-Fetch-Site")
             || has("Origin")
             || (has("Accept-Language") && !has("Sec-Fetch-Mode"))
@@ -62,13 +62,14 @@ impl Head {
             return false;
         }
         let Some(name) = self.origin() else { return true };
-        let whole = self.header("Origin").and_then(|origin| origin.split_once("://"));
+
+        let origin = self.header("Origin").and_then(|origin| origin.split_once("://"));
         let host = self.header("Host").unwrap_or_default();
+        let is_origin_the_host =
+            origin.is_some_and(|(_, authority)| authority.eq_ignore_ascii_case(host));
         // A proxy may rewrite `Host`, or drop the port. Then the page's `Origin` must have a listed host name, or an IP
         // address for which the browser marks the request as same-origin.
-        whole.is_some_and(|(_, from)| from.eq_ignore_ascii_case(host))
-            || is_listed(name, names)
-            || (site.is_some() && is_own_name(name, names))
+        is_origin_the_host || is_listed(name, names) || (site.is_some() && is_own_name(name, names))
     }
 }
 

@@ -114,9 +114,9 @@ impl Share {
         &self,
         work: impl FnOnce(&Job) -> T + Send + 'static,
     ) -> Option<T> {
-        let mut place = self.budget.0.threads.empty(&self.user);
-        place.wait_for(1).await;
-        self.budget.0.workers.run(place, JOB_MAX, work).await
+        let mut thread = self.budget.0.threads.empty(&self.user);
+        thread.wait_for(1).await;
+        self.budget.0.workers.run(thread, JOB_MAX, work).await
     }
 }
 

@@ -49,7 +49,7 @@ pub struct Endpoint {
     tls: Option<Arc<tls::Client>>,
     pub(super) proxies: Proxies,
     /// The idle keep-alive connections; none if each connection closes after its request.
-    kept: Option<IdleConnections<Ends>>,
+    kept: Option<IdleConnections<OpenConnection>>,
 }
 
 /// An HTTP request with any method.
@@ -172,22 +172,26 @@ impl Endpoint {
                 body: body.clone(),
                 answer_max: ANSWER_MAX,
             };
-            let response = self.call_at(&url, &message, times).await.map_err(|it| it.why)?;
-            let (301..=303 | 307 | 308, Some(location)) =
-                (response.status, response.header("location"))
-            else {
+            let response = self.call_at(&url, &message, times).await.map_err(|error| error.why)?;
+
+            if !matches!(response.status, 301..=303 | 307 | 308) {
                 return Ok(response);
-            };
+            }
+            let Some(location) = response.header("location") else { return Ok(response) };
+
             let next = url.join(location).ok_or("the server redirects to an invalid URL")?;
-            let stays = next.origin().eq_ignore_ascii_case(&url.origin());
+            let is_same_server = next.origin().eq_ignore_ascii_case(&url.origin());
             let may_follow = match body {
-                Some(_) => stays && response.status >= 307,
+                // Only 307 and 308 keep the method.
+                Some(_) => is_same_server && response.status >= 307,
                 None => next.is_secure == url.is_secure,
             };
             if !may_follow {
                 return Err(format!("status {}: it has moved to {next}", response.status));
             }
-            headers.retain(|(name, _)| stays || name.eq_ignore_ascii_case("Accept"));
+
+            // The caller's headers may have secrets, so another server gets only `Accept`.
+            headers.retain(|(name, _)| is_same_server || name.eq_ignore_ascii_case("Accept"));
             url = next;
         }
         Err("too many redirects".to_owned())
@@ -202,6 +206,8 @@ impl Endpoint {
         self.call_at(&self.url, message, times).await
     }
 
+    /// Sends a request to the server of `url`, through the proxy that the settings choose for it. An
+    /// error also names that proxy, or says why a proxy setting was ignored.
     async fn call_at(
         &self,
         url: &Url,
@@ -210,7 +216,7 @@ impl Endpoint {
     ) -> Result<Response, NoResponse> {
         let proxy = self.proxies.choose(url);
         let usable = proxy.as_ref().ok().and_then(Option::as_ref);
-        self.call_by(usable, url, message, times).await.map_err(|error| {
+        self.call_through(usable, url, message, times).await.map_err(|error| {
             let why = match &proxy {
                 Ok(None) => return error,
                 Ok(Some(Proxy { url, setting, .. })) => {
@@ -222,31 +228,41 @@ impl Endpoint {
         })
     }
 
-    async fn call_by(
+    /// Sends a request on an idle connection if there is one, and else on a new connection, to
+    /// `proxy` or directly to the server of `url`.
+    async fn call_through(
         &self,
         proxy: Option<&Proxy>,
         url: &Url,
         message: &Message<'_>,
-        [connect, answer]: [Duration; 2],
+        [connect_timeout, answer_timeout]: [Duration; 2],
     ) -> Result<Response, NoResponse> {
         // HTTPS goes through a proxy tunnel, so the request is addressed to the server, not to the proxy.
-        let request = || outgoing(url, message, proxy.filter(|_| !url.is_secure));
-        let kept = self.kept.as_ref().filter(|_| *url == self.url);
-        if let Some(ends) = kept.and_then(IdleConnections::take) {
-            let again = exchange(ends, request()?, message.answer_max, kept);
+        let forwarding_proxy = if url.is_secure { None } else { proxy };
+        // Connections are kept only for the endpoint's own URL, and not for that of a redirection.
+        let kept = if *url == self.url { self.kept.as_ref() } else { None };
+
+        if let Some(connection) = kept.and_then(IdleConnections::take) {
+            let request = build_request(url, message, forwarding_proxy)?;
+            let again = exchange(connection, request, message.answer_max, kept);
             // On failure, falls through to a new connection: the server may have closed the idle one.
-            if let Ok(response) = timeout(answer, again).await.map_err(|_| "no answer in time")? {
+            if let Ok(response) =
+                timeout(answer_timeout, again).await.map_err(|_| "no answer in time")?
+            {
                 return Ok(response);
             }
         }
-        let request = request()?;
-        let next = proxy.map_or(url, |proxy| &proxy.url);
+
+        let request = build_request(url, message, forwarding_proxy)?;
+        let next_hop = proxy.map_or(url, |proxy| &proxy.url);
         let connecting = async {
-            let addresses = dial::addresses((next.host.as_str(), next.port)).await?;
+            let addresses = dial::addresses((next_hop.host.as_str(), next_hop.port)).await?;
             dial::connect(addresses, Buffers::default()).await
         };
-        let connected = timeout(connect, connecting).await.map_err(|_| "no connection in time")?;
+        let connected =
+            timeout(connect_timeout, connecting).await.map_err(|_| "no connection in time")?;
         let (stream, attempt) = connected.map_err(|error| error.to_string())?;
+
         let answered = async {
             let mut stream: Box<dyn Stream> = Box::new(stream);
             if let Some(tls) = &self.tls {
@@ -257,9 +273,11 @@ impl Endpoint {
                 let secure = connector.connect(tls.server_name(&url.host)?, stream).await;
                 stream = Box::new(secure.map_err(|error| tls::explain(&error))?);
             }
-            exchange(begin(stream).await?, request, message.answer_max, kept).await
+            exchange(handshake(stream).await?, request, message.answer_max, kept).await
         };
-        let response = timeout(answer, answered).await.map_err(|_| "no answer in time")??;
+        let response =
+            timeout(answer_timeout, answered).await.map_err(|_| "no answer in time")??;
+
         // After a 5xx status, this address is tried last next time: another one of the host may do better.
         if response.status < 500 {
             attempt.answered();
@@ -268,16 +286,22 @@ impl Endpoint {
     }
 }
 
-/// The request in hyper's form. `proxy` is one that passes it on in clear text.
-fn outgoing(url: &Url, message: &Message<'_>, proxy: Option<&Proxy>) -> Result<Outgoing, String> {
-    let origin = proxy.map(|_| url.origin()).unwrap_or_default();
+/// Converts `message` to hyper's form, and adds the default headers that it lacks. `proxy` is a proxy
+/// that passes the request on in clear text, and so needs the whole URL.
+fn build_request(
+    url: &Url,
+    message: &Message<'_>,
+    proxy: Option<&Proxy>,
+) -> Result<Outgoing, String> {
+    let origin = if proxy.is_some() { url.origin() } else { String::new() };
     let target = format!("{origin}{}", message.path);
     let mut request = hyper::Request::builder().method(message.method).uri(target);
+
     let is_given =
         |name: &str| message.headers.iter().any(|(given, _)| given.eq_ignore_ascii_case(name));
     let host = url.host();
     let length = message.body.as_ref().map(|body| body.len().to_string());
-    let own = [
+    let defaults = [
         Some(("Host", host.as_str())),
         length.as_deref().map(|length| ("Content-Length", length)),
         proxy.and_then(|proxy| Some(("Proxy-Authorization", proxy.authorization.as_deref()?))),
@@ -286,16 +310,18 @@ fn outgoing(url: &Url, message: &Message<'_>, proxy: Option<&Proxy>) -> Result<O
     .flatten()
     .chain(USUAL_HEADERS)
     .filter(|(name, _)| !is_given(name));
-    for (name, value) in own.chain(message.headers.iter().copied()) {
+    for (name, value) in defaults.chain(message.headers.iter().copied()) {
         request = request.header(name, value);
     }
+
     let body = Full::new(message.body.clone().unwrap_or_default());
     request.body(body).map_err(|error| format!("the request cannot be sent: {error}"))
 }
 
-type Ends = (SendRequest<Full<Bytes>>, Connection<TokioIo<Box<dyn Stream>>, Full<Bytes>>);
+/// The two parts of hyper's connection: one takes requests, and the other must be polled meanwhile.
+type OpenConnection = (SendRequest<Full<Bytes>>, Connection<TokioIo<Box<dyn Stream>>, Full<Bytes>>);
 
-async fn begin(stream: Box<dyn Stream>) -> Result<Ends, String> {
+async fn handshake(stream: Box<dyn Stream>) -> Result<OpenConnection, String> {
     let mut builder = Builder::new();
     // Some old servers and proxies accept header names only in title case.
     builder.title_case_headers(true).allow_obsolete_multiline_headers_in_responses(true);
@@ -315,7 +341,8 @@ async fn tunnel(
         request = request.header(name, value);
     }
     let request = request.body(Full::default()).map_err(|error| error.to_string())?;
-    let (mut sender, connection) = begin(stream).await?;
+
+    let (mut sender, connection) = handshake(stream).await?;
     let asking = async {
         let status = sender.send_request(request).await.map_err(|error| explain(&error))?.status();
         if status.is_success() { Ok(()) } else { Err(format!("the proxy answers {status}")) }
@@ -326,16 +353,19 @@ async fn tunnel(
     Ok(parts.io.into_inner())
 }
 
-/// Sends a request and reads its answer. Then the connection goes to `idle`, if it is fit for another request.
+/// Sends a request, and reads its response. If the connection is fit for another request, it is then
+/// put into `kept`.
 async fn exchange(
-    (mut sender, connection): Ends,
+    open: OpenConnection,
     mut request: Outgoing,
     answer_max: usize,
-    kept: Option<&IdleConnections<Ends>>,
+    kept: Option<&IdleConnections<OpenConnection>>,
 ) -> Result<Response, NoResponse> {
+    let (mut sender, connection) = open;
     if kept.is_some() {
         request.headers_mut().remove("connection");
     }
+
     let mut connection = Some(connection);
     let asking = async {
         sender.ready().await.map_err(|error| explain(&error))?;
@@ -357,6 +387,7 @@ async fn exchange(
         }
         Ok(Response { status: head.status.as_u16(), body, headers: head.headers })
     };
+
     let driving = async {
         // Ignores the connection's error: the request or its response reports every error that matters.
         if let Some(open) = &mut connection {
@@ -365,13 +396,16 @@ async fn exchange(
         connection = None;
         std::future::pending().await
     };
+
     let response: Result<Response, NoResponse> = tokio::select! {
         biased;
         answer = asking => answer,
         never = driving => never,
     };
+
     // No reuse after an error: the server may not have read the whole request, and another address may do better.
-    let is_fit = response.as_ref().is_ok_and(|one| one.status < 300 || one.status == 404);
+    let is_fit =
+        response.as_ref().is_ok_and(|response| response.status < 300 || response.status == 404);
     if let (Some(kept), Some(connection), true) = (kept, connection, is_fit) {
         kept.put((sender, connection));
     }

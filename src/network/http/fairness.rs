@@ -22,6 +22,7 @@ pub struct FairScheduler {
     present: Arc<()>,
 }
 
+/// The state of a user that has requests. Only the request that holds the lock may be polled.
 struct Turn {
     /// The earliest time at which the user's requests are polled again.
     next: Mutex<Instant>,
@@ -31,8 +32,11 @@ struct Turn {
 impl FairScheduler {
     /// Polls `work` on behalf of `user`. Between two polls for one user, every other ready task gets to run.
     pub async fn take<T>(&self, user: &str, work: impl Future<Output = T>) -> T {
-        let new = || Turn { next: Mutex::new(Instant::now()), _present: self.present.clone() };
-        let (turn, mut work) = (self.users.of(user, new), pin!(work));
+        let mut work = pin!(work);
+        let turn = self
+            .users
+            .of(user, || Turn { next: Mutex::new(Instant::now()), _present: self.present.clone() });
+
         loop {
             let next = turn.next.lock().await;
             if *next > Instant::now() {
@@ -40,6 +44,7 @@ impl FairScheduler {
             } else {
                 tokio::task::yield_now().await
             }
+
             // A second poll means that `work` was woken up, and it must queue again.
             let mut held = Some(next);
             let step = poll_fn(|cx| {
@@ -47,11 +52,13 @@ impl FairScheduler {
                 let began = Instant::now();
                 let polled = work.as_mut().poll(cx);
                 let took = began.elapsed();
+                // The scheduler and this user hold two of the references.
                 if took >= LONG_STEP && Arc::strong_count(&self.present) > 2 {
                     *next = began + 2 * took;
                 }
                 polled.map(Some)
             });
+
             if let Some(done) = step.await {
                 return done;
             }

@@ -17,10 +17,12 @@ impl Head {
     /// A head without headers. `target` is the path with the query.
     pub fn new(method: &str, target: &str) -> Self {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let method = method.to_owned();
-        let path = path.to_owned();
-        let query = query.to_owned();
-        Self { method, path, query, headers: Vec::new() }
+        Self {
+            method: method.to_owned(),
+            path: path.to_owned(),
+            query: query.to_owned(),
+            headers: Vec::new(),
+        }
     }
 
     /// Adds headers.
@@ -32,8 +34,10 @@ impl Head {
 
     /// The values of all headers of this name, which may be in any case.
     pub fn headers(&self, name: &'static str) -> impl Iterator<Item = &str> {
-        let found = self.headers.iter().filter(move |(known, _)| known.eq_ignore_ascii_case(name));
-        found.map(|(_, value)| value.as_str())
+        self.headers
+            .iter()
+            .filter(move |(header_name, _)| header_name.eq_ignore_ascii_case(name))
+            .map(|(_, value)| value.as_str())
     }
 
     /// The value of the first header of this name.
@@ -57,16 +61,17 @@ impl Head {
 
     /// The name in `Host`, without its port and brackets.
     pub fn host(&self) -> &str {
-        bare(self.header("Host").unwrap_or_default())
+        host_name(self.header("Host").unwrap_or_default())
     }
 
     /// The name in `Origin`, without its protocol, port and brackets.
     pub fn origin(&self) -> Option<&str> {
-        Some(bare(self.header("Origin")?.split_once("://")?.1))
+        Some(host_name(self.header("Origin")?.split_once("://")?.1))
     }
 }
 
-fn bare(host: &str) -> &str {
+/// Strips the port and the brackets from `host`. If the port is no number, `host` stays as it is.
+fn host_name(host: &str) -> &str {
     match split_authority(host) {
         (_, Some(port)) if !port.bytes().all(|digit| digit.is_ascii_digit()) => host,
         (name, _) => name,

@@ -37,12 +37,12 @@ pub trait Service {
         false
     }
 
-    /// The response to one request on the connection `visit`.
+    /// The response to one request on the connection `connection`.
     fn answer<'a>(
         &'a self,
         head: Head,
         upload: Upload,
-        visit: &'a AcceptedConnection,
+        connection: &'a AcceptedConnection,
     ) -> Pin<Box<dyn Future<Output = Reply> + 'a>>;
 }
 
@@ -77,17 +77,19 @@ impl Listener {
     pub async fn run(self, service: Rc<dyn Service>) -> io::Result<()> {
         let socket = tokio::net::TcpListener::from_std(self.socket.try_clone()?)?;
         let name = self.name;
-        let places = Arc::new(Semaphore::new(self.connections_max));
-        let addresses = Pool::new(self.per_address_max, self.connections_max);
+        let slots = Arc::new(Semaphore::new(self.connections_max));
+        let per_address = Pool::new(self.per_address_max, self.connections_max);
         let long_heads = Pool::new(LONG_HEADS_MAX, 2);
         let reloads = watch::Sender::new(());
+
         let shared = Rc::new(Shared { listener: self, service, long_heads, reloads });
-        let mut visits = UnauthenticatedConnections::default();
+        let mut unauthenticated = UnauthenticatedConnections::default();
         let mut tasks = JoinSet::new();
         tasks.spawn_local(shared.clone().reload());
+
         loop {
             while tasks.try_join_next().is_some() {}
-            let Ok(place) = places.clone().acquire_owned().await else { return Ok(()) };
+            let Ok(slot) = slots.clone().acquire_owned().await else { return Ok(()) };
             let (stream, peer) = match socket.accept().await {
                 Ok(accepted) => accepted,
                 // Either one client failed, or the node is out of file descriptors. Both are temporary.
@@ -97,60 +99,77 @@ impl Listener {
                     continue;
                 }
             };
+
             let address = peer.ip().to_canonical();
-            let mut counted = addresses.empty(&address.to_string());
-            if !counted.try_grow_to(1) {
+            let mut address_slot = per_address.empty(&address.to_string());
+            if !address_slot.try_grow_to(1) {
                 tracing::debug!(listener = name, %peer, "this address has too many connections");
                 continue;
             }
-            if places.available_permits() == 0 {
-                visits.dismiss_one();
+
+            // This connection has taken the last slot, so make room for the next one.
+            if slots.available_permits() == 0 {
+                unauthenticated.dismiss_one();
             }
             let shared = shared.clone();
-            let visit = visits.add(address);
+            let connection = unauthenticated.add(address);
             tasks.spawn_local(async move {
-                let _places = (place, counted);
-                shared.attend(stream, peer, &visit).await;
+                let _slots = (slot, address_slot);
+                shared.serve_until_closed(stream, peer, &connection).await;
             });
         }
     }
 }
 
 impl Shared {
-    async fn attend(&self, stream: TcpStream, peer: SocketAddr, visit: &AcceptedConnection) {
+    /// Serves a connection until it ends, is closed to make room, or its certificate is revoked.
+    async fn serve_until_closed(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+        connection: &AcceptedConnection,
+    ) {
         let ended = tokio::select! {
-            ended = self.serve(stream, visit) => ended,
-            () = visit.dismissal.notified() => Err("the listener is full".to_owned()),
-            why = self.revocation(visit) => Err(why),
+            ended = self.serve(stream, connection) => ended,
+            () = connection.dismissal.notified() => Err("the listener is full".to_owned()),
+            why = self.revocation(connection) => Err(why),
         };
         if let Err(error) = ended {
             tracing::debug!(listener = self.listener.name, %peer, error, "a connection has ended");
         }
     }
 
-    async fn serve(&self, mut stream: TcpStream, visit: &AcceptedConnection) -> Result<(), String> {
+    /// Skips a PROXY header and performs the TLS handshake, where the listener has them, and then
+    /// answers the connection's requests.
+    async fn serve(
+        &self,
+        mut stream: TcpStream,
+        connection: &AcceptedConnection,
+    ) -> Result<(), String> {
         // Disables Nagle's algorithm: a response body must not wait for the ACK of its headers.
         stream.set_nodelay(true).map_err(|error| error.to_string())?;
         if self.service.skips_proxy_header() {
             let skipped = timeout(self.listener.limits.head_max, skip_header(&mut stream)).await;
             skipped.map_err(|_| "no request has come")?.map_err(|error| error.to_string())?;
         }
+
         let stream: Box<dyn Stream> = match &self.listener.tls {
             None => Box::new(stream),
-            Some(tls) => Box::pin(protect(stream, tls, visit)).await?,
+            Some(tls) => Box::pin(accept_tls(stream, tls, connection)).await?,
         };
-        let long_head = self.long_heads.empty(&visit.address.to_string());
-        let handler = |head, upload| self.service.answer(head, upload, visit);
+
+        let long_head = self.long_heads.empty(&connection.address.to_string());
+        let handler = |head, upload| self.service.answer(head, upload, connection);
         serve_within(stream, self.listener.limits, long_head, &handler).await
     }
 
     /// Completes, with the reason, when the client's certificate is revoked.
-    async fn revocation(&self, visit: &AcceptedConnection) -> String {
+    async fn revocation(&self, connection: &AcceptedConnection) -> String {
         let mut reloads = self.reloads.subscribe();
         loop {
             // `changed` cannot fail: this listener owns the sender of the `reloads` channel.
             let _ = reloads.changed().await;
-            if let Some(Err(why)) = visit.certified().map(|certified| certified.check()) {
+            if let Some(Err(why)) = connection.certified().map(|certified| certified.check()) {
                 return why;
             }
         }
@@ -158,7 +177,8 @@ impl Shared {
 
     /// Reads certificates and revocation lists again that have changed.
     async fn reload(self: Rc<Self>) {
-        let (listener, Some(tls)) = (self.listener.name, &self.listener.tls) else { return };
+        let Some(tls) = &self.listener.tls else { return };
+        let listener = self.listener.name;
         loop {
             sleep(RELOAD_EVERY).await;
             let tls = tls.clone();
@@ -190,22 +210,23 @@ async fn skip_header(stream: &mut TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Performs the TLS handshake, and stores the client's certificate in `visit`.
-async fn protect(
+/// Performs the TLS handshake, and stores the client's certificate in `connection`.
+async fn accept_tls(
     stream: TcpStream,
     tls: &Arc<tls::Server>,
-    visit: &AcceptedConnection,
+    connection: &AcceptedConnection,
 ) -> Result<Box<dyn Stream>, String> {
     let accepting = tokio_rustls::TlsAcceptor::from(tls.config()).accept(stream);
     let stream = timeout(HANDSHAKE_MAX, accepting)
         .await
         .map_err(|_| "the TLS handshake timed out")?
         .map_err(|error| tls::explain(&error))?;
+
     if let Some(chain) = stream.get_ref().1.peer_certificates() {
         let certified = Certified::new(tls.clone(), chain)?;
         // The revocation lists may have changed during the handshake.
         certified.check()?;
-        visit.certify(certified);
+        connection.certify(certified);
     }
     Ok(Box::new(stream))
 }

@@ -50,13 +50,13 @@ impl Pace {
     /// The time at which the connection is closed, unless it makes progress before.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let Limits { idle_max, head_max, piece_max, .. } = self.limits;
-        let of_phase = match self.phase {
+        let phase_deadline = match self.phase {
             Phase::Idle(since) => Some(since + idle_max.unwrap_or(piece_max)),
             Phase::Head(first, latest) => Some((first + head_max).min(latest + piece_max)),
             Phase::Handling => None,
             Phase::Sending { deadline, .. } => Some(deadline),
         };
-        of_phase.into_iter().chain(self.stalled.map(|since| since + self.stall_max)).min()
+        phase_deadline.into_iter().chain(self.stalled.map(|since| since + self.stall_max)).min()
     }
 
     /// Whether a request has arrived whose response is not fully sent.
@@ -64,11 +64,13 @@ impl Pace {
         matches!(self.phase, Phase::Handling | Phase::Sending { .. })
     }
 
+    /// Notes that the head of a request is complete, and its handler starts.
     pub(super) const fn handle(&mut self) {
         self.phase = Phase::Handling;
         self.head_bytes = 0;
     }
 
+    /// Notes that the handler has replied. The parameters are those of [`super::Reply`].
     pub(super) fn send(&mut self, deadline: Instant, time_limit: Duration) {
         self.phase = Phase::Sending { deadline, is_written: false };
         self.stall_max = time_limit.max(self.limits.piece_max);
@@ -139,6 +141,7 @@ pub(super) struct Paced {
 }
 
 impl Paced {
+    /// Notes whether the peer reads: a write that must wait begins a stall, and any other ends it.
     fn note<T>(&self, sent: Poll<T>) -> Poll<T> {
         let mut pace = self.pace.lock();
         pace.stalled = sent.is_pending().then(|| pace.stalled.unwrap_or_else(Instant::now));
@@ -152,18 +155,24 @@ impl AsyncRead for Paced {
         cx: &mut Context<'_>,
         room: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        // A long head makes hyper enlarge its buffer, which only so many connections may do.
         let is_long = self.pace.lock().head_bytes >= READ_BYTES;
         if is_long && !self.long_head.try_grow_to(1) {
             return Poll::Ready(Err(io::Error::other(
                 "too many connections have sent long request headers",
             )));
         }
+
         let mut part = ReadBuf::new(room.initialize_unfilled_to(room.remaining().min(READ_BYTES)));
         let mut socket = self.peer.0.lock();
-        match socket.ahead.take_if(|_| part.remaining() > 0) {
-            Some(byte) => part.put_slice(&[byte]),
-            None => ready!(Pin::new(&mut socket.stream).poll_read(cx, &mut part))?,
+        if part.remaining() > 0
+            && let Some(byte) = socket.ahead.take()
+        {
+            part.put_slice(&[byte]);
+        } else {
+            ready!(Pin::new(&mut socket.stream).poll_read(cx, &mut part))?;
         }
+
         let bytes = part.filled().len();
         room.advance(bytes);
         if bytes > 0 {

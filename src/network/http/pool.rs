@@ -21,24 +21,28 @@ impl<T> Default for PerKey<T> {
 impl<T> PerKey<T> {
     /// The value of `key`, created with `make` if the key is not in use.
     pub fn of(&self, key: &str, make: impl FnOnce() -> T) -> Arc<T> {
-        let mut all = self.0.lock();
-        if let Some(known) = all.get(key).and_then(Weak::upgrade) {
-            return known;
+        let mut values = self.0.lock();
+        if let Some(value) = values.get(key).and_then(Weak::upgrade) {
+            return value;
         }
-        if all.len() == all.capacity() {
-            all.retain(|_, value| value.strong_count() > 0);
-            let used = all.len();
-            all.reserve(used);
+
+        // Forget unused keys only when the map is full, and then leave room for as many as remain,
+        // so that this costs little for each new key.
+        if values.len() == values.capacity() {
+            values.retain(|_, value| value.strong_count() > 0);
+            let used = values.len();
+            values.reserve(used);
         }
-        let made = Arc::new(make());
-        all.insert(key.to_owned(), Arc::downgrade(&made));
-        made
+
+        let value = Arc::new(make());
+        values.insert(key.to_owned(), Arc::downgrade(&value));
+        value
     }
 }
 
 /// A resource (memory, request slots or threads) of which each user gets a share.
 pub struct Pool {
-    all: Arc<Semaphore>,
+    pool_permits: Arc<Semaphore>,
     share: usize,
     /// The amount of each [`Held`] that is not counted, so that large requests never lock small ones out.
     free: usize,
@@ -48,8 +52,8 @@ pub struct Pool {
 impl Pool {
     /// A pool with `shares` shares of the size `share`.
     pub fn new(share: usize, shares: usize) -> Self {
-        let all = Arc::new(Semaphore::new(share * shares));
-        Self { all, share, free: 0, users: PerKey::default() }
+        let pool_permits = Arc::new(Semaphore::new(share * shares));
+        Self { pool_permits, share, free: 0, users: PerKey::default() }
     }
 
     pub(super) fn with_free(self, free: usize) -> Self {
@@ -58,15 +62,21 @@ impl Pool {
 
     /// An empty reservation for `user`.
     pub fn empty(&self, user: &str) -> Held {
-        let own = self.users.of(user, || Semaphore::new(self.share));
-        Held { all: self.all.clone(), own, share: self.share, free: self.free, taken: 0 }
+        let user_permits = self.users.of(user, || Semaphore::new(self.share));
+        Held {
+            pool_permits: self.pool_permits.clone(),
+            user_permits,
+            share: self.share,
+            free: self.free,
+            taken: 0,
+        }
     }
 }
 
 /// A reservation in a [`Pool`], released when dropped.
 pub struct Held {
-    all: Arc<Semaphore>,
-    own: Arc<Semaphore>,
+    pool_permits: Arc<Semaphore>,
+    user_permits: Arc<Semaphore>,
     share: usize,
     free: usize,
     taken: usize,
@@ -87,31 +97,32 @@ impl Held {
         self.taken == 0
     }
 
-    fn lacks(&self, amount: usize) -> u32 {
+    /// Returns how much more must be reserved to reach `amount`.
+    fn missing(&self, amount: usize) -> u32 {
         u32::try_from(amount.saturating_sub(self.amount())).unwrap_or(u32::MAX)
     }
 
     /// Waits until `amount` is reserved, or the whole share if that is less. Call it only on an empty reservation: two
     /// waiters that each hold a part could deadlock.
     pub async fn wait_for(&mut self, amount: usize) {
-        let lacks = self.lacks(amount.min(self.amount_max()));
+        let missing = self.missing(amount.min(self.amount_max()));
         // The semaphores are never closed.
-        let Ok(own) = self.own.acquire_many(lacks).await else { return };
-        let Ok(all) = self.all.acquire_many(lacks).await else { return };
-        own.forget();
-        all.forget();
-        self.taken += lacks as usize;
+        let Ok(user_permits) = self.user_permits.acquire_many(missing).await else { return };
+        let Ok(pool_permits) = self.pool_permits.acquire_many(missing).await else { return };
+        user_permits.forget();
+        pool_permits.forget();
+        self.taken += missing as usize;
     }
 
     /// Grows the reservation to `amount` if that is possible without waiting.
     #[must_use]
     pub fn try_grow_to(&mut self, amount: usize) -> bool {
-        let lacks = self.lacks(amount);
-        let Ok(own) = self.own.try_acquire_many(lacks) else { return false };
-        let Ok(all) = self.all.try_acquire_many(lacks) else { return false };
-        own.forget();
-        all.forget();
-        self.taken += lacks as usize;
+        let missing = self.missing(amount);
+        let Ok(user_permits) = self.user_permits.try_acquire_many(missing) else { return false };
+        let Ok(pool_permits) = self.pool_permits.try_acquire_many(missing) else { return false };
+        user_permits.forget();
+        pool_permits.forget();
+        self.taken += missing as usize;
         true
     }
 
@@ -119,8 +130,8 @@ impl Held {
     pub fn shrink_to(&mut self, amount: usize) {
         let spare = self.taken.saturating_sub(amount.saturating_sub(self.free));
         self.taken -= spare;
-        self.all.add_permits(spare);
-        self.own.add_permits(spare);
+        self.pool_permits.add_permits(spare);
+        self.user_permits.add_permits(spare);
     }
 }
 
@@ -156,9 +167,11 @@ mod tests {
 
     #[test]
     fn keys_without_users_are_forgotten() {
-        let all = PerKey::default();
-        let kept = all.of("kept", || 1);
-        (0..30_000).for_each(|number| drop(all.of(&number.to_string(), || 2)));
-        assert!(Arc::ptr_eq(&kept, &all.of("kept", || 3)) && all.0.lock().len() < 100);
+        let pool_permits = PerKey::default();
+        let kept = pool_permits.of("kept", || 1);
+        (0..30_000).for_each(|number| drop(pool_permits.of(&number.to_string(), || 2)));
+        assert!(
+            Arc::ptr_eq(&kept, &pool_permits.of("kept", || 3)) && pool_permits.0.lock().len() < 100
+        );
     }
 }

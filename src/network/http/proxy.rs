@@ -52,23 +52,30 @@ impl Proxies {
 
     /// The first of these settings that is not empty, with its value.
     fn first(&self, names: &[&'static str]) -> Option<(&'static str, &str)> {
-        let mut set = names.iter().filter_map(|name| Some((*name, self.0.get(name)?.trim())));
-        set.find(|(_, value)| !value.is_empty())
+        names
+            .iter()
+            .filter_map(|name| Some((*name, self.0.get(name)?.trim())))
+            .find(|(_, value)| !value.is_empty())
     }
 
-    /// The proxy on the way to `url`; none for a direct connection. An error names a setting that cannot be used.
+    /// Returns the proxy on the way to `url`, or `None` for a direct connection. Java's system
+    /// properties take precedence over the environment variables, and each kind has its own list of
+    /// exempt hosts. An error names a setting that cannot be used.
     pub(super) fn choose(&self, url: &Url) -> Result<Option<Proxy>, String> {
-        let (host, port, variables) = if url.is_secure {
+        let (host_property, port_property, variables) = if url.is_secure {
             ("https.proxyHost", "https.proxyPort", ["https_proxy", "HTTPS_PROXY"])
         } else {
             ("http.proxyHost", "http.proxyPort", ["http_proxy", "HTTP_PROXY"])
         };
-        let (setting, address) = if let Some((setting, name)) = self.first(&[host, "proxyHost"]) {
+
+        let (setting, address) = if let Some((setting, name)) =
+            self.first(&[host_property, "proxyHost"])
+        {
             if self.is_direct_in_java(&url.host) {
                 return Ok(None);
             }
             let default = if url.is_secure { "443" } else { "80" };
-            let port = self.first(&[port, "proxyPort"]).map_or(default, |(_, port)| port);
+            let port = self.first(&[port_property, "proxyPort"]).map_or(default, |(_, port)| port);
             (setting, host_port(without_brackets(name), port))
         } else if let Some((setting, address)) = self.first(&variables) {
             let exempt = self.first(&["no_proxy", "NO_PROXY"]).map_or("", |(_, list)| list);
@@ -80,6 +87,7 @@ impl Proxies {
         } else {
             return Ok(None);
         };
+
         let proxy = Proxy::parse(setting, &address);
         proxy.map(Some).ok_or_else(|| format!("{setting} is ignored: it is not http://HOST:PORT"))
     }
@@ -107,7 +115,10 @@ impl Proxy {
     /// Reads `[http://][USER:PASSWORD@]HOST[:PORT]`.
     fn parse(setting: &'static str, address: &str) -> Option<Self> {
         let (protocol, rest) = address.split_once("://").unwrap_or(("http", address));
-        let (user, host) = rest.rsplit_once('@').map_or((None, rest), |(a, b)| (Some(a), b));
+        let (user, host) = match rest.rsplit_once('@') {
+            Some((user, host)) => (Some(user), host),
+            None => (None, rest),
+        };
         let url = Url::parse(&format!("{protocol}://{host}")).filter(|url| !url.is_secure)?;
         let authorization = user.map(|user| {
             let colon = if user.contains(':') { "" } else { ":" };
@@ -134,10 +145,12 @@ fn is_exempt(entry: &str, url: &Url) -> bool {
     entry == "*" || host == name || host.ends_with(&format!(".{name}"))
 }
 
+/// Whether `host` is an address whose first `bits` bits are those of `network`. Returns `None` if
+/// they are no addresses of the same family.
 fn is_in_network(host: &str, network: &str, bits: &str) -> Option<bool> {
     let same_bits = match (host.parse::<IpAddr>().ok()?, network.parse::<IpAddr>().ok()?) {
-        (IpAddr::V4(one), IpAddr::V4(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
-        (IpAddr::V6(one), IpAddr::V6(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
+        (IpAddr::V4(left), IpAddr::V4(right)) => (left.to_bits() ^ right.to_bits()).leading_zeros(),
+        (IpAddr::V6(left), IpAddr::V6(right)) => (left.to_bits() ^ right.to_bits()).leading_zeros(),
         _ => return None,
     };
     Some(same_bits >= bits.parse::<u32>().ok()?)
@@ -146,10 +159,9 @@ fn is_in_network(host: &str, network: &str, bits: &str) -> Option<bool> {
 #[cfg(test)]
 impl Proxies {
     /// Builds the settings from one list of system properties and environment variables.
-    pub(super) fn of(settings: &[(&str, &str)]) -> Self {
+    pub(super) fn from_settings(settings: &[(&str, &str)]) -> Self {
         let find = |name: &str| {
-            let found = settings.iter().find(|(known, _)| *known == name);
-            found.map(|(_, value)| (*value).to_owned())
+            settings.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned())
         };
         Self::read(&find, &find)
     }
@@ -161,7 +173,7 @@ mod tests {
 
     /// The proxy's host and port, `direct`, or the error.
     fn way(settings: &[(&str, &str)], url: &str) -> String {
-        match Proxies::of(settings).choose(&Url::parse(url).expect("an address")) {
+        match Proxies::from_settings(settings).choose(&Url::parse(url).expect("an address")) {
             Ok(Some(proxy)) => format!("{}:{}", proxy.url.host, proxy.url.port),
             Ok(None) => "direct".to_owned(),
             Err(why) => why,

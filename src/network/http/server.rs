@@ -66,11 +66,11 @@ impl Body {
     /// A body of known length.
     pub fn whole(bytes: Vec<u8>) -> Self {
         let length = bytes.len();
-        let mut at = 0;
+        let mut sent = 0;
         let next = move |_: &mut Context<'_>| {
-            let from = at;
-            at = length.min(from + PIECE_BYTES);
-            Poll::Ready(bytes[from..at].to_vec())
+            let from = sent;
+            sent = length.min(from + PIECE_BYTES);
+            Poll::Ready(bytes[from..sent].to_vec())
         };
         Self { next: Box::new(next), left: Some(length) }
     }
@@ -94,7 +94,9 @@ impl Body {
         let next = move |cx: &mut Context<'_>| {
             let piece = ready!(next(cx));
             unsent -= piece.len();
-            if let Some(sent) = sent.take_if(|_| unsent == 0) {
+            if unsent == 0
+                && let Some(sent) = sent.take()
+            {
                 let _ = sent.send(());
             }
             Poll::Ready(piece)
@@ -176,11 +178,14 @@ pub(super) async fn serve_within(
     let stream: Box<dyn Stream> =
         Box::new(Paced { peer: peer.clone(), pace: pace.clone(), long_head });
     let service = service_fn(|request| respond(request, limits, handler, &pace, &peer));
+
     let mut builder = Builder::new();
     // Allows half-close: a peer may close its side after the request, as `nc` does.
     builder.half_close(true).keep_alive(limits.idle_max.is_some()).title_case_headers(true);
     builder.header_read_timeout(None).max_buf_size(limits.head_bytes_max);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+
+    // Drive the connection, and end it at the deadline of the phase that it is in.
     let mut alarm = pin!(sleep(Duration::ZERO));
     let ended = poll_fn(|cx| {
         if let Poll::Ready(ended) = connection.as_mut().poll(cx) {
@@ -191,10 +196,13 @@ pub(super) async fn serve_within(
         alarm.as_mut().poll(cx).map(|()| Err("the client reads the response too slowly".to_owned()))
     });
     let ended = ended.await;
+
+    // An error counts only if the peer still waits for a response.
     let owes_response = pace.lock().owes_response();
     if owes_response { ended } else { Ok(()) }
 }
 
+/// Passes a request to `handler`, and converts its reply for hyper. Tells `pace` of both phases.
 async fn respond(
     request: hyper::Request<Incoming>,
     limits: Limits,
@@ -203,6 +211,7 @@ async fn respond(
     peer: &Peer,
 ) -> Result<hyper::Response<Sending>, hyper::http::Error> {
     pace.lock().handle();
+
     let (parts, incoming) = request.into_parts();
     let target = parts.uri.path_and_query().map_or("", |target| target.as_str());
     let mut head = Head::new(parts.method.as_str(), target);
@@ -211,9 +220,11 @@ async fn respond(
         head = head.with(&[(name.as_str(), &*String::from_utf8_lossy(value.as_bytes()))]);
     }
     drop(parts);
+
     let upload = Upload::new(&head, incoming, limits.piece_max, peer.clone());
     let reply = handler(head, upload).await;
     pace.lock().send(reply.deadline, reply.time_limit);
+
     let mut response = hyper::Response::builder().status(reply.status);
     for (name, value) in reply.headers {
         response = response.header(name, value);

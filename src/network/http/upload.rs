@@ -83,16 +83,24 @@ impl Upload {
             Coding::Plain => return receive(&mut self.incoming).await,
             Coding::Gzip(gzip) => gzip,
             Coding::Unknown => {
-                let refusal = Unread::Encoding("Content-Encoding must be gzip, or be left out.");
-                return receive(&mut self.incoming).await?.map_or(Ok(None), |_| Err(refusal));
+                // An unknown encoding does no harm if there is no body.
+                return match receive(&mut self.incoming).await? {
+                    None => Ok(None),
+                    Some(_) => {
+                        Err(Unread::Encoding("Content-Encoding must be gzip, or be left out."))
+                    }
+                };
             }
         };
+
         if gzip.packed.is_empty() && !gzip.was_full {
             match receive(&mut self.incoming).await? {
                 Some(packed) => gzip.packed = packed,
-                None => return if gzip.member.is_none() { Ok(None) } else { Err(NOT_GZIP) },
+                None if gzip.member.is_none() => return Ok(None),
+                None => return Err(NOT_GZIP),
             }
         }
+
         // Yields to other tasks, because a few bytes can take a long time to decompress.
         tokio::task::yield_now().await;
         gzip.unpack().map(Some)
@@ -129,9 +137,12 @@ impl Upload {
         time_max: Duration,
     ) -> Result<Vec<u8>, Unread> {
         let body = self.read_within(room, bytes_max, time_max).await?;
-        check_start(&body).map(|()| body)
+        check_start(&body)?;
+        Ok(body)
     }
 
+    /// Reads and decompresses the whole body, and reserves its memory in `room`. Waiting for the
+    /// memory and reading may each take `time_max`.
     async fn read_within(
         mut self,
         room: &mut Held,
@@ -143,10 +154,13 @@ impl Upload {
             self.discard(2 * bytes_max, REFUSED_MAX).await;
             return Err(Unread::TooLong);
         }
-        let known = if matches!(self.coding, Coding::Plain) { announced } else { 0 };
-        timeout(time_max, room.wait_for(known)).await.map_err(|_| Unread::Busy)?;
+
+        // The size of a compressed body says nothing about the memory that it needs.
+        let expected_bytes = if matches!(self.coding, Coding::Plain) { announced } else { 0 };
+        timeout(time_max, room.wait_for(expected_bytes)).await.map_err(|_| Unread::Busy)?;
+
         let reading = async {
-            let mut body = Vec::with_capacity(known);
+            let mut body = Vec::with_capacity(expected_bytes);
             loop {
                 let piece = timeout(self.piece_max, self.piece()).await;
                 let Some(piece) = piece.map_err(|_| Unread::TooSlow)?? else { break };
@@ -156,6 +170,7 @@ impl Upload {
                 make_room(room, body.len() + piece.len(), bytes_max).await?;
                 body.extend_from_slice(&piece);
             }
+
             body.shrink_to_fit();
             room.shrink_to(body.len());
             Ok(body)
@@ -190,18 +205,23 @@ async fn receive(incoming: &mut Incoming) -> Result<Option<Bytes>, Unread> {
 }
 
 impl Gzip {
+    /// Decompresses up to [`UNPACKED_BYTES`] from the received bytes. The result may be empty.
     fn unpack(&mut self) -> Result<Bytes, Unread> {
         if self.member.is_none() && self.packed.is_empty() {
             return Ok(Bytes::new());
         }
+
         let member = self.member.get_or_insert_with(|| Decompress::new_gzip(WINDOW_BITS));
-        let before = member.total_in();
+        let read_before = member.total_in();
         let mut unpacked = Vec::with_capacity(UNPACKED_BYTES);
         let status = member.decompress_vec(&self.packed, &mut unpacked, FlushDecompress::None);
         let has_ended = status.map_err(|_| NOT_GZIP)? == Status::StreamEnd;
-        self.packed.advance((member.total_in() - before) as usize);
+
+        self.packed.advance((member.total_in() - read_before) as usize);
         self.was_full = !has_ended && unpacked.len() == unpacked.capacity();
-        self.member.take_if(|_| has_ended);
+        if has_ended {
+            self.member = None;
+        }
         Ok(unpacked.into())
     }
 }

@@ -36,11 +36,13 @@ impl Url {
         {
             return None;
         }
+
         let rest = rest.split('#').next()?;
         let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
         let (host, port) = split_authority(authority);
         let port = port.map_or(Some(if is_secure { 443 } else { 80 }), |port| port.parse().ok())?;
         let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
+
         let is_bare_ipv6 = host.contains(':') && !authority.starts_with('[');
         let is_host = !host.is_empty() && !is_bare_ipv6 && !host.contains(['@', '[', ']', '\\']);
         is_host.then(|| Self { is_secure, host: host.to_owned(), port, path })
@@ -80,9 +82,9 @@ impl Url {
     pub(super) fn join(&self, location: &str) -> Option<Self> {
         let origin = self.origin();
         let path = self.path.split('?').next()?;
-        let is_whole = location.split(['/', '?']).next()?.ends_with(':');
-        Self::parse(&match location.as_bytes() {
-            _ if is_whole => location.to_owned(),
+        let has_protocol = location.split(['/', '?']).next()?.ends_with(':');
+        let absolute = match location.as_bytes() {
+            _ if has_protocol => location.to_owned(),
             [b'/', b'/', ..] => format!("{}:{location}", origin.split_once(':')?.0),
             [b'/', ..] => format!("{origin}{location}"),
             [b'?', ..] => format!("{origin}{path}{location}"),
@@ -95,7 +97,8 @@ impl Url {
                 }
                 format!("{origin}{folder}/{}", rest.trim_start_matches("./"))
             }
-        })
+        };
+        Self::parse(&absolute)
     }
 }
 

@@ -50,10 +50,11 @@ pub struct Workers {
 }
 
 impl Workers {
-    /// Runs `work` with the time limit `time`, and holds `place` until it ends. None if it panicked.
+    /// Runs `work` on a worker thread with the time limit `time`, and holds `permit` until it ends.
+    /// Returns `None` if it panicked, or if no thread could be started.
     pub async fn run<T: Send + 'static>(
         &self,
-        place: impl Send + 'static,
+        permit: impl Send + 'static,
         time: Duration,
         work: impl FnOnce(&Job) -> T + Send + 'static,
     ) -> Option<T> {
@@ -61,17 +62,20 @@ impl Workers {
         let _waiter = Waiter(job.is_dropped.clone());
         if random::seeded(|_| ()).is_some() {
             // The deterministic simulation has only one thread, so no worker thread is started.
-            return blocking::spawn_blocking(move || (work(&job), place).0).await.ok();
+            return blocking::spawn_blocking(move || (work(&job), permit).0).await.ok();
         }
-        let known = self.idle.lock().pop();
-        let thread = known.or_else(start)?;
+
+        let idle_thread = self.idle.lock().pop();
+        let thread = idle_thread.or_else(start)?;
+
+        // The task itself puts its thread back among the idle ones, before it gives up the permit.
         let idle = self.idle.clone();
-        let again = thread.clone();
+        let own_thread = thread.clone();
         let (reply, result) = oneshot::channel();
         let task = move || {
             let done = work(&job);
-            idle.lock().push(again);
-            drop(place);
+            idle.lock().push(own_thread);
+            drop(permit);
             drop(reply.send(done));
         };
         thread.try_send(Box::new(task)).ok()?;

@@ -37,7 +37,8 @@ struct Service {
 }
 
 impl Acceptor {
-    /// Reads the keytab of a service. `options` are those of `Krb5LoginModule`.
+    /// Reads the keytab of a service, and checks that it has a usable key of the service's principal.
+    /// `options` are those of `Krb5LoginModule`.
     pub fn load(options: &Options, settings: Lookup<'_>) -> Result<Self, String> {
         let conf = Krb5Conf::load(settings)?;
         super::service_name(options, settings)?;
@@ -47,12 +48,14 @@ impl Acceptor {
             );
         };
         let principal = Principal::parse(principal, conf.default_realm())?;
+
         if !is_on(options, "useKeyTab") {
             return Err("Krb5LoginModule of a server needs the options useKeyTab=true and keyTab"
                 .to_owned());
         }
         let path = super::keytab_path(options, &conf);
         let keytab = Keytab::load(Path::new(&path))?;
+
         let entries = keytab.entries();
         let mut keys = entries.iter().filter(|entry| entry.principal == principal).peekable();
         if keys.peek().is_none() {
@@ -65,6 +68,7 @@ impl Acceptor {
                 "the keytab {path} has no key of {principal} that can be used: {cause}"
             ));
         }
+
         let rules = settings("sasl.kerberos.principal.to.local.rules");
         let names = ShortNamer::parse(
             conf.default_realm().unwrap_or(&principal.realm),
@@ -134,16 +138,22 @@ enum State {
 /// The security context of a client with a valid ticket.
 struct Context {
     client: Principal,
-    /// The key for GSS-API wrapped messages. `is_own_key` tells whether this service generated it.
+    /// The key for GSS-API wrapped messages. `is_acceptors_key` tells whether this service generated it.
     key: Key,
-    is_own_key: bool,
+    is_acceptors_key: bool,
     sequence: u64,
 }
 
 impl Context {
     /// The offer of security layers: only "none", with a maximum message length of 0.
     fn offer(&self) -> Vec<u8> {
-        gss::wrap(&self.key, self.is_own_key, Sender::Acceptor, self.sequence, &[NO_LAYER, 0, 0, 0])
+        gss::wrap(
+            &self.key,
+            self.is_acceptors_key,
+            Sender::Acceptor,
+            self.sequence,
+            &[NO_LAYER, 0, 0, 0],
+        )
     }
 }
 
@@ -151,40 +161,46 @@ impl AcceptorExchange {
     /// Answers the client's next message.
     pub fn step(&mut self, message: &[u8], now_ms: Millis) -> Result<Step, Rejection> {
         match std::mem::replace(&mut self.state, State::Over) {
-            State::First => self.first(message, now_ms),
+            State::First => self.accept_ticket(message, now_ms),
             State::Proven(context) if message.is_empty() => {
                 let offer = context.offer();
                 self.state = State::Offered(context);
                 Ok(Step::Challenge(offer))
             }
             State::Proven(_) => Err("an empty message was expected".into()),
-            State::Offered(context) => Ok(self.last(&context, message)?),
+            State::Offered(context) => Ok(self.accept_layer(&context, message)?),
             State::Over => Err("a message after the end of the exchange".into()),
         }
     }
 
-    fn first(&mut self, message: &[u8], now_ms: Millis) -> Result<Step, Rejection> {
+    /// Checks the client's first message, which has its ticket. Answers with the service's proof if
+    /// the client wants mutual authentication, and else at once with the offer of security layers.
+    fn accept_ticket(&mut self, message: &[u8], now_ms: Millis) -> Result<Step, Rejection> {
         let Ok((Kind::ApReq, request)) = gss::open_frame(message) else {
             return Err("the message is not a Kerberos AP-REQ".into());
         };
         let request = ApReq::read(request).map_err(|_| "the request is malformed")?;
         let (authenticator, key) = self.service.check(&request, now_ms)?;
-        let (mut context, proof) = context(authenticator, key)?;
+        let (mut context, proof) = establish_context(authenticator, key)?;
+
         let Some((mut proof, ticket_key)) = proof else {
             let offer = context.offer();
             self.state = State::Offered(Box::new(context));
             return Ok(Step::Challenge(offer));
         };
+
         // With a fresh subkey, an attacker who only replays a client's messages cannot complete the exchange.
-        let own_key = Key::random(context.key.encryption());
-        proof.subkey = Some(own_key.clone());
-        context.key = own_key;
-        context.is_own_key = true;
+        let subkey = Key::random(context.key.encryption());
+        proof.subkey = Some(subkey.clone());
+        context.key = subkey;
+        context.is_acceptors_key = true;
         self.state = State::Proven(Box::new(context));
         Ok(Step::Challenge(gss::frame(Kind::ApRep, &proof.write(&ticket_key))))
     }
 
-    fn last(&self, context: &Context, message: &[u8]) -> Result<Step, String> {
+    /// Checks the client's last message, which chooses the security layer, and maps the client's
+    /// principal to a user name.
+    fn accept_layer(&self, context: &Context, message: &[u8]) -> Result<Step, String> {
         let chosen = gss::unwrap(&context.key, Sender::Initiator, message)
             .ok_or("the choice of security layer is not protected with the client's key")?;
         // An authorization id after the layer is ignored, as in Kafka: the ticket identifies the client.
@@ -200,10 +216,11 @@ impl AcceptorExchange {
     }
 }
 
+/// The service's AP-REP, with the ticket's key that encrypts it.
 type Proof = (ApRep, Key);
 
 /// The security context of a valid request, and the AP-REP if the client wants mutual authentication.
-fn context(
+fn establish_context(
     authenticator: Authenticator,
     ticket_key: Key,
 ) -> Result<(Context, Option<Proof>), String> {
@@ -214,19 +231,21 @@ fn context(
         Some((FLAGS, bytes)) if bytes.len() >= 24 => bytes[20],
         _ => return Err("the authenticator has no flags for GSS-API".to_owned()),
     };
+
     // Sequence numbers have 32 bits, and some clients send them signed.
     let clients_sequence = authenticator.sequence_number.unwrap_or_default() & 0xffff_ffff;
     let key = authenticator.subkey.clone().unwrap_or_else(|| ticket_key.clone());
     let mut context = Context {
         client: authenticator.client,
         key,
-        is_own_key: false,
+        is_acceptors_key: false,
         sequence: clients_sequence.unsigned_abs(),
     };
     if flags & WANTS_PROOF == 0 {
         // Without mutual authentication, both sides count from the client's sequence number.
         return Ok((context, None));
     }
+
     let [a, b, c, d, ..] = random::entropy();
     let sequence = u32::from_be_bytes([a, b, c, d]) >> 2;
     context.sequence = sequence.into();
@@ -240,7 +259,9 @@ fn context(
 }
 
 impl Service {
-    /// Checks a request. Returns its authenticator and the ticket's key.
+    /// Checks a client's request: the service's key must open the ticket, the ticket's key must open
+    /// the authenticator, both must be valid now, and the request must be new. Returns the
+    /// authenticator and the ticket's key.
     fn check(
         &self,
         request: &ApReq<'_>,
@@ -251,6 +272,7 @@ impl Service {
         if request.options & ApReq::USE_SESSION_KEY != 0 {
             return Err("the ticket is encrypted for a user, not for a service".into());
         }
+
         let ticket =
             self.keytab.open(&self.principal, &request.ticket.sealed).map_err(|cause| {
                 if *server == self.principal {
@@ -261,6 +283,7 @@ impl Service {
             })?;
         let ticket = TicketContent::read(&ticket).map_err(|_| "the ticket is malformed")?;
         let client = &ticket.client;
+
         let key = ticket.key.key()?;
         let authenticator = request
             .authenticator
@@ -270,6 +293,7 @@ impl Service {
         if authenticator.client != *client {
             return Err(format!("{} shows the ticket of {client}", authenticator.client).into());
         }
+
         let late_ms = now_ms.saturating_sub(authenticator.time_ms);
         if late_ms.abs() > skew_ms {
             return Err(format!(
@@ -284,6 +308,7 @@ impl Service {
         if ticket.ends_at_ms < now_ms - skew_ms {
             return Err(format!("the ticket of {client} has expired").into());
         }
+
         // Remembers the request for twice the clock skew: a timestamp ahead by the skew stays valid that long.
         let seen = self.replays.lock().check(
             &client.to_string(),

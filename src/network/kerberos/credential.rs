@@ -10,6 +10,7 @@ use vltava_protocol::types::Millis;
 /// The size limit of a ticket cache.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
+/// A ticket, with the session key and the times that its client knows.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Credential {
     pub(super) client: Principal,
@@ -42,6 +43,7 @@ pub(super) fn read_cache(path: &Path) -> Result<Credential, String> {
     parse_cache(&bytes).map_err(failed)
 }
 
+/// Finds the ticket-granting ticket of the user's own realm in the contents of a ticket cache.
 pub(super) fn parse_cache(bytes: &[u8]) -> Result<Credential, String> {
     let mut rest = Fields(bytes);
     let damaged = || "it is damaged".to_owned();
@@ -53,10 +55,12 @@ pub(super) fn parse_cache(bytes: &[u8]) -> Result<Credential, String> {
         [5, 3] => {}
         _ => return Err("it is not a ticket cache of version 3 or 4".to_owned()),
     }
+
     let user = rest.principal().ok_or_else(damaged)?;
     let granting = Principal::ticket_granting(&user.realm, &user.realm);
     while !rest.0.is_empty() {
-        let (server, credential) = rest.credential(bytes[1] == 3).ok_or_else(damaged)?;
+        let is_version_3 = bytes[1] == 3;
+        let (server, credential) = rest.credential(is_version_3).ok_or_else(damaged)?;
         if server == granting {
             return credential;
         }
@@ -82,7 +86,8 @@ impl Fields<'_> {
         Some(Principal { parts, realm })
     }
 
-    /// The next ticket and its server. The ticket is an error if its key is of a type that is not supported.
+    /// Reads the next ticket, and returns it with its server. The ticket is an error if its key is of
+    /// a type that is not supported. Version 3 of the cache `has_type_twice` for each key.
     fn credential(
         &mut self,
         has_type_twice: bool,
@@ -94,6 +99,7 @@ impl Fields<'_> {
             self.number16()?;
         }
         let key = self.counted32()?;
+
         let authenticated_at_ms = self.time()?;
         let starts_at_ms = self.time()?;
         let ends_at_ms = self.time()?;
@@ -107,8 +113,10 @@ impl Fields<'_> {
                 self.counted32()?;
             }
         }
+
         let ticket = self.counted32()?.to_vec();
         let _second_ticket = self.counted32()?;
+
         let key = Encryption::from_number(encryption.into())
             .and_then(|encryption| Key::new(encryption, key));
         let credential = key.map(|key| Credential {
@@ -118,7 +126,7 @@ impl Fields<'_> {
             ticket,
             starts_at_ms: if starts_at_ms == 0 { authenticated_at_ms } else { starts_at_ms },
             ends_at_ms,
-            renewable_until_ms: Some(renewable_until_ms).filter(|until_ms| *until_ms > ends_at_ms),
+            renewable_until_ms: (renewable_until_ms > ends_at_ms).then_some(renewable_until_ms),
         });
         Some((server, credential))
     }

@@ -33,10 +33,12 @@ impl Encryption {
 
     /// The encryption type with this etype number.
     pub(super) fn from_number(number: i64) -> Result<Self, String> {
-        let found = Self::ALL.into_iter().find(|encryption| encryption.number() == number);
-        found.ok_or_else(|| {
-            let known = Self::ALL.map(Self::name).join(", ");
-            format!("the encryption type {} is not supported; these are: {known}", name_of(number))
+        Self::ALL.into_iter().find(|encryption| encryption.number() == number).ok_or_else(|| {
+            let supported = Self::ALL.map(Self::name).join(", ");
+            format!(
+                "the encryption type {} is not supported; these are: {supported}",
+                name_of(number)
+            )
         })
     }
 
@@ -170,6 +172,8 @@ impl Key {
             (Encryption::Aes256Sha384, Purpose::Checksum | Purpose::Integrity) => 24,
             _ => self.encryption.key_length(),
         };
+
+        // The older types derive keys by encryption (RFC 3961), the newer ones by HMAC (RFC 8009).
         let mut derived = match self.encryption {
             Encryption::Aes128Sha1 | Encryption::Aes256Sha1 => {
                 let cipher = Cipher::new(&self.bytes);
@@ -191,11 +195,14 @@ impl Key {
         self.encrypt_with(usage, plain, vltava_protocol::random::entropy())
     }
 
+    /// Encrypts `plain` after `confounder`, the random block that makes equal texts look different.
     fn encrypt_with(&self, usage: u32, plain: &[u8], confounder: [u8; BLOCK]) -> Vec<u8> {
         let cipher = Cipher::new(&self.derive(usage, Purpose::Encryption));
         let integrity = self.derive(usage, Purpose::Integrity);
         let plain = [&confounder, plain].concat();
         let mut sealed = cipher.encrypt_all(&plain);
+
+        // The older types protect the plain text, the newer ones the encrypted text.
         let checksum = match self.encryption {
             Encryption::Aes128Sha1 | Encryption::Aes256Sha1 => {
                 self.encryption.hash(&integrity, &[&plain])
@@ -213,17 +220,31 @@ impl Key {
         if sealed.len() < BLOCK {
             return None;
         }
+
         let cipher = Cipher::new(&self.derive(usage, Purpose::Encryption));
         let integrity = self.derive(usage, Purpose::Integrity);
         let is_intact = |parts: &[&[u8]]| -> bool {
             self.encryption.hash(&integrity, parts).ct_eq(checksum).into()
         };
+
+        // The older types protect the plain text, the newer ones the encrypted text.
         let mut plain = match self.encryption {
             Encryption::Aes128Sha1 | Encryption::Aes256Sha1 => {
-                Some(cipher.decrypt_all(sealed)).filter(|plain| is_intact(&[plain]))
+                let plain = cipher.decrypt_all(sealed);
+                if !is_intact(&[&plain]) {
+                    return None;
+                }
+                plain
             }
-            _ => is_intact(&[&[0; BLOCK], sealed]).then(|| cipher.decrypt_all(sealed)),
-        }?;
+            _ => {
+                if !is_intact(&[&[0; BLOCK], sealed]) {
+                    return None;
+                }
+                cipher.decrypt_all(sealed)
+            }
+        };
+
+        // Drop the confounder.
         plain.drain(..BLOCK);
         Some(plain)
     }
@@ -303,6 +324,7 @@ impl Cipher {
             last[length..].copy_from_slice(&self.decrypt(*last_but_one)[length..]);
         }
         swap_last(&mut blocks);
+
         let mut previous = [0; BLOCK];
         let mut plain = Vec::with_capacity(blocks.len() * BLOCK);
         for block in blocks {
@@ -321,7 +343,9 @@ fn swap_last(blocks: &mut [[u8; BLOCK]]) {
 }
 
 fn xor(mut block: [u8; BLOCK], chunk: &[u8]) -> [u8; BLOCK] {
-    block.iter_mut().zip(chunk).for_each(|(byte, other)| *byte ^= other);
+    for (byte, other) in block.iter_mut().zip(chunk) {
+        *byte ^= other;
+    }
     block
 }
 
@@ -330,17 +354,18 @@ fn xor(mut block: [u8; BLOCK], chunk: &[u8]) -> [u8; BLOCK] {
 fn fold(label: [u8; 5]) -> [u8; BLOCK] {
     const BITS: usize = 40;
     let mut sums = [0_u32; BLOCK];
-    for at in 0..5 * BLOCK {
-        let copy = at / 5;
-        let byte = at % 5;
+    for index in 0..5 * BLOCK {
+        let copy = index / 5;
+        let byte = index % 5;
         let start = (byte * 8 + BITS * 13 - 13 * copy) % BITS;
         let pair = u16::from_be_bytes([label[start / 8], label[(start / 8 + 1) % 5]]);
-        sums[at % BLOCK] += u32::from((pair >> (8 - start % 8)) & 0xff);
+        sums[index % BLOCK] += u32::from((pair >> (8 - start % 8)) & 0xff);
     }
+
     while sums.iter().any(|sum| *sum > 0xff) {
         let carries = sums.map(|sum| sum >> 8);
-        for at in 0..BLOCK {
-            sums[at] = (sums[at] & 0xff) + carries[(at + 1) % BLOCK];
+        for index in 0..BLOCK {
+            sums[index] = (sums[index] & 0xff) + carries[(index + 1) % BLOCK];
         }
     }
     sums.map(|sum| u8::try_from(sum).expect("all carries were folded in"))

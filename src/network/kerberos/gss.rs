@@ -33,7 +33,7 @@ pub(super) fn open_frame(token: &[u8]) -> Result<(Kind, &[u8]), Malformed> {
     }
     let (kind, message) = content.rest().split_first_chunk().ok_or(Malformed)?;
     let kinds = [Kind::ApReq, Kind::ApRep, Kind::Error];
-    let kind = kinds.into_iter().find(|known| (*known as u16).to_be_bytes() == *kind);
+    let kind = kinds.into_iter().find(|candidate| (*candidate as u16).to_be_bytes() == *kind);
     Ok((kind.ok_or(Malformed)?, message))
 }
 
@@ -70,6 +70,7 @@ pub(super) fn wrap(
     if is_acceptors_key {
         flags |= WITH_ACCEPTORS_KEY;
     }
+
     // The checksum covers the token header before the checksum's length is written into it.
     let mut header = [0; HEADER];
     header[..4].copy_from_slice(&[5, 4, flags, 0xff]);
@@ -92,6 +93,8 @@ pub(super) fn unwrap(key: &Key, sender: Sender, token: &[u8]) -> Option<Vec<u8>>
     if (flags & FROM_ACCEPTOR != 0) != (sender == Sender::Acceptor) || body.is_empty() {
         return None;
     }
+
+    // The sender may have rotated the body to the right, and has protected a header without that count.
     let extra = usize::from(u16::from_be_bytes([extra_high, extra_low]));
     let rotated = usize::from(u16::from_be_bytes([rotated_high, rotated_low]));
     let mut body = body.to_vec();
@@ -99,6 +102,7 @@ pub(super) fn unwrap(key: &Key, sender: Sender, token: &[u8]) -> Option<Vec<u8>>
     body.rotate_left(rotated % length);
     let mut header = *header;
     header[6..8].fill(0);
+
     if flags & ENCRYPTED != 0 {
         let mut message = key.decrypt(sender.usage(), &body)?;
         // The message ends with filler bytes and a copy of the header.
@@ -109,6 +113,8 @@ pub(super) fn unwrap(key: &Key, sender: Sender, token: &[u8]) -> Option<Vec<u8>>
         message.truncate(end.checked_sub(extra)?);
         return Some(message);
     }
+
+    // The checksum covers the header without the checksum's length.
     header[4..6].fill(0);
     let (message, checksum) = body.split_at(length.checked_sub(key.checksum_length())?);
     key.verify(sender.usage(), &[message, &header], checksum).then(|| message.to_vec())

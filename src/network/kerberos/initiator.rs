@@ -40,15 +40,18 @@ impl InitiatorExchange {
         Self { credential, now_ms, state: State::First }
     }
 
-    /// The first message to the server.
+    /// Builds the first message to the server: an AP-REQ with the ticket and a new authenticator.
     pub(crate) fn first(&mut self) -> Result<Vec<u8>, String> {
         /// The checksum type that holds GSS-API flags instead of a checksum.
         const FLAGS: i64 = 0x8003;
         /// The GSS-API flags for mutual authentication and integrity.
         const WANTS_PROOF_AND_INTEGRITY: u8 = 2 | 32;
+
         // The length and content of the channel bindings, which are empty, and then the flags.
         let mut flags = vec![0; 24];
-        (flags[0], flags[20]) = (16, WANTS_PROOF_AND_INTEGRITY);
+        flags[0] = 16;
+        flags[20] = WANTS_PROOF_AND_INTEGRITY;
+
         let [a, b, c, d, ..] = random::entropy();
         // Some services read the sequence number as signed.
         let sequence = u32::from_be_bytes([a, b, c, d]) >> 2;
@@ -62,13 +65,14 @@ impl InitiatorExchange {
             subkey: Some(subkey.clone()),
             sequence_number: Some(sequence.into()),
         };
+
         let sealed = seal(key, usage::AP_REQ_AUTHENTICATOR, &authenticator.write());
         let request = ApReq::write(ApReq::MUTUAL, &self.credential.ticket, &sealed);
         self.state = State::Asked { microseconds: authenticator.microseconds, subkey, sequence };
         Ok(gss::frame(Kind::ApReq, &request))
     }
 
-    /// The answer to the server's message. None: the exchange is complete.
+    /// Returns the answer to the server's message `challenge`, or `None` if the exchange is complete.
     pub(crate) fn step(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String> {
         match std::mem::replace(&mut self.state, State::Over) {
             State::Asked { microseconds, subkey, sequence } => {
@@ -79,15 +83,15 @@ impl InitiatorExchange {
                 Ok(Some(Vec::new()))
             }
             State::Proven { key, is_acceptors_key, sequence } => {
-                let offer = gss::unwrap(&key, Sender::Acceptor, challenge);
-                let offer =
-                    offer.ok_or("the server's offer of security layers has a wrong checksum")?;
+                let offer = gss::unwrap(&key, Sender::Acceptor, challenge)
+                    .ok_or("the server's offer of security layers has a wrong checksum")?;
                 if offer.len() != 4 || offer[0] & NO_LAYER == 0 {
                     return Err(
                         "the server requires a SASL security layer, which is not supported"
                             .to_owned(),
                     );
                 }
+
                 self.state = State::Chosen;
                 let choice = [NO_LAYER, 0, 0, 0];
                 Ok(Some(gss::wrap(
@@ -117,10 +121,10 @@ impl InitiatorExchange {
             _ => return Err(format!("{server} did not authenticate itself")),
         };
         let proof = ApRep::read(reply, &self.credential.key)?;
+
         // Messages have the time in seconds and microseconds.
-        if (proof.time_ms, proof.microseconds)
-            != (self.now_ms - self.now_ms.rem_euclid(1000), microseconds)
-        {
+        let sent_second_ms = self.now_ms - self.now_ms.rem_euclid(1000);
+        if proof.time_ms != sent_second_ms || proof.microseconds != microseconds {
             return Err(format!("{server} replayed the response of another exchange"));
         }
         Ok(proof)

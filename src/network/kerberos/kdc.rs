@@ -42,22 +42,19 @@ pub(super) async fn ask(realm: &str, kdcs: &[String], request: &[u8]) -> Result<
 /// Asks all addresses of one host name. A domain's name resolves to all of its domain controllers.
 async fn ask_host(kdc: &str, request: &[u8]) -> io::Result<Vec<u8>> {
     let addresses = timeout(TCP_TIMEOUT, dial::addresses(address(kdc))).await??;
-    let asked = dial::first(addresses, LEAD, &|at| Box::pin(ask_one(at, request))).await;
+    let asked =
+        dial::first(addresses, LEAD, &|address| Box::pin(ask_address(address, request))).await;
     let (reply, attempt) = asked.map_err(dial::main_error)?;
     attempt.answered();
     Ok(reply)
 }
 
-async fn ask_one(kdc: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
+/// Asks one KDC: by UDP if the request is short, and by TCP if it is long or UDP brings no answer.
+async fn ask_address(kdc: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
     if request.len() <= DATAGRAM_MAX {
         for _ in 0..2 {
             match timeout(DATAGRAM_TIMEOUT, by_udp(kdc, request)).await {
-                Ok(Ok(reply))
-                    if Refusal::read(&reply)
-                        .is_some_and(|refusal| refusal.code == Refusal::TOO_LONG) =>
-                {
-                    break;
-                }
+                Ok(Ok(reply)) if needs_tcp(&reply) => break,
                 Ok(Ok(reply)) => return Ok(reply),
                 // Nothing listens on UDP, but the KDC may listen on TCP.
                 Ok(Err(_)) => break,
@@ -65,9 +62,15 @@ async fn ask_one(kdc: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
             }
         }
     }
+
     timeout(TCP_TIMEOUT, by_tcp(kdc, request))
         .await
         .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer in time")))
+}
+
+/// Whether the KDC says that its answer does not fit into a datagram.
+fn needs_tcp(reply: &[u8]) -> bool {
+    Refusal::read(reply).is_some_and(|refusal| refusal.code == Refusal::TOO_LONG)
 }
 
 /// The host and the port of `host`, `host:port` or `[address]:port`. Java's protocol prefix is dropped.
@@ -91,6 +94,7 @@ async fn by_tcp(address: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(address).await?;
     let length = u32::try_from(request.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes(), request].concat()).await?;
+
     let length = stream.read_u32().await?;
     if length > REPLY_MAX {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the answer is too long"));

@@ -9,6 +9,7 @@ use vltava_protocol::der::application;
 use vltava_protocol::random;
 use vltava_protocol::types::Millis;
 
+// The key usage numbers of the encrypted parts (RFC 4120, section 7.5.1).
 const TIMESTAMP: u32 = 1;
 pub(super) const LOGIN_REPLY: u32 = 3;
 const TICKET_REQUEST_CHECKSUM: u32 = 6;
@@ -19,6 +20,10 @@ const TICKET_REPLY: u32 = 8;
 const LOGIN: u8 = 10;
 /// The message type of TGS-REQ.
 const TICKET: u8 = 12;
+
+// The types of pre-authentication data.
+const PA_TGS_REQ: i64 = 1;
+const PA_ENC_TIMESTAMP: i64 = 2;
 
 /// A KDC's refusal.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -39,23 +44,21 @@ impl Refusal {
     /// The error code for a response that does not fit into a datagram.
     pub(super) const TOO_LONG: i64 = 52;
 
+    /// Reads a KRB-ERROR. Returns `None` for any other message.
     pub(super) fn read(bytes: &[u8]) -> Option<Self> {
-        let read = || {
-            let mut fields = open_typed(bytes, 30, 0)?;
-            let mut refusal = Self { code: 0, text: None, encryptions: Vec::new() };
-            for number in 2..=12 {
-                let Some(mut field) = fields.optional_field(number)? else { continue };
-                match number {
-                    6 => refusal.code = field.integer()?,
-                    // Keep the error code even if the text is malformed.
-                    11 => refusal.text = field.text().ok(),
-                    12 => refusal.encryptions = encryptions(field).unwrap_or_default(),
-                    _ => {}
-                }
+        let mut fields = open_typed(bytes, 30, 0).ok()?;
+        let mut refusal = Self { code: 0, text: None, encryptions: Vec::new() };
+        for number in 2..=12 {
+            let Some(mut field) = fields.optional_field(number).ok()? else { continue };
+            match number {
+                6 => refusal.code = field.integer().ok()?,
+                // Keep the error code even if the text is malformed.
+                11 => refusal.text = field.text().ok(),
+                12 => refusal.encryptions = encryptions(field).unwrap_or_default(),
+                _ => {}
             }
-            Ok::<_, Malformed>(refusal)
-        };
-        read().ok()
+        }
+        Some(refusal)
     }
 }
 
@@ -90,8 +93,11 @@ impl std::fmt::Display for Refusal {
             68 => "the principal belongs to another realm",
             _ => "the KDC refused the request",
         };
+
         write!(f, "{meaning} (error {}", self.code)?;
-        self.text.iter().try_for_each(|text| write!(f, ": {}", text.trim_end_matches('\0')))?;
+        if let Some(text) = &self.text {
+            write!(f, ": {}", text.trim_end_matches('\0'))?;
+        }
         f.write_str(")")
     }
 }
@@ -124,7 +130,7 @@ impl TicketRequest<'_> {
                 der::field(0, &der::time(now_ms)),
                 der::field(1, &der::integer(now_ms.rem_euclid(1000) * 1000)),
             ];
-            (2, seal(key, TIMESTAMP, &der::sequence(&time)))
+            (PA_ENC_TIMESTAMP, seal(key, TIMESTAMP, &der::sequence(&time)))
         });
         let (nonce, body) = self.body(true);
         Request {
@@ -150,23 +156,28 @@ impl TicketRequest<'_> {
         };
         let authenticator = seal(key, TICKET_REQUEST_AUTHENTICATOR, &authenticator.write());
         let proof = ApReq::write(0, &granting.ticket, &authenticator);
-        let bytes = request(TICKET, Some((1, proof)), &body);
+        let bytes = request(TICKET, Some((PA_TGS_REQ, proof)), &body);
         Request { bytes, kind: TICKET, nonce, client: self.client.clone() }
     }
 
-    /// The request body without pre-authentication, and the nonce that the reply must repeat.
+    /// Returns a new nonce, which the reply must repeat, and the body of the request with that nonce.
+    /// Only the body of a login names the client.
     fn body(&self, is_login: bool) -> (i64, Vec<u8>) {
         const RENEWABLE: u32 = 1 << (31 - 8);
         const MAY_BE_REFERRED: u32 = 1 << (31 - 15);
         const RENEW: u32 = 1 << (31 - 30);
-        let options = match (self.is_renewal, self.may_be_referred) {
-            (true, _) => RENEWABLE | RENEW,
-            (false, true) => MAY_BE_REFERRED,
-            (false, false) => 0,
+        let options = if self.is_renewal {
+            RENEWABLE | RENEW
+        } else if self.may_be_referred {
+            MAY_BE_REFERRED
+        } else {
+            0
         };
+
         let [a, b, c, d, ..] = random::entropy();
         // Some KDCs read the nonce as signed.
         let nonce = i64::from(u32::from_be_bytes([a, b, c, d]) >> 1);
+
         let encryptions: Vec<_> =
             self.encryptions.iter().map(|encryption| der::integer(encryption.number())).collect();
         let mut fields = vec![der::field(0, &der::flags(options))];
@@ -182,13 +193,14 @@ impl TicketRequest<'_> {
     }
 }
 
+/// Encodes a request of the message type `kind`. `proof` is its pre-authentication, with its type.
 fn request(kind: u8, proof: Option<(i64, Vec<u8>)>, body: &[u8]) -> Vec<u8> {
     let mut fields =
         vec![der::field(1, &der::integer(VERSION)), der::field(2, &der::integer(i64::from(kind)))];
-    fields.extend(proof.map(|(kind, proof)| {
-        let proof = [der::field(1, &der::integer(kind)), der::field(2, &der::octets(&proof))];
-        der::field(3, &der::sequence(&[der::sequence(&proof)]))
-    }));
+    if let Some((proof_type, proof)) = proof {
+        let proof = [der::field(1, &der::integer(proof_type)), der::field(2, &der::octets(&proof))];
+        fields.push(der::field(3, &der::sequence(&[der::sequence(&proof)])));
+    }
     fields.push(der::field(4, body));
     der::value(application(kind), &der::sequence(&fields))
 }
@@ -208,6 +220,7 @@ impl Request {
         if client != self.client {
             return Err(format!("the KDC's reply is for {client}"));
         }
+
         let usage = if self.kind == LOGIN { LOGIN_REPLY } else { TICKET_REPLY };
         let Some(content) = keys.iter().find_map(|key| sealed.open(key, usage)) else {
             return Err(format!("the KDC has a different key for {client}: create a new keytab"));
@@ -216,6 +229,7 @@ impl Request {
         if content.nonce != self.nonce {
             return Err("the KDC's reply belongs to another request".to_owned());
         }
+
         Ok(Credential {
             client,
             server: content.server,
@@ -227,6 +241,7 @@ impl Request {
         })
     }
 
+    /// Reads the parts of a reply without decrypting it: the client, its ticket, and the encrypted part.
     pub(super) fn outer<'a>(
         &self,
         reply: &'a [u8],
@@ -251,6 +266,7 @@ pub(super) struct Content {
 }
 
 impl Content {
+    /// Reads an EncKDCRepPart (RFC 4120, section 5.4.2), and skips the fields that are not needed.
     pub(super) fn read(bytes: &[u8]) -> Result<Self, Malformed> {
         // Some KDCs tag the encrypted part of an AS-REP as that of a TGS-REP.
         let mut fields = open(bytes, 25).or_else(|_| open(bytes, 26))?;

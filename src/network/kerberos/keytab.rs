@@ -35,6 +35,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vec<Entry>, String> {
         }
         _ => return Err("it is not a keytab".to_owned()),
     };
+
     let mut entries = Vec::new();
     while let Some((length, behind)) = rest.split_first_chunk() {
         let length = i32::from_be_bytes(*length);
@@ -52,16 +53,23 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vec<Entry>, String> {
     Ok(entries)
 }
 
+/// Reads one entry of a keytab. Returns `None` if it is damaged.
 fn parse_entry(mut rest: Fields<'_>) -> Option<Entry> {
     let count = rest.number16()?;
     let mut text = || String::from_utf8(rest.counted16()?.to_vec()).ok();
     let realm = text()?;
-    let parts = (0..count).map(|_| text()).collect::<Option<Vec<_>>>()?;
+    let mut parts = Vec::new();
+    for _ in 0..count {
+        parts.push(text()?);
+    }
+
     // Skips the entry's name type and timestamp, which are not needed.
     rest.take(8)?;
     let short_version = rest.take(1)?[0];
     let encryption = i64::from(rest.number16()?);
     let bytes = rest.counted16()?;
+
+    // The version has one byte. A version of four bytes may follow the key, and replaces it unless 0.
     let long_version = rest.number32();
     let version = long_version.filter(|version| *version != 0).unwrap_or(short_version.into());
     let key =
@@ -94,7 +102,7 @@ impl Keytab {
         usable(&self.entries(), principal).into_iter().map(|(_, key)| key.clone()).collect()
     }
 
-    /// Reads the file again if it has changed. True: there are new entries.
+    /// Reads the file again if it has changed. Returns whether it did.
     pub(super) fn reload(&self) -> Result<bool, String> {
         let before = self.loaded.lock().0;
         if fs::metadata(&self.path).is_ok_and(|file| (file.modified().ok(), file.len()) == before) {
@@ -128,28 +136,40 @@ fn read(path: &Path) -> Result<(Stamp, Arc<[Entry]>), String> {
 
 /// The keys of a principal that can be used, with their versions, the newest ones first.
 fn usable<'a>(entries: &'a [Entry], principal: &Principal) -> Vec<(u32, &'a Key)> {
-    let own = entries.iter().filter(|entry| entry.principal == *principal);
-    let mut keys: Vec<_> =
-        own.filter_map(|entry| Some((entry.version, entry.key.as_ref().ok()?))).collect();
+    let mut keys: Vec<_> = entries
+        .iter()
+        .filter(|entry| entry.principal == *principal)
+        .filter_map(|entry| Some((entry.version, entry.key.as_ref().ok()?)))
+        .collect();
     keys.sort_by_key(|(version, _)| std::cmp::Reverse(*version));
     keys
 }
 
+/// Decrypts `ticket` with one of the keys of `principal` in `entries`.
 fn open(entries: &[Entry], principal: &Principal, ticket: &Sealed<'_>) -> Result<Vec<u8>, String> {
     let encryption = Encryption::from_number(ticket.encryption)?;
     let mut keys = usable(entries, principal);
     keys.retain(|(_, key)| key.encryption() == encryption);
+
     // Try the key version that the ticket names first, then the newest. Some KDCs send no version, or only its last
     // byte.
     let wanted = ticket.key_version.unwrap_or_default();
     keys.sort_by_key(|(version, _)| i64::from(*version) != wanted);
-    let opened =
-        keys.iter().take(TRIED_KEYS_MAX).find_map(|(_, key)| ticket.open(key, usage::TICKET));
-    opened.ok_or_else(|| {
-        let versions: Vec<_> = keys.iter().map(|(version, _)| version.to_string()).collect();
-        let name = encryption.name();
-let versions = versions.join(", ");
-        let has = if keys.is_empty() { "no such key".to_owned() } else { format!("another key version {versions}") };
-        format!("the ticket needs key version {wanted} of {principal} ({name}), and the keytab has {has}")
-    })
+    for (_, key) in keys.iter().take(TRIED_KEYS_MAX) {
+        if let Some(content) = ticket.open(key, usage::TICKET) {
+            return Ok(content);
+        }
+    }
+
+    let versions: Vec<_> = keys.iter().map(|(version, _)| version.to_string()).collect();
+    let versions = versions.join(", ");
+    let has = if keys.is_empty() {
+        "no such key".to_owned()
+    } else {
+        format!("another key version {versions}")
+    };
+    let name = encryption.name();
+    Err(format!(
+        "the ticket needs key version {wanted} of {principal} ({name}), and the keytab has {has}"
+    ))
 }

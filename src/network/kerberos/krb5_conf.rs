@@ -24,12 +24,16 @@ impl Krb5Conf {
         let switch = |name: &str| settings(name).or_else(|| java_switch(name));
         let named = switch("java.security.krb5.conf");
         let mut conf = Self::default();
+
         // As in Java, the properties `java.security.krb5.realm` and `.kdc` override the file, which is then optional.
         let given = switch("java.security.krb5.realm").zip(switch("java.security.krb5.kdc"));
         if let Some((realm, kdcs)) = &given {
             conf.add(&["libdefaults", "default_realm"], realm);
-            kdcs.split(':').for_each(|kdc| conf.add(&["realms", realm, "kdc"], kdc));
+            for kdc in kdcs.split(':') {
+                conf.add(&["realms", realm, "kdc"], kdc);
+            }
         }
+
         let read = match named {
             Some(path) => conf.read(Path::new(&path), 0),
             None => conf.read_list(&env::var("KRB5_CONFIG").unwrap_or_default()),
@@ -48,19 +52,28 @@ impl Krb5Conf {
     /// Reads the colon-separated files of `KRB5_CONFIG`, skipping missing ones as MIT's library does. Java ignores that
     /// variable, so the system's `krb5.conf` is used if none of the files exists.
     fn read_list(&mut self, list: &str) -> Result<(), String> {
-        let mut paths: Vec<_> = list.split(':').map(Path::new).filter(|it| it.exists()).collect();
-        if paths.is_empty() {
-            paths.extend(Some(Path::new("/etc/krb5.conf")).filter(|it| it.exists()));
+        let mut paths: Vec<_> =
+            list.split(':').map(Path::new).filter(|path| path.exists()).collect();
+        let system = Path::new("/etc/krb5.conf");
+        if paths.is_empty() && system.exists() {
+            paths.push(system);
         }
-        paths.into_iter().try_for_each(|path| {
-            if path.is_dir() { self.read_folder(path, 0) } else { self.read(path, 0) }
-        })
+
+        for path in paths {
+            if path.is_dir() {
+                self.read_folder(path, 0)?;
+            } else {
+                self.read(path, 0)?;
+            }
+        }
+        Ok(())
     }
 
     fn add(&mut self, names: &[&str], value: &str) {
         self.values.push((names.iter().map(|name| (*name).to_owned()).collect(), value.to_owned()));
     }
 
+    /// Reads a file and those that it includes. `depth` is the number of includes that led to it.
     fn read(&mut self, path: &Path, depth: usize) -> Result<(), String> {
         let failed = |cause: &str| format!("cannot read {}: {cause}", path.display());
         if depth > INCLUDES_MAX {
@@ -82,11 +95,9 @@ impl Krb5Conf {
         paths.sort();
         for path in paths {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
-            let is_plain = |name: &str| {
-                name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
-            };
-            let is_configuration =
-                (!name.starts_with('.') && name.ends_with(".conf")) || is_plain(&name);
+            let is_plain =
+                name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+            let is_configuration = (!name.starts_with('.') && name.ends_with(".conf")) || is_plain;
             if is_configuration && path.is_file() {
                 self.read(&path, depth)?;
             }
@@ -94,12 +105,14 @@ impl Krb5Conf {
         Ok(())
     }
 
-    /// Reads the text of a file. `include` gets the directives that name other files.
+    /// Adds the values in the text of a file, which has `[sections]` with lines of `name = value` and
+    /// nested blocks of `name = { … }`. `include` gets the directives that name other files.
     fn parse(
         &mut self,
         text: &str,
         include: &mut dyn FnMut(&mut Self, &str, &Path) -> Result<(), String>,
     ) -> Result<(), String> {
+        // The current section, and the names of the blocks that are open within it.
         let mut names: Vec<String> = Vec::new();
         let mut lines = text
             .lines()
@@ -107,6 +120,7 @@ impl Krb5Conf {
             .enumerate()
             .filter(|(_, line)| !line.is_empty() && !line.starts_with(['#', ';']))
             .peekable();
+
         while let Some((number, line)) = lines.next() {
             let wrong = || format!("line {} is wrong", number + 1);
             if let Some((directive @ ("include" | "includedir"), path)) =
@@ -127,13 +141,12 @@ impl Krb5Conf {
                 // A star forbids later files to add values. It can be ignored, because the first value wins anyway.
                 names.push(name.trim().trim_end_matches('*').to_owned());
                 let value = value.trim();
-                let is_brace = |text: &str| text.split('#').next().map(str::trim) == Some("{");
-                let opens = is_brace(value)
-                    || (value.is_empty() && lines.next_if(|(_, next)| is_brace(next)).is_some());
-                if !opens {
-                    let within = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
-                    let bare = within('"').or_else(|| within('\''));
-                    self.values.push((names.clone(), bare.unwrap_or(value).to_owned()));
+                // The brace that opens a block may stand on the next line.
+                let opens_block = is_opening_brace(value)
+                    || (value.is_empty()
+                        && lines.next_if(|(_, next)| is_opening_brace(next)).is_some());
+                if !opens_block {
+                    self.values.push((names.clone(), unquoted(value).to_owned()));
                     names.pop();
                 }
             } else if !line.starts_with("module ") {
@@ -143,19 +156,23 @@ impl Krb5Conf {
         Ok(())
     }
 
-    fn all<'a>(&'a self, names: &'a [&str]) -> impl Iterator<Item = &'a str> {
-        self.values.iter().filter(move |(found, _)| found == names).map(|(_, value)| value.as_str())
+    /// All values with these names, in their order.
+    fn values_at<'a>(&'a self, names: &'a [&str]) -> impl Iterator<Item = &'a str> {
+        self.values.iter().filter(move |(path, _)| path == names).map(|(_, value)| value.as_str())
     }
 
     /// The words of all values with these names, up to a comment.
     fn words(&self, names: &[&str]) -> Vec<String> {
-        let values = self.all(names).filter_map(|value| value.split(['#', ';']).next());
-        let words = values.flat_map(|value| value.split([',', ' ', '\t']));
-        words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
+        self.values_at(names)
+            .filter_map(|value| value.split(['#', ';']).next())
+            .flat_map(|value| value.split([',', ' ', '\t']))
+            .filter(|word| !word.is_empty())
+            .map(str::to_owned)
+            .collect()
     }
 
     fn first(&self, names: &[&str]) -> Option<&str> {
-        self.values.iter().find(|(found, _)| found == names).map(|(_, value)| value.as_str())
+        self.values.iter().find(|(path, _)| path == names).map(|(_, value)| value.as_str())
     }
 
     pub(super) fn default_realm(&self) -> Option<&str> {
@@ -174,12 +191,16 @@ impl Krb5Conf {
     pub(super) fn session_encryptions(&self) -> Vec<Encryption> {
         let lists = ["default_tgs_enctypes", "permitted_enctypes"];
         let words = lists.map(|list| self.words(&["libdefaults", list]));
+
+        // A word adds its types, or removes them if it begins with `-`.
         let mut chosen = Vec::new();
         for word in words.into_iter().find(|words| !words.is_empty()).unwrap_or_default() {
             let name = word.trim_start_matches(['+', '-']).to_ascii_lowercase();
-            for encryption in Encryption::ALL.into_iter().filter(|one| one.is_named(&name)) {
+            for encryption in
+                Encryption::ALL.into_iter().filter(|supported| supported.is_named(&name))
+            {
                 if word.starts_with('-') {
-                    chosen.retain(|one| *one != encryption);
+                    chosen.retain(|earlier| *earlier != encryption);
                 } else if !chosen.contains(&encryption) {
                     chosen.push(encryption);
                 }
@@ -207,41 +228,59 @@ impl Krb5Conf {
             named.retain(|realm| realm != ".");
             return named;
         }
-        let above = |realm: &str| -> Vec<String> {
-            realm.match_indices('.').map(|(at, _)| realm[at + 1..].to_owned()).collect()
-        };
-        let mut up = above(from);
-        let mut down = above(to);
+
+        // The path goes up from `from` to the nearest ancestor of both, and down to `to`.
+        let mut up = ancestors(from);
+        let mut down = ancestors(to);
         let mut common = None;
         while !up.is_empty() && up.last() == down.last() {
             common = up.pop();
             down.pop();
         }
+
         // If one realm is an ancestor of the other, the path ends there.
-        let is_one_above =
-            up.last().is_some_and(|top| top == to) || down.last().is_some_and(|top| top == from);
-        let way =
-            up.into_iter().chain(common.filter(|_| !is_one_above)).chain(down.into_iter().rev());
-        way.filter(|realm| realm != from && realm != to).collect()
+        if up.last().is_some_and(|top| top == to) || down.last().is_some_and(|top| top == from) {
+            common = None;
+        }
+
+        up.into_iter()
+            .chain(common)
+            .chain(down.into_iter().rev())
+            .filter(|realm| realm != from && realm != to)
+            .collect()
     }
 
     /// The realm of a host, by its name or by the domains that it is in.
     pub(super) fn realm_of(&self, host: &str) -> Option<&str> {
         // The domain of `a.b.c` is `.b.c` or `b.c`, and then `.c` or `c`.
-        let domains = host.match_indices('.').flat_map(|(at, _)| [&host[at..], &host[at + 1..]]);
+        let domains = host.match_indices('.').flat_map(|(dot, _)| [&host[dot..], &host[dot + 1..]]);
         std::iter::once(host).chain(domains).find_map(|name| {
-            let is_it = |(found, _): &&(Vec<String>, String)| {
-                found.len() == 2
-                    && found[0] == "domain_realm"
-                    && found[1].eq_ignore_ascii_case(name)
-            };
-            self.values.iter().find(is_it).map(|(_, realm)| realm.as_str())
+            let (_, realm) = self.values.iter().find(|(path, _)| {
+                path.len() == 2 && path[0] == "domain_realm" && path[1].eq_ignore_ascii_case(name)
+            })?;
+            Some(realm.as_str())
         })
     }
 
     pub(super) fn default_keytab(&self) -> Option<&str> {
         self.first(&["libdefaults", "default_keytab_name"])
     }
+}
+
+/// Whether `text` is only a `{`, perhaps with a comment after it.
+fn is_opening_brace(text: &str) -> bool {
+    text.split('#').next().map(str::trim) == Some("{")
+}
+
+/// Strips a pair of double or single quotes from `value`.
+fn unquoted(value: &str) -> &str {
+    let within = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
+    within('"').or_else(|| within('\'')).unwrap_or(value)
+}
+
+/// Returns the realms above `realm`, the nearest first: `B.C` and `C` for `A.B.C`.
+fn ancestors(realm: &str) -> Vec<String> {
+    realm.match_indices('.').map(|(dot, _)| realm[dot + 1..].to_owned()).collect()
 }
 
 #[cfg(test)]
@@ -263,7 +302,10 @@ mod tests {
         .expect("it is right");
         assert_eq!(conf.default_realm(), Some("A.B"));
         assert_eq!(conf.clock_skew_ms(), 60_000);
-        assert_eq!(conf.all(&["realms", "A.B", "kdc"]).collect::<Vec<_>>(), ["one:88", "two"]);
+        assert_eq!(
+            conf.values_at(&["realms", "A.B", "kdc"]).collect::<Vec<_>>(),
+            ["one:88", "two"]
+        );
         for wrong in ["[realms]\n }", "[realms", "[realms]\nwhat"] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }

@@ -54,6 +54,7 @@ pub struct Login {
     latest: parking_lot::Mutex<HashMap<String, Credential>>,
 }
 
+/// Where the ticket-granting ticket comes from.
 enum Source {
     Keytab(Principal, Keytab),
     Cache(Cache),
@@ -85,44 +86,48 @@ impl Login {
         let conf = Krb5Conf::load(settings)?;
         let service = service_name(options, settings)?;
         let source = Source::load(options, &conf)?;
-        let window = settings("sasl.kerberos.ticket.renew.window.factor");
-        let window = window.and_then(|text| text.trim().parse().ok()).unwrap_or(RENEW_WINDOW);
-        let pause_ms = settings("sasl.kerberos.min.time.before.relogin");
-        let pause_ms = pause_ms.and_then(|text| text.trim().parse().ok()).unwrap_or(PAUSE_MS);
+
+        let renew_window = settings("sasl.kerberos.ticket.renew.window.factor")
+            .and_then(|text| text.trim().parse().ok())
+            .unwrap_or(RENEW_WINDOW);
+        let pause_ms = settings("sasl.kerberos.min.time.before.relogin")
+            .and_then(|text| text.trim().parse().ok())
+            .unwrap_or(PAUSE_MS);
         Ok(Self {
             service,
             conf,
             source,
             dependency: Dependency::on("kerberos"),
             full_name: host_name::full_name,
-            renew_window: window,
+            renew_window,
             pause_ms,
             tickets: Arc::default(),
             latest: parking_lot::Mutex::default(),
         })
     }
 
-    /// Begins an exchange with the service on `host`. Without a valid ticket it asks a KDC first. A valid one is
-    /// renewed in the background.
+    /// Begins an exchange with the service on `host`. Without a valid ticket it asks a KDC first. A
+    /// valid ticket that ends soon is used, and is renewed in the background.
     pub(crate) async fn begin(
         self: &Arc<Self>,
         host: &str,
         now_ms: Millis,
     ) -> Result<InitiatorExchange, String> {
         let host = host.trim_end_matches('.').to_ascii_lowercase();
-        let known = self.latest.lock().get(&host).cloned();
-        if let Some(ticket) = known.filter(|ticket| now_ms < ticket.ends_at_ms) {
+        let cached = self.latest.lock().get(&host).cloned();
+        if let Some(ticket) = cached.filter(|ticket| now_ms < ticket.ends_at_ms) {
             if !self.is_fresh(&ticket, now_ms)
                 && let Ok(tickets) = self.tickets.clone().try_lock_owned()
             {
-                self.start(tickets, host, now_ms);
+                self.spawn_fetch(tickets, host, now_ms);
             }
             return Ok(InitiatorExchange::new(ticket, now_ms));
         }
+
         // Concurrent callers wait here for the same tickets.
         let tickets = self.tickets.clone().lock_owned().await;
         let ticket = self
-            .start(tickets, host, now_ms)
+            .spawn_fetch(tickets, host, now_ms)
             .await
             .unwrap_or_else(|error| Err(error.to_string()))?;
         Ok(InitiatorExchange::new(ticket, now_ms))
@@ -130,7 +135,7 @@ impl Login {
 
     /// Gets a ticket in a separate task. Otherwise a connection could time out before a responsive KDC is found, and
     /// the next connection would start with the first KDC again.
-    fn start(
+    fn spawn_fetch(
         self: &Arc<Self>,
         mut tickets: OwnedMutexGuard<Tickets>,
         host: String,
@@ -155,7 +160,8 @@ impl Login {
         })
     }
 
-    /// A ticket for the service on `host`.
+    /// Returns a ticket for the service on `host`, from the cache if that is still good, and else from
+    /// a KDC. If the KDC fails, a cached ticket stays in use until it expires.
     async fn ticket_for(
         &self,
         tickets: &mut Tickets,
@@ -164,20 +170,24 @@ impl Login {
     ) -> Result<Credential, String> {
         self.refresh(tickets, now_ms).await?;
         let Some(granting) = &tickets.granting else { return Err("there is no ticket".to_owned()) };
-        let known = tickets.services.get(host).filter(|ticket| now_ms < ticket.ends_at_ms);
-        if let Some(ticket) = known
+
+        // No new ticket can outlast the ticket-granting ticket, so asking for one may be of no use.
+        let cached = tickets.services.get(host).filter(|ticket| now_ms < ticket.ends_at_ms);
+        if let Some(ticket) = cached
             && (self.is_fresh(ticket, now_ms) || ticket.ends_at_ms >= granting.ends_at_ms)
         {
             return Ok(ticket.clone());
         }
-        let ticket = match (self.host_ticket(granting, host, now_ms).await, known) {
+
+        let ticket = match (self.host_ticket(granting, host, now_ms).await, cached) {
             (Ok(ticket), _) => ticket,
-            (Err(error), Some(known)) => {
+            (Err(error), Some(cached)) => {
                 warn!("cannot renew a Kerberos ticket, which will end soon: {error}");
-                known.clone()
+                cached.clone()
             }
             (Err(error), None) => return Err(error),
         };
+
         if tickets.services.len() >= SERVICES_MAX {
             tickets.services.clear();
         }
@@ -185,10 +195,11 @@ impl Login {
         Ok(ticket)
     }
 
+    /// Whether `ticket` is still in the part of its lifetime in which it need not be renewed.
     fn is_fresh(&self, ticket: &Credential, now_ms: Millis) -> bool {
         let lifetime_ms = ticket.ends_at_ms.saturating_sub(ticket.starts_at_ms);
-        now_ms
-            < ticket.starts_at_ms.saturating_add((lifetime_ms as f64 * self.renew_window) as Millis)
+        let fresh_ms = (lifetime_ms as f64 * self.renew_window) as Millis;
+        now_ms < ticket.starts_at_ms.saturating_add(fresh_ms)
     }
 
     /// Ensures that there is a ticket-granting ticket. One that expires soon stays in use while no new one can be
@@ -200,7 +211,8 @@ impl Login {
         if is_fresh || (is_usable && now_ms < tickets.paused_until_ms) {
             return Ok(());
         }
-        let found = match &self.source {
+
+        let outcome = match &self.source {
             Source::Keytab(user, keytab) => self.log_in(user, keytab, now_ms).await,
             Source::Cache(cache) => self.read_cache(cache, now_ms).await,
             Source::Both(cache, user, keytab) => match self.read_cache(cache, now_ms).await {
@@ -208,15 +220,20 @@ impl Login {
                 Err(_) => self.log_in(user, keytab, now_ms).await,
             },
         };
+
         tickets.paused_until_ms = now_ms + self.pause_ms;
-        match &found {
+        match &outcome {
             Ok(_) => self.dependency.accepted(),
             Err(_) if self.dependency.is_refusing() => {}
             Err(why) => self.dependency.unavailable(why),
         }
-        match found {
+
+        match outcome {
             Ok(ticket) if tickets.granting.as_ref() == Some(&ticket) => {}
-            Ok(ticket) => (tickets.granting, tickets.services) = (Some(ticket), HashMap::new()),
+            Ok(ticket) => {
+                tickets.granting = Some(ticket);
+                tickets.services = HashMap::new();
+            }
             Err(error) if is_usable => {
                 warn!("cannot renew the Kerberos ticket, which will end soon: {error}")
             }
@@ -225,6 +242,10 @@ impl Login {
         Ok(())
     }
 
+    /// Gets a ticket-granting ticket for `user` with the keys of `keytab`.
+    ///
+    /// The first request has no pre-authentication. If the KDC demands that, a second one has it.
+    /// A wrong key then counts towards locking the account, so keys that were refused are held back.
     async fn log_in(
         &self,
         user: &Principal,
@@ -248,23 +269,31 @@ impl Login {
             is_renewal: false,
             may_be_referred: false,
         };
+
         let failed = |cause: String| format!("{user} cannot log in: {cause}");
         let credential = Fingerprint::of(&keys.iter().map(Key::bytes).collect::<Vec<_>>());
         self.dependency.admit(credential).map_err(failed)?;
         let unproven = wanted.login(None, now_ms);
-        let of_kdc = match self.ask(&user.realm, &unproven, &keys).await.map_err(failed)? {
+        let kdc_encryptions = match self.ask(&user.realm, &unproven, &keys).await.map_err(failed)? {
             Ok(ticket) => return Ok(ticket),
             Err(refusal) if refusal.code == Refusal::PROOF_REQUIRED => refusal.encryptions,
             Err(refusal) => return Err(failed(refusal.to_string())),
         };
+
         // A keytab may have key types that the account lacks. Try only once: failed pre-authentications lock accounts.
-        let of_type = |number: &i64| keys.iter().find(|key| key.encryption().number() == *number);
-        let proven = wanted.login(of_kdc.iter().find_map(of_type).or(keys.first()), now_ms);
-        // A node has several logins with one keytab.
+        let preferred_key = kdc_encryptions
+            .iter()
+            .find_map(|number| keys.iter().find(|key| key.encryption().number() == *number));
+        let proven = wanted.login(preferred_key.or(keys.first()), now_ms);
+
+        // A node has several logins with one keytab. They try it one after the other, and each
+        // checks again whether the one before was refused.
         static PROVING: Mutex<()> = Mutex::const_new(());
         let _turn = PROVING.lock().await;
         self.dependency.admit(credential).map_err(failed)?;
-        // Without a turn: the way to the controller may need this very login.
+
+        // The attempt does not wait for the cluster's turn: the connection to the controller may
+        // need this very login.
         let secret = keys.iter().flat_map(Key::bytes).copied().collect::<Vec<_>>();
         let mut attempt = Attempt::new(&format!("kerberos {user}"), "", &secret);
         if attempt.is_held_back() {
@@ -272,16 +301,21 @@ impl Login {
                 self.dependency.holds_back("the KDC has refused these keys".to_owned()),
             ));
         }
+
         let reply = self.ask(&user.realm, &proven, &keys).await.map_err(failed)?;
-        if let Some(refusal) = reply.as_ref().err().filter(|it| it.code == Refusal::WRONG_KEY) {
-            attempt.is_refused = true;
-            self.dependency.refused(credential, LOCKING_PAUSE, &refusal.to_string());
-        } else if reply.is_ok() {
-            attempt.accepted();
+        match &reply {
+            Ok(_) => attempt.accepted(),
+            Err(refusal) if refusal.code == Refusal::WRONG_KEY => {
+                attempt.is_refused = true;
+                self.dependency.refused(credential, LOCKING_PAUSE, &refusal.to_string());
+            }
+            Err(_) => {}
         }
         reply.map_err(|refusal| failed(refusal.to_string()))
     }
 
+    /// Reads the ticket-granting ticket from `cache`, and has it renewed if it ends soon and that is
+    /// allowed.
     async fn read_cache(&self, cache: &Cache, now_ms: Millis) -> Result<Credential, String> {
         let path = cache.path.display();
         let ticket = credential::read_cache(&cache.path)?;
@@ -294,6 +328,7 @@ impl Login {
         if now_ms >= ticket.ends_at_ms {
             return Err(format!("the ticket in {path} has expired; run kinit"));
         }
+
         let can_renew = ticket.renewable_until_ms.is_some_and(|until_ms| now_ms < until_ms);
         if !cache.may_renew || !can_renew || self.is_fresh(&ticket, now_ms) {
             return Ok(ticket);
@@ -327,15 +362,21 @@ impl Login {
     async fn names_of_service(&self, host: &str, own_realm: &str) -> Vec<Principal> {
         let mut hosts = vec![host.to_owned()];
         if self.conf.completes_hosts() {
-            let full_name = self.full_name;
+            let resolve = self.full_name;
             let short = host.to_owned();
-            let full = blocking::spawn_blocking(move || full_name(&short)).await.ok().flatten();
-            let full = full.map(|full| full.trim_end_matches('.').to_ascii_lowercase());
+            let full = blocking::spawn_blocking(move || resolve(&short))
+                .await
+                .ok()
+                .flatten()
+                .map(|full| full.trim_end_matches('.').to_ascii_lowercase());
             // DNS responses are not authenticated, so they may only append a domain.
-            if let Some(full) = full.filter(|full| full.starts_with(&format!("{host}."))) {
+            if let Some(full) = full
+                && full.starts_with(&format!("{host}."))
+            {
                 hosts.insert(0, full);
             }
         }
+
         let mut names = Vec::new();
         for host in &hosts {
             let realms = match self.conf.realm_of(host) {
@@ -348,7 +389,8 @@ impl Login {
         names
     }
 
-    /// Gets a ticket for a service, from the KDC of its realm if that is another one.
+    /// Gets a ticket for `service`. If it is in another realm, this first collects a ticket-granting
+    /// ticket for each realm on the trust path there.
     async fn service_ticket(
         &self,
         granting: &Credential,
@@ -357,17 +399,17 @@ impl Login {
     ) -> Result<Credential, String> {
         let mut service = service.clone();
         let mut granting = granting.clone();
-        let way = self.conf.realms_between(&granting.client.realm, &service.realm);
+        let trust_path = self.conf.realms_between(&granting.client.realm, &service.realm);
         for _ in 0..REALMS_MAX {
-            let is_there = granting.granting_realm() == Some(service.realm.as_str());
-            let ticket = if is_there {
+            let is_in_service_realm = granting.granting_realm() == Some(service.realm.as_str());
+            let ticket = if is_in_service_realm {
                 self.ticket(&granting, &service, false, now_ms).await?
             } else {
-                self.ticket_towards(&granting, &service.realm, &way, now_ms).await?
+                self.ticket_towards(&granting, &service.realm, &trust_path, now_ms).await?
             };
             match ticket.granting_realm() {
                 // A referral: the KDC says that the service belongs to another realm.
-                Some(other) if is_there => service.realm = other.to_owned(),
+                Some(other) if is_in_service_realm => service.realm = other.to_owned(),
                 Some(_) => {}
                 None => return Ok(ticket),
             }
@@ -376,20 +418,22 @@ impl Login {
         Err(format!("no trust path leads to the realm of {service}"))
     }
 
-    /// Gets a ticket for the KDC of `goal`, or else for that of a later realm on the `way` there.
+    /// Gets a ticket for the KDC of the realm `goal`, or else for that of a later realm on the
+    /// `trust_path` there.
     async fn ticket_towards(
         &self,
         granting: &Credential,
         goal: &str,
-        way: &[String],
+        trust_path: &[String],
         now_ms: Millis,
     ) -> Result<Credential, String> {
         let here = granting.granting_realm().unwrap_or_default();
         let direct =
             self.ticket(granting, &Principal::ticket_granting(goal, here), false, now_ms).await;
         if direct.is_err() {
-            let passed = way.iter().position(|realm| realm == here).map_or(0, |at| at + 1);
-            for realm in &way[passed..] {
+            let passed =
+                trust_path.iter().position(|realm| realm == here).map_or(0, |index| index + 1);
+            for realm in &trust_path[passed..] {
                 let next = Principal::ticket_granting(realm, here);
                 if let Ok(ticket) = self.ticket(granting, &next, false, now_ms).await {
                     return Ok(ticket);
@@ -399,6 +443,7 @@ impl Login {
         direct
     }
 
+    /// Asks the KDC for which `granting` is valid for a ticket for `server`.
     async fn ticket(
         &self,
         granting: &Credential,
@@ -414,6 +459,7 @@ impl Login {
             is_renewal,
             may_be_referred: !is_renewal,
         };
+
         let realm = granting.granting_realm().unwrap_or(&granting.server.realm);
         let failed = |cause: String| format!("no ticket for {server}: {cause}");
         let keys = std::slice::from_ref(&granting.key);
@@ -428,7 +474,8 @@ impl Login {
         }
     }
 
-    /// Sends a request to a realm's KDCs.
+    /// Sends a request to a realm's KDCs, and opens the reply with one of `keys`. The outer error
+    /// means that there is no valid reply, and the inner one that the KDC has refused.
     async fn ask(
         &self,
         realm: &str,
@@ -444,6 +491,8 @@ impl Login {
 }
 
 impl Source {
+    /// Loads what the options `useTicketCache` and `useKeyTab` ask for. If they ask for both, one of
+    /// them may fail: the cache, or the keytab provided that the cache's file exists.
     fn load(options: &Options, conf: &Krb5Conf) -> Result<Self, String> {
         let cache = is_on(options, "useTicketCache").then(|| Cache::load(options, conf));
         let keytab = is_on(options, "useKeyTab").then(|| keytab(options, conf));

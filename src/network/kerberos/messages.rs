@@ -132,6 +132,7 @@ impl TicketContent {
         let key = RawKey::read(fields.field(1)?)?;
         let realm = fields.field(2)?.text()?;
         let client = Principal::read(fields.field(3)?, realm)?;
+        // Skip the realms that the ticket has passed.
         fields.field(4)?;
         let authenticated_at_ms = fields.field(5)?.time()?;
         let starts_at_ms = fields.optional_field(6)?.map(|mut field| field.time()).transpose()?;
@@ -165,11 +166,13 @@ impl Authenticator {
         Ok(Self { subkey, ..raw })
     }
 
+    /// Reads the authenticator, and returns its subkey apart, since the key's type may be unknown.
     fn read_raw(bytes: &[u8]) -> Result<(Self, Option<RawKey>)> {
         let mut fields = open(bytes, 2)?;
         if fields.field(0)?.integer()? != VERSION {
             return Err(Malformed);
         }
+
         let realm = fields.field(1)?.text()?;
         let client = Principal::read(fields.field(2)?, realm)?;
         let checksum = match fields.optional_field(3)? {
@@ -179,6 +182,7 @@ impl Authenticator {
             }
             None => None,
         };
+
         let microseconds = fields.field(4)?.integer()?;
         let time_ms = fields.field(5)?.time()?;
         let subkey = fields.optional_field(6)?.map(RawKey::read).transpose()?;
@@ -286,6 +290,7 @@ impl ApRep {
         fields.extend(self.subkey.iter().map(|key| der::field(2, &write_key(key))));
         fields.extend(self.sequence_number.map(|number| der::field(3, &der::integer(number))));
         let content = der::value(application(27), &der::sequence(&fields));
+
         let fields = [
             der::field(0, &der::integer(VERSION)),
             der::field(1, &der::integer(15)),

@@ -74,15 +74,17 @@ pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 /// The options of `Krb5LoginModule` in JAAS configuration.
 pub type Options = BTreeMap<String, String>;
 
-/// A file of at most `bytes_max`. The settings of a cluster mirror may name a device, which has no length.
+/// Reads a file of at most `bytes_max`. The reading itself is limited too, because the settings of a
+/// cluster mirror may name a device, which has no length.
 fn read_file(path: &Path, bytes_max: u64) -> io::Result<(Metadata, Vec<u8>)> {
-    let file = fs::metadata(path)?;
-    let mut bytes = Vec::new();
-    if file.len() > bytes_max {
+    let metadata = fs::metadata(path)?;
+    if metadata.len() > bytes_max {
         return Err(io::Error::other("it is too long"));
     }
+
+    let mut bytes = Vec::new();
     File::open(path)?.take(bytes_max).read_to_end(&mut bytes)?;
-    Ok((file, bytes))
+    Ok((metadata, bytes))
 }
 
 fn is_on(options: &Options, name: &str) -> bool {

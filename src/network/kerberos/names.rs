@@ -21,6 +21,7 @@ struct Rule {
     change: Option<Change>,
 }
 
+/// A rule of the form `RULE:[parts:format](condition)s/from/to/g/L`.
 #[derive(Debug)]
 struct Change {
     parts: usize,
@@ -42,13 +43,18 @@ impl Substitution {
     /// not exist.
     fn apply(&self, text: &str) -> Option<String> {
         let replaced = self.from.replace(text, &self.to, self.is_repeated)?;
-        let mut groups = self.to.match_indices('$').filter_map(|(at, _)| {
-            let is_escaped =
-                self.to[..at].bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1;
-            self.to[at + 1..].chars().next().filter(|_| !is_escaped)?.to_digit(10)
-        });
-        let is_wrong = groups.any(|group| group as usize > self.from.groups());
-        if is_wrong && replaced != text { None } else { Some(replaced) }
+        if self.refers_to_missing_group() && replaced != text { None } else { Some(replaced) }
+    }
+
+    /// Whether the replacement has a `$1` or the like for which the pattern has no group.
+    fn refers_to_missing_group(&self) -> bool {
+        self.to.match_indices('$').any(|(dollar, _)| {
+            let backslashes =
+                self.to[..dollar].bytes().rev().take_while(|byte| *byte == b'\\').count();
+            let is_escaped = backslashes % 2 == 1;
+            let group = self.to[dollar + 1..].chars().next().and_then(|digit| digit.to_digit(10));
+            !is_escaped && group.is_some_and(|group| group as usize > self.from.groups())
+        })
     }
 }
 
@@ -61,6 +67,7 @@ enum Case {
 impl ShortNamer {
     /// Reads the rules, which commas separate.
     pub(super) fn parse(default_realm: &str, rules: &str) -> Result<Self, String> {
+        // A blank setting has no rules, but an empty rule in a list is an error.
         let rules = rules
             .split(',')
             .map(str::trim)
@@ -70,7 +77,7 @@ impl ShortNamer {
         Ok(Self { default_realm: default_realm.to_owned(), rules })
     }
 
-    /// The name of a principal's user.
+    /// Maps `principal` to a user name by the first rule that applies.
     pub(super) fn name(&self, principal: &Principal) -> Result<String, String> {
         let is_simple = |part: &String| !part.contains(['/', '@']);
         if principal.parts.len() > 2
@@ -79,11 +86,13 @@ impl ShortNamer {
         {
             return Err(format!("Malformed Kerberos name: {principal}"));
         }
+
         for rule in &self.rules {
             if let Some(name) = rule.apply(principal, &self.default_realm)? {
                 return Ok(name);
             }
         }
+
         let rules: Vec<_> = self.rules.iter().map(|rule| rule.text.as_str()).collect();
         Err(format!("No rules apply to {principal}, rules [{}]", rules.join(", ")))
     }
@@ -95,16 +104,17 @@ impl Rule {
             let pattern = r"^(?:(DEFAULT)|RULE:\[([0-9]*):([^\]]*)\](?:\(([^)]*)\))?(?:s/([^/]*)/([^/]*)/(g)?)?/?(L|U)?)";
             Regex::new(pattern).expect("the pattern is a constant")
         });
-        let found = PATTERN.captures(text).ok_or_else(|| format!("Invalid rule: {text}"))?;
-        let rest = &text[found[0].len()..];
+        let captures = PATTERN.captures(text).ok_or_else(|| format!("Invalid rule: {text}"))?;
+        let rest = &text[captures[0].len()..];
         if !rest.is_empty() {
             return Err(format!("Invalid rule: `{text}`, unmatched substring: `{rest}`"));
         }
-        let change = if found.get(1).is_some() { None } else { Some(Change::read(text, &found)?) };
+        let change =
+            if captures.get(1).is_some() { None } else { Some(Change::read(text, &captures)?) };
         Ok(Self { text: text.to_owned(), change })
     }
 
-    /// The user's name, if the rule applies.
+    /// Returns the user's name, or `None` if the rule does not apply to `principal`.
     fn apply(&self, principal: &Principal, default_realm: &str) -> Result<Option<String>, String> {
         let Some(change) = &self.change else {
             let is_local = principal.realm == default_realm;
@@ -113,6 +123,7 @@ impl Rule {
         if change.parts != principal.parts.len() {
             return Ok(None);
         }
+
         let base = change.fill_in(principal)?;
         let too_slow = || format!("the rule {} takes too long for {principal}", self.text);
         if let Some(condition) = &change.condition
@@ -120,6 +131,7 @@ impl Rule {
         {
             return Ok(None);
         }
+
         let name = match &change.substitution {
             Some(substitution) => substitution.apply(&base),
             None => Some(base),
@@ -137,8 +149,9 @@ impl Rule {
 }
 
 impl Change {
-    fn read(text: &str, found: &Captures<'_>) -> Result<Self, String> {
-        let group = |number: usize| found.get(number).map(|group| group.as_str());
+    /// Builds the rule `text` from the groups of its match in [`Rule::parse`].
+    fn read(text: &str, captures: &Captures<'_>) -> Result<Self, String> {
+        let group = |number: usize| captures.get(number).map(|group| group.as_str());
         let wrong = || format!("Invalid rule: {text}");
         let substitution = match (group(5), group(6)) {
             (Some(from), Some(to)) => Some(Substitution {
@@ -149,8 +162,8 @@ impl Change {
             _ => None,
         };
         Ok(Self {
-            parts: found[2].parse().map_err(|_| wrong())?,
-            format: found[3].to_owned(),
+            parts: captures[2].parse().map_err(|_| wrong())?,
+            format: captures[3].to_owned(),
             condition: group(4).map(|text| Pattern::new(text).ok_or_else(wrong)).transpose()?,
             substitution,
             case: group(8).map(|letter| if letter == "L" { Case::Lower } else { Case::Upper }),

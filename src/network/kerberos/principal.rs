@@ -35,6 +35,7 @@ impl Principal {
                 letter => current.push(letter),
             }
         }
+
         let realm = realm.or_else(|| default_realm.map(str::to_owned)).ok_or_else(|| {
             format!(
                 "the Kerberos principal {text} has no realm, and krb5.conf has no default_realm"
@@ -51,14 +52,15 @@ impl Principal {
         Self { parts: vec![service.to_owned(), host.to_owned()], realm: realm.to_owned() }
     }
 
-    /// The principal that issues the tickets of `realm` for clients of `of_realm`.
-    pub(super) fn ticket_granting(realm: &str, of_realm: &str) -> Self {
-        Self::service("krbtgt", realm, of_realm)
+    /// The principal that issues the tickets of `realm` for clients of `client_realm`.
+    pub(super) fn ticket_granting(realm: &str, client_realm: &str) -> Self {
+        Self::service("krbtgt", realm, client_realm)
     }
 
     /// Reads a principal name from a message, which has the realm in a separate field.
     pub(super) fn read(mut name: Reader<'_>, realm: String) -> Result<Self> {
         let mut fields = name.sequence()?;
+        // Skip the type of the name.
         fields.field(0)?.integer()?;
         let mut names = fields.field(1)?.sequence()?;
         let mut parts = Vec::new();
@@ -87,8 +89,8 @@ impl Principal {
 
 impl fmt::Display for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, part) in self.parts.iter().enumerate() {
-            if at > 0 {
+        for (index, part) in self.parts.iter().enumerate() {
+            if index > 0 {
                 f.write_str("/")?;
             }
             for letter in part.chars() {

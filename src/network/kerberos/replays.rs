@@ -31,14 +31,14 @@ pub(super) enum Refusal {
 #[derive(Default, Debug)]
 pub(super) struct Replays {
     seen: HashSet<Fingerprint>,
-    /// The expiry time and client of each request. Sorted by time, or entries from a clock that was briefly ahead would
-    /// delay the expiry of all later ones.
+    /// The expiry time, the fingerprint and the client of each request. Sorted by time, or entries
+    /// from a clock that was briefly ahead would delay the expiry of all later ones.
     order: BTreeSet<(Millis, Fingerprint, Fingerprint)>,
     by_client: HashMap<Fingerprint, u32>,
 }
 
 impl Replays {
-    /// Remembers a request for `keep_ms`, unless it was seen already.
+    /// Remembers a request for `keep_ms`. Fails if it was seen already, or if there is no room for it.
     pub(super) fn check(
         &mut self,
         client: &str,
@@ -46,9 +46,10 @@ impl Replays {
         now_ms: Millis,
         keep_ms: Millis,
     ) -> Result<(), Refusal> {
-        self.forget(now_ms);
+        self.forget_expired(now_ms);
         let client = fingerprint(client.as_bytes());
         let request = fingerprint(request);
+
         if self.seen.contains(&request) {
             return Err(Refusal::Replayed);
         }
@@ -56,20 +57,23 @@ impl Replays {
         if self.seen.len() >= REQUESTS_MAX || count >= CLIENT_REQUESTS_MAX {
             return Err(Refusal::TooMany);
         }
+
         self.seen.insert(request);
         self.by_client.insert(client, count + 1);
         self.order.insert((now_ms.saturating_add(keep_ms), request, client));
         Ok(())
     }
 
-    fn forget(&mut self, now_ms: Millis) {
+    fn forget_expired(&mut self, now_ms: Millis) {
         while self.order.first().is_some_and(|(until_ms, ..)| *until_ms < now_ms)
             && let Some((_, request, client)) = self.order.pop_first()
         {
             self.seen.remove(&request);
             match self.by_client.get_mut(&client) {
                 Some(count) if *count > 1 => *count -= 1,
-                _ => drop(self.by_client.remove(&client)),
+                _ => {
+                    self.by_client.remove(&client);
+                }
             }
         }
     }
@@ -87,7 +91,7 @@ mod tests {
         assert_eq!(replays.check("alice", b"1", 10, 10), Err(Refusal::Replayed));
         assert_eq!(replays.check("alice", b"1", 11, 10), Ok(()));
         assert_eq!(replays.check("alice", b"2", 11, 10), Err(Refusal::Replayed));
-        replays.forget(100);
+        replays.forget_expired(100);
         assert!(
             replays.seen.is_empty() && replays.order.is_empty() && replays.by_client.is_empty()
         );

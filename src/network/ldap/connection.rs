@@ -20,7 +20,7 @@ use vltava_protocol::principal::GROUPS_MAX;
 
 /// The time after which the next server is tried.
 const OPEN_MAX: Duration = Duration::from_secs(3);
-/// The same for each further message, on a connection that is open.
+/// The time limit for each further message, on a connection that is open.
 const MESSAGE_MAX: Duration = Duration::from_secs(5);
 /// The longest message. Searches ask only for a few short attributes.
 const MESSAGE_BYTES_MAX: usize = 16 * 1024;
@@ -34,10 +34,11 @@ const SYSTEM_PARTS: [&str; 3] =
 /// The answer to a bind.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Bind {
+    /// The directory accepts the password.
     Right,
-    /// The directory counts this towards a lock.
+    /// The password is wrong. The directory counts this towards a lock.
     Wrong,
-    /// The password was not judged.
+    /// The password was not judged: it is empty, or the account may not bind.
     Barred,
 }
 
@@ -63,41 +64,50 @@ fn unexpected() -> Trouble {
 }
 
 impl Connection {
-    /// Connects to a server, as nobody.
+    /// Connects to a server, without logging in.
     pub(super) async fn open(settings: &Settings, server: &Address) -> Result<Self, Trouble> {
         let opened = timeout(OPEN_MAX, Self::connect(settings, server)).await;
         opened.unwrap_or_else(|_| Err(outage("no answer in time")))
     }
 
+    /// Opens a TCP connection, and begins TLS at once or by StartTLS if the settings ask for it.
     async fn connect(settings: &Settings, server: &Address) -> Result<Self, Trouble> {
         let address = format!("{}:{}", server.host, server.port);
         let connected = Transport::Tcp.connect(&address, Buffers::default()).await;
         let (stream, attempt) = connected.map_err(outage)?;
-        let codec = LdapCodec::new(Some(MESSAGE_BYTES_MAX), None);
-        let (received, message_id, is_binding, was_referred, password_lasts) = Default::default();
-        let mut this =
-            Self { stream, received, codec, message_id, is_binding, was_referred, password_lasts };
+        let mut connection = Self {
+            stream,
+            received: BytesMut::new(),
+            codec: LdapCodec::new(Some(MESSAGE_BYTES_MAX), None),
+            message_id: 0,
+            is_binding: false,
+            was_referred: false,
+            password_lasts: None,
+        };
+
         if settings.start_tls && !server.has_tls {
             let request = LdapExtendedRequest { name: START_TLS.to_owned(), value: None };
-            this.send(LdapOp::ExtendedRequest(request), Vec::new()).await?;
-            let LdapOp::ExtendedResponse(response) = this.receive().await?.op else {
+            connection.send(LdapOp::ExtendedRequest(request), Vec::new()).await?;
+            let LdapOp::ExtendedResponse(response) = connection.receive().await?.op else {
                 return Err(unexpected());
             };
             // Bytes behind the response came in clear text, and must not pass for protected ones.
-            if response.res.code != LdapResultCode::Success || !this.received.is_empty() {
+            if response.res.code != LdapResultCode::Success || !connection.received.is_empty() {
                 return Err(outage(format!("StartTLS has failed: {:?}", response.res.code)));
             }
         }
+
         if settings.start_tls || server.has_tls {
             let name = settings.tls.server_name(&server.host).map_err(outage)?;
-            let protected = this.stream.connect_tls(settings.tls.config(), name).await;
-            this.stream = protected.map_err(|error| outage(crate::tls::explain(&error)))?;
+            let protected = connection.stream.connect_tls(settings.tls.config(), name).await;
+            connection.stream = protected.map_err(|error| outage(crate::tls::explain(&error)))?;
         } else {
             // The system accepts connections also for a server that hangs. Any answer shows that it does not.
-            this.send_bind("", "").await?;
+            connection.send_bind("", "").await?;
         }
+
         attempt.answered();
-        Ok(this)
+        Ok(connection)
     }
 
     async fn send(&mut self, op: LdapOp, ctrl: Vec<LdapControl>) -> Result<(), Trouble> {
@@ -116,8 +126,10 @@ impl Connection {
         received.unwrap_or_else(|_| Err(outage("no answer in time")))
     }
 
+    /// Reads the next message, which must answer the last request.
     async fn read_message(&mut self) -> Result<LdapMsg, Trouble> {
         loop {
+            // The decoder drops the warning about the password's expiry, so it is read beforehand.
             if self.is_binding {
                 self.password_lasts = expiry::in_response(&self.received);
             }
@@ -130,6 +142,7 @@ impl Connection {
                     Err(unexpected())
                 };
             }
+
             let mut piece = [0; 2048];
             match self.stream.read(&mut piece).await.map_err(outage)? {
                 0 => return Err(outage("the server has closed the connection")),
@@ -159,7 +172,7 @@ impl Connection {
         })
     }
 
-    /// Whether `password` is that of the entry `name`.
+    /// Binds as the entry `name`, to find out whether `password` is right.
     pub(super) async fn check(&mut self, name: &str, password: &str) -> Result<Bind, Trouble> {
         use LdapResultCode::{
             ConstraintViolation, InappropriateAuthentication, InvalidCredentials, Success,
@@ -169,6 +182,7 @@ impl Connection {
         if name.is_empty() || password.is_empty() {
             return Ok(Bind::Barred);
         }
+
         let answer = self.send_bind(name, password).await?;
         match answer.code {
             Success => Ok(Bind::Right),
@@ -183,10 +197,12 @@ impl Connection {
         }
     }
 
-    /// All entries of `search` that meet `conditions`, with their name attribute and `more` attributes.
+    /// Returns all entries of `search` that meet `conditions`, with their name attribute and the
+    /// attributes in `more`. More than [`GROUPS_MAX`] entries are an error.
     pub(super) async fn search(
         &mut self,
-        (search, size): (&Search, i64),
+        search: &Search,
+        page_size: i64,
         conditions: &[Option<&LdapFilter>],
         more: &[&str],
     ) -> Result<Vec<LdapSearchResultEntry>, Trouble> {
@@ -202,12 +218,13 @@ impl Connection {
             filter: LdapFilter::And(conditions.cloned().collect()),
             attrs: attributes.map(str::to_owned).collect(),
         };
+
         let mut entries = Vec::new();
         let mut cookie = Vec::new();
         loop {
-            let paging = LdapControl::SimplePagedResults { size, cookie };
+            let paging = LdapControl::SimplePagedResults { size: page_size, cookie };
             self.send(LdapOp::SearchRequest(request.clone()), vec![paging]).await?;
-            cookie = self.page(&search.base, &mut entries).await?;
+            cookie = self.read_page(&search.base, &mut entries).await?;
             if entries.len() > GROUPS_MAX {
                 return Err(Trouble::Unusable(format!("more than {GROUPS_MAX} entries match")));
             }
@@ -217,8 +234,9 @@ impl Connection {
         }
     }
 
-    /// Reads one page, and returns the cookie for the next; an empty one after the last.
-    async fn page(
+    /// Adds one page of results to `entries`. Returns the cookie for the next page, which is empty
+    /// after the last.
+    async fn read_page(
         &mut self,
         base: &str,
         entries: &mut Vec<LdapSearchResultEntry>,
@@ -236,14 +254,15 @@ impl Connection {
                     entries.push(entry);
                     continue;
                 }
-                LdapOp::SearchResultReference(to) => {
-                    let to = to.uris.concat().to_lowercase();
-                    self.was_referred |= !SYSTEM_PARTS.iter().any(|part| to.contains(part));
+                LdapOp::SearchResultReference(target) => {
+                    let target = target.uris.concat().to_lowercase();
+                    self.was_referred |= !SYSTEM_PARTS.iter().any(|part| target.contains(part));
                     continue;
                 }
                 LdapOp::SearchResultDone(result) => result.code,
                 _ => return Err(unexpected()),
             };
+
             let why = format!("the search below {base} has failed: {code:?}");
             let cookie = message.ctrl.into_iter().find_map(|control| match control {
                 LdapControl::SimplePagedResults { cookie, .. } => Some(cookie),

@@ -52,8 +52,8 @@ pub struct Member {
     pub lease: Option<Lease>,
 }
 
-/// One answer.
-struct Known {
+/// The directory's answer about one user, as it is cached.
+struct CachedUser {
     entry: Entry,
     lease: Lease,
     times: Mutex<Times>,
@@ -72,9 +72,10 @@ struct Times {
 /// The passwords of a user that the directory has judged. They outlast a change of its groups.
 #[derive(Default)]
 struct Passwords {
-    /// Locked during a bind, so that a client with many connections does not lock its account.
+    /// The last right password, and when it was confirmed. Locked during a bind, so that a client
+    /// with many connections does not lock its account.
     right: tokio::sync::Mutex<Option<(Fingerprint, Instant)>>,
-    /// The wrong ones, and the version of the password at that time.
+    /// The wrong passwords, and the version of the user's password at that time.
     wrong: Mutex<(Refusals, Option<String>)>,
     /// The version in the latest answer, which other nodes see too.
     version: Mutex<String>,
@@ -82,7 +83,7 @@ struct Passwords {
 
 impl Passwords {
     /// Forgets the wrong passwords when the user gets a new one: a client may have had it first.
-    fn follow(&self, password: &Password) {
+    fn note_version(&self, password: &Password) {
         *self.version.lock() = password.version.clone().unwrap_or_default();
         let mut wrong = self.wrong.lock();
         if password.version.is_some() && password.version != wrong.1 {
@@ -95,9 +96,10 @@ type Answer = (Entry, Password);
 
 /// A directory, as all listeners of a node share it.
 pub struct Directory {
+    /// The arguments of [`Self::shared`] that made this directory.
     given: (BTreeMap<String, String>, bool),
     settings: Settings,
-    users: Mutex<HashMap<String, Arc<Known>>>,
+    users: Mutex<HashMap<String, Arc<CachedUser>>>,
     /// The names in `users`, by the other spellings with which their users have logged in.
     spellings: Mutex<HashMap<String, String>>,
     servers: Servers,
@@ -106,46 +108,57 @@ pub struct Directory {
     renewing: tokio::sync::Mutex<Option<Instant>>,
 }
 
+/// A final failure, whose cause the client does not learn.
 fn refusal(logged: String) -> Failure {
     let told = "Authentication failed: Invalid username or password".to_owned();
     Failure { is_temporary: false, told, logged }
 }
 
-fn unknown(name: &str, trouble: &Trouble) -> Failure {
+/// A temporary failure, because the directory has not answered about the user `name`.
+fn no_answer(name: &str, trouble: &Trouble) -> Failure {
     let logged = format!("the directory cannot tell about {name:?}: {}", trouble.text());
     Failure { is_temporary: true, told: String::new(), logged }
 }
 
-/// The distinguished name to bind as, for a login with a password.
-fn account<'a>(entry: &'a Entry, name: &str) -> Result<&'a str, Failure> {
+/// Returns the distinguished name to bind as, for a login of `name` with a password. Fails if the
+/// entry is missing, is barred, or is not the one that `name` means.
+fn bind_name<'a>(entry: &'a Entry, name: &str) -> Result<&'a str, Failure> {
     // The directory also finds a name with added spaces, or with similar characters.
     let is_meant = entry.name.to_lowercase() == name.to_lowercase()
         && Principal::user(&entry.name) != Principal::anonymous();
-    let found = entry.distinguished_name.as_deref().filter(|_| is_meant && entry.bar.is_none());
-    found.ok_or_else(|| refusal(format!("{}, {name:?}", entry.bar.unwrap_or("an unknown user"))))
+    match &entry.distinguished_name {
+        Some(distinguished_name) if is_meant && entry.bar.is_none() => Ok(distinguished_name),
+        _ => Err(refusal(format!("{}, {name:?}", entry.bar.unwrap_or("an unknown user")))),
+    }
 }
 
 async fn in_time<T>(work: impl Future<Output = Result<T, Trouble>>) -> Result<T, Trouble> {
-    let late = |_| Err(Trouble::Outage("no answer in time".to_owned()));
-    timeout(ASK_MAX, Box::pin(work)).await.unwrap_or_else(late)
+    timeout(ASK_MAX, Box::pin(work))
+        .await
+        .unwrap_or_else(|_| Err(Trouble::Outage("no answer in time".to_owned())))
 }
 
 impl Directory {
     /// The directory of the settings `ldap.*`, given without that prefix. Listeners with the same settings get the same
     /// one, so its answers outlive a change of a listener. Connects to nothing.
     pub fn shared(given: BTreeMap<String, String>, has_groups: bool) -> Result<Arc<Self>, String> {
-        static ALL: Mutex<Vec<Weak<Directory>>> = Mutex::new(Vec::new());
-        let (mut all, given) = (ALL.lock(), (given, has_groups));
-        all.retain(|one| one.strong_count() > 0);
-        if let Some(same) = all.iter().filter_map(Weak::upgrade).find(|one| one.given == given) {
+        static DIRECTORIES: Mutex<Vec<Weak<Directory>>> = Mutex::new(Vec::new());
+        let mut directories = DIRECTORIES.lock();
+        let given = (given, has_groups);
+        directories.retain(|directory| directory.strong_count() > 0);
+        if let Some(same) =
+            directories.iter().filter_map(Weak::upgrade).find(|directory| directory.given == given)
+        {
             return Ok(same);
         }
+
         let settings = Settings::read(&given.0, has_groups)?;
         if !settings.start_tls && settings.servers.iter().any(|server| !server.has_tls) {
             tracing::warn!(
                 "passwords go to the directory in clear text: use ldaps, or ldap.starttls.enable"
             );
         }
+
         let directory = Arc::new(Self {
             given,
             settings,
@@ -155,7 +168,7 @@ impl Directory {
             asking: Semaphore::new(ASKING_MAX),
             renewing: tokio::sync::Mutex::default(),
         });
-        all.push(Arc::downgrade(&directory));
+        directories.push(Arc::downgrade(&directory));
         Ok(directory)
     }
 
@@ -181,8 +194,9 @@ impl Directory {
                     (connection, _) => connection?,
                 },
             };
-            let found = lookup::user(&mut connection, &self.settings, name).await;
-            match found.inspect_err(|trouble| self.servers.dependency.failed(trouble.text())) {
+
+            let outcome = lookup::user(&mut connection, &self.settings, name).await;
+            match outcome.inspect_err(|trouble| self.servers.dependency.failed(trouble.text())) {
                 Err(Trouble::Outage(why)) => attempts.errors.push(why),
                 // It may be this server alone: one that is being filled again lacks the base.
                 Err(Trouble::Unusable(why)) => unusable = Some(why),
@@ -208,51 +222,57 @@ impl Directory {
         }
     }
 
-    /// The kept answer about `name`, unless it is too old.
-    fn kept(&self, name: &str) -> Option<Arc<Known>> {
-        let known = self.users.lock().get(name)?.clone();
+    /// Returns the cached answer about `name`, unless it is too old. Notes that a login needs it.
+    fn cached_user(&self, name: &str) -> Option<Arc<CachedUser>> {
+        let cached = self.users.lock().get(name)?.clone();
         let confirmed = {
-            let mut times = known.times.lock();
+            let mut times = cached.times.lock();
             times.used = Instant::now();
             times.confirmed
         };
-        (confirmed.elapsed() < self.settings.retry_timeout).then_some(known)
+        (confirmed.elapsed() < self.settings.retry_timeout).then_some(cached)
     }
 
+    /// Looks a user up in the directory, once it is this login's turn.
     async fn ask(&self, name: &str) -> Result<Answer, Failure> {
         let asking = async {
             let _turn = self.asking.acquire().await;
             self.servers.check()?;
             self.look_up(&mut None, name).await
         };
-        in_time(asking).await.map_err(|trouble| unknown(name, &trouble))
+        in_time(asking).await.map_err(|trouble| no_answer(name, &trouble))
     }
 
-    /// Keeps an answer, and ends the lease of a different one.
-    fn keep(&self, name: &str, (entry, password): Answer) -> Result<Arc<Known>, Failure> {
-        let (mut users, now) = (self.users.lock(), Instant::now());
+    /// Caches an answer about `name`. If that replaces a different answer, the old lease ends.
+    fn store(&self, name: &str, answer: Answer) -> Result<Arc<CachedUser>, Failure> {
+        let (entry, password) = answer;
+        let mut users = self.users.lock();
+        let now = Instant::now();
         let times = Times { confirmed: now, used: now, retry_at: None };
-        let passwords = users.get(name).map(|known| known.passwords.clone()).unwrap_or_default();
-        passwords.follow(&password);
-        if let Some(same) = users.get(name).filter(|known| known.entry == entry) {
+        let passwords = users.get(name).map(|cached| cached.passwords.clone()).unwrap_or_default();
+        passwords.note_version(&password);
+
+        if let Some(same) = users.get(name).filter(|cached| cached.entry == entry) {
             *same.times.lock() = times;
             return Ok(same.clone());
         }
+
         if users.len() >= USERS_MAX {
-            users.retain(|_, known| known.is_in_use() || Arc::strong_count(known) > 1);
+            users.retain(|_, cached| cached.is_in_use() || Arc::strong_count(cached) > 1);
         }
         if users.len() >= USERS_MAX {
-            return Err(unknown(
+            return Err(no_answer(
                 name,
                 &Trouble::Outage(format!("{USERS_MAX} users are logged in")),
             ));
         }
+
         let lease = Lease::default();
-        let known = Arc::new(Known { entry, lease, times: Mutex::new(times), passwords });
-        if let Some(former) = users.insert(name.to_owned(), known.clone()) {
+        let cached = Arc::new(CachedUser { entry, lease, times: Mutex::new(times), passwords });
+        if let Some(former) = users.insert(name.to_owned(), cached.clone()) {
             former.lease.0.store(true, Ordering::Release);
         }
-        Ok(known)
+        Ok(cached)
     }
 
     /// Checks a password. The name may have any case; the identity has it as the directory spells it.
@@ -264,42 +284,59 @@ impl Directory {
             let why = "a name or a password that is empty, too long, or has a zero byte";
             return Err(refusal(why.to_owned()));
         }
-        let own = self.spellings.lock().get(name).cloned().unwrap_or_else(|| name.to_owned());
-        let is_own =
-            |it: &Arc<Known>| it.entry.name == own && it.entry.distinguished_name.is_some();
-        let mut known = match self.kept(&own).filter(is_own) {
-            Some(known) => known,
+
+        let spelled = self.spellings.lock().get(name).cloned().unwrap_or_else(|| name.to_owned());
+        let usable = self.cached_user(&spelled).filter(|cached| {
+            cached.entry.name == spelled && cached.entry.distinguished_name.is_some()
+        });
+        let mut cached = match usable {
+            Some(cached) => cached,
             None => {
                 let answer = self.ask(name).await?;
-                account(&answer.0, name)?;
-                self.keep(&answer.0.name.clone(), answer)?
+                bind_name(&answer.0, name)?;
+                self.store(&answer.0.name.clone(), answer)?
             }
         };
-        let mut is_right = self.check(&known, name, password).await?;
-        // A refusal renews the answer, and so shows that the entry has moved.
-        if let Some(newer) =
-            self.kept(&known.entry.name).filter(|it| !is_right && it.entry != known.entry)
+
+        let mut is_right = self.check_password(&cached, name, password).await?;
+        // A refusal renews the answer. If that shows that the entry has moved, try the new one.
+        if let Some(newer) = self.cached_user(&cached.entry.name)
+            && !is_right
+            && newer.entry != cached.entry
         {
-            known = newer;
-            is_right = self.check(&known, name, password).await?;
+            cached = newer;
+            is_right = self.check_password(&cached, name, password).await?;
         }
+
         if !is_right {
             return Err(refusal(format!("a wrong password, {name:?}")));
         }
+
         let mut spellings = self.spellings.lock();
-        if known.entry.name != name && spellings.len() < USERS_MAX {
-            spellings.insert(name.to_owned(), known.entry.name.clone());
+        if cached.entry.name != name && spellings.len() < USERS_MAX {
+            spellings.insert(name.to_owned(), cached.entry.name.clone());
         }
-        Ok(Identity::of_user(&known.entry.name))
+        Ok(Identity::for_user(&cached.entry.name))
     }
 
-    async fn check(&self, known: &Known, name: &str, password: &str) -> Result<bool, Failure> {
-        let entry = account(&known.entry, name)?;
-        let passwords = &known.passwords;
+    /// Returns whether `password` is that of the user, and binds only if earlier results do not tell.
+    ///
+    /// A right password counts for the refresh interval, and during an outage for the retry timeout.
+    /// A wrong one is held back on all nodes, because each failed bind counts towards a lock.
+    async fn check_password(
+        &self,
+        cached: &CachedUser,
+        name: &str,
+        password: &str,
+    ) -> Result<bool, Failure> {
+        let entry = bind_name(&cached.entry, name)?;
+        let passwords = &cached.passwords;
         let right = in_time(async { Ok(passwords.right.lock().await) }).await;
-        let mut right = right.map_err(|trouble| unknown(name, &trouble))?;
+        let mut right = right.map_err(|trouble| no_answer(name, &trouble))?;
+
+        // `age` is the time since this password was confirmed, if it is the last right one.
         let credential = Fingerprint::of(&[entry, password]);
-        let age = right.filter(|(same, _)| *same == credential).map(|(_, at)| at.elapsed());
+        let age = right.filter(|(same, _)| *same == credential).map(|(_, time)| time.elapsed());
         let Settings { refresh, retry_timeout, .. } = self.settings;
         if age.is_some_and(|age| age < refresh) {
             return Ok(true);
@@ -307,6 +344,7 @@ impl Directory {
         if passwords.wrong.lock().0.find(credential, dependency::now()).is_some() {
             return Ok(false);
         }
+
         let account_name = format!("ldap {}", entry.to_lowercase());
         let mut attempt =
             Attempt::new(&account_name, &passwords.version.lock(), password.as_bytes());
@@ -314,27 +352,37 @@ impl Directory {
             attempt.wait_for_turn().await;
         }
         if attempt.is_held_back() {
-            right.take_if(|_| age.is_some());
+            if age.is_some() {
+                *right = None;
+            }
             return Ok(false);
         }
+
         let bound = match in_time(self.bind(entry, password)).await {
             Err(_) if age.is_some_and(|age| age < retry_timeout) => return Ok(true),
-            bound => bound.map_err(|trouble| unknown(name, &trouble))?,
+            bound => bound.map_err(|trouble| no_answer(name, &trouble))?,
         };
+
         if bound == Bind::Right {
             *right = Some((credential, Instant::now()));
             return Ok(true);
         }
-        right.take_if(|_| age.is_some());
+        if age.is_some() {
+            *right = None;
+        }
+
+        // Hold the password back at once, because the client may leave during the search below.
         let hold_back =
             |pause| passwords.wrong.lock().0.add(credential, "", pause, dependency::now());
-        // The client may leave during the search.
         hold_back(LOCKING_PAUSE);
+
+        // The password may be right after all if the account is locked for a while, or if its entry
+        // has moved. Then it is held back only for a short time, and only on this node.
         attempt.is_refused = bound == Bind::Wrong;
-        if let Ok(answer) = self.ask(&known.entry.name).await {
-            attempt.is_refused &= !answer.1.is_locked && account(&answer.0, name) == Ok(entry);
+        if let Ok(answer) = self.ask(&cached.entry.name).await {
+            attempt.is_refused &= !answer.1.is_locked && bind_name(&answer.0, name) == Ok(entry);
             attempt.meets(answer.1.version.as_deref().unwrap_or_default());
-            self.keep(&known.entry.name, answer)?;
+            self.store(&cached.entry.name, answer)?;
         }
         let refresh_ms = refresh.as_millis() as i64;
         let short = Backoff::new(refresh_ms, refresh_ms);
@@ -342,61 +390,73 @@ impl Directory {
         Ok(false)
     }
 
-    /// Searches once, as a check of the settings. An error says whether they are wrong, and not just the servers away.
+    /// Searches once, as a check of the settings. An error has its reason, after a flag that is `true`
+    /// if the settings are wrong, and `false` if the servers are only away.
     pub async fn try_search(&self) -> Result<(), (bool, String)> {
-        let found = in_time(self.look_up(&mut None, "vltava")).await;
-        found.map(drop).map_err(|it| (!matches!(it, Trouble::Outage(_)), it.text().to_owned()))
+        let outcome = in_time(self.look_up(&mut None, "vltava")).await;
+        outcome
+            .map(drop)
+            .map_err(|trouble| (!matches!(trouble, Trouble::Outage(_)), trouble.text().to_owned()))
     }
 
     /// Adds the directory's groups to a user who has logged in. `is_listed` says that the directory has checked the
     /// password, so that the user must be in it.
     pub async fn member(&self, user: Principal, is_listed: bool) -> Result<Member, Failure> {
         let name = user.name();
-        let known = match self.kept(name) {
-            Some(known) => known,
-            None => self.keep(name, self.ask(name).await?)?,
+        let cached = match self.cached_user(name) {
+            Some(cached) => cached,
+            None => self.store(name, self.ask(name).await?)?,
         };
-        let entry = &known.entry;
-        let own = user.groups();
+        let entry = &cached.entry;
         if is_listed || entry.bar.is_some() {
-            account(entry, name)?;
+            bind_name(entry, name)?;
         }
+
+        let login_groups = user.groups();
         let groups = if entry.distinguished_name.is_some() && entry.name == name {
-            let names: BTreeSet<_> = own.names().chain(entry.groups.names()).collect();
+            let names: BTreeSet<_> = login_groups.names().chain(entry.groups.names()).collect();
             let groups = Groups::new(names).map_err(refusal)?;
-            if own.is_partial() || entry.groups.is_partial() { groups.partial() } else { groups }
+            if login_groups.is_partial() || entry.groups.is_partial() {
+                groups.partial()
+            } else {
+                groups
+            }
         } else {
             // The directory ignores case and spaces. Another spelling may be another user, or a way round a denial.
-            own.clone().perhaps_in(&entry.groups)
+            login_groups.clone().perhaps_in(&entry.groups)
         };
-        Ok(Member { principal: user.in_groups(groups), lease: Some(known.lease.clone()) })
+        Ok(Member { principal: user.in_groups(groups), lease: Some(cached.lease.clone()) })
     }
 
     /// Drops an answer, and ends its lease.
-    fn end(&self, name: &str, known: &Arc<Known>) {
+    fn end(&self, name: &str, cached: &Arc<CachedUser>) {
         let mut users = self.users.lock();
-        if users.get(name).is_some_and(|kept| Arc::ptr_eq(kept, known)) {
+        if users.get(name).is_some_and(|current| Arc::ptr_eq(current, cached)) {
             users.remove(name);
         }
-        known.lease.0.store(true, Ordering::Release);
+        cached.lease.0.store(true, Ordering::Release);
     }
 
-    /// Drops the answers that are too old or unused, and returns those to renew: first those that logins rest on.
-    fn due(&self) -> Vec<(String, Arc<Known>)> {
-        let (mut users, mut due, now) = (self.users.lock(), Vec::new(), Instant::now());
-        users.retain(|name, known| {
-            let mut times = known.times.lock();
-            if known.is_in_use() {
+    /// Drops the answers that are too old or unused, and returns those that are due for renewal.
+    /// Answers that logins rest on come first, and among them the oldest.
+    fn due(&self) -> Vec<(String, Arc<CachedUser>)> {
+        let mut users = self.users.lock();
+        let now = Instant::now();
+        let mut due = Vec::new();
+        users.retain(|name, cached| {
+            let mut times = cached.times.lock();
+            if cached.is_in_use() {
                 times.used = now;
             }
             let is_kept =
                 now - times.confirmed < self.settings.retry_timeout && now - times.used < IDLE_MAX;
-            known.lease.0.fetch_or(!is_kept, Ordering::AcqRel);
+            cached.lease.0.fetch_or(!is_kept, Ordering::AcqRel);
             if is_kept && now >= times.retry_at.unwrap_or(times.confirmed + self.settings.refresh) {
-                due.push(((!known.is_in_use(), times.confirmed), (name.clone(), known.clone())));
+                due.push(((!cached.is_in_use(), times.confirmed), (name.clone(), cached.clone())));
             }
             is_kept
         });
+
         self.spellings.lock().retain(|_, name| users.contains_key(name.as_str()));
         drop(users);
         due.sort_by_key(|(order, _)| *order);
@@ -412,36 +472,41 @@ impl Directory {
         if self.servers.is_troubled() {
             open = self.servers.attempts(&self.settings).for_searches().await.ok();
         }
-        // Without a password, so that nodes that have no users add nothing to the failures of the account.
+
+        // Probe the servers without a password, so that nodes that have no users add nothing to the
+        // failures of the account.
         let is_held_back = self.servers.dependency.is_refusing() && self.servers.check().is_err();
         if is_held_back
-            || (due.is_empty() && probed.is_none_or(|at| at.elapsed() >= self.settings.refresh))
+            || (due.is_empty() && probed.is_none_or(|time| time.elapsed() >= self.settings.refresh))
         {
             *probed = Some(Instant::now());
             drop(self.servers.attempts(&self.settings).connect(None).await);
         }
-        for (name, known) in due {
+
+        for (name, cached) in due {
             if self.servers.is_troubled() {
                 return;
             }
             let answer = in_time(self.look_up(&mut open, &name)).await;
-            self.renew(&name, &known, answer);
+            self.renew(&name, &cached, answer);
         }
     }
 
-    fn renew(&self, name: &str, known: &Arc<Known>, answer: Result<Answer, Trouble>) {
+    /// Applies the outcome of looking up a cached user again. The user's logins end if the answer
+    /// has changed or is unusable. They go on if the directory has not answered.
+    fn renew(&self, name: &str, cached: &Arc<CachedUser>, answer: Result<Answer, Trouble>) {
         match answer {
-            Ok((entry, password)) if entry == known.entry => {
-                known.passwords.follow(&password);
-                let mut times = known.times.lock();
+            Ok((entry, password)) if entry == cached.entry => {
+                cached.passwords.note_version(&password);
+                let mut times = cached.times.lock();
                 times.confirmed = Instant::now();
                 times.retry_at = None;
             }
             Ok(answer) => {
                 tracing::info!(user = name, "a user has changed in the directory; its logins end");
                 // A barred user is looked up at each login, and so is back as soon as the bar is lifted.
-                if answer.0.bar.is_some() || self.keep(name, answer).is_err() {
-                    self.end(name, known);
+                if answer.0.bar.is_some() || self.store(name, answer).is_err() {
+                    self.end(name, cached);
                 }
             }
             Err(Trouble::Unusable(why)) => {
@@ -450,14 +515,14 @@ impl Directory {
                     why,
                     "the directory's answer is unusable; the user's logins end"
                 );
-                self.end(name, known);
+                self.end(name, cached);
             }
             Err(Trouble::Refused(_)) => {}
             Err(Trouble::Outage(_)) if self.servers.check().is_err() => {}
             // The search for one user must not hold up the others.
             Err(Trouble::Outage(why)) => {
                 let retry_at = Instant::now() + self.settings.refresh / 4;
-                if known.times.lock().retry_at.replace(retry_at).is_none() {
+                if cached.times.lock().retry_at.replace(retry_at).is_none() {
                     tracing::warn!(
                         user = name,
                         why,
@@ -469,7 +534,8 @@ impl Directory {
     }
 }
 
-impl Known {
+impl CachedUser {
+    /// Whether any login holds the lease.
     fn is_in_use(&self) -> bool {
         Arc::strong_count(&self.lease.0) > 1
     }

@@ -20,7 +20,8 @@ fn element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (length, rest) = match first.checked_sub(0x80) {
         None => (first.into(), rest),
         Some(count) => {
-            rest.split_at_checked(count.into()).and_then(|(it, rest)| Some((number(it)?, rest)))?
+            let (digits, rest) = rest.split_at_checked(count.into())?;
+            (number(digits)?, rest)
         }
     };
     let (content, rest) = rest.split_at_checked(usize::try_from(length).ok()?)?;
@@ -31,6 +32,7 @@ fn number(bytes: &[u8]) -> Option<u32> {
     bytes.iter().try_fold(0_u32, |sum, byte| Some(sum.checked_mul(256)? | u32::from(*byte)))
 }
 
+/// The content of the first element, if it has the tag `wanted`.
 fn inside(wanted: u8, bytes: &[u8]) -> Option<&[u8]> {
     element(bytes).filter(|(tag, ..)| *tag == wanted).map(|(_, content, _)| content)
 }
@@ -38,18 +40,23 @@ fn inside(wanted: u8, bytes: &[u8]) -> Option<&[u8]> {
 /// The time that the policy's warning in a response names; zero if only grace logins are left. The library's decoder
 /// drops the value of this control.
 pub(super) fn in_response(message: &[u8]) -> Option<Duration> {
-    let at = message.windows(CONTROL.len()).rposition(|part| part == CONTROL)?;
-    let rest = &message[at + CONTROL.len()..];
+    let start = message.windows(CONTROL.len()).rposition(|part| part == CONTROL)?;
+    let rest = &message[start + CONTROL.len()..];
     // The flag "critical" is optional.
     let rest = element(rest).filter(|(tag, ..)| *tag == 0x01).map_or(rest, |(.., rest)| rest);
-    match element(inside(0xa0, inside(0x30, inside(0x04, rest)?)?)?)? {
+
+    // The value is an octet string with a sequence, whose field 0 is the warning: either the
+    // seconds until the expiry (0x80), or the number of grace logins (0x81).
+    let warning = inside(0xa0, inside(0x30, inside(0x04, rest)?)?)?;
+    match element(warning)? {
         (0x80, seconds, _) => Some(Duration::from_secs(number(seconds)?.into())),
         (0x81, ..) => Some(Duration::ZERO),
         _ => None,
     }
 }
 
-/// The search for the entry of a bind's name, which Active Directory takes in three forms.
+/// Builds the search for the entry of a bind's `name`. Active Directory takes a distinguished name,
+/// `DOMAIN\user` or `user@domain`. `users` is the search base of users, which ends with the domain.
 fn search_for(name: &str, users: &str) -> Option<Search> {
     let (class, base, scope) = if name.contains('=') {
         (LdapFilter::Present("objectClass".to_owned()), name, LdapSearchScope::Base)
@@ -76,8 +83,8 @@ pub(super) async fn in_entry(
     name: &str,
 ) -> Option<Duration> {
     let search = search_for(name, &settings.users.base)?;
-    let found = connection.search((&search, settings.page_size), &[], &ENDS[1..]).await.ok()?;
-    let entry = found.first()?;
+    let entries = connection.search(&search, settings.page_size, &[], &ENDS[1..]).await.ok()?;
+    let entry = entries.first()?;
     let ends = ENDS.into_iter().flat_map(|name| values(entry, name).unwrap_or_default());
     let left_ms = ends.filter_map(millis_of).min()? - Clock::System.now();
     Some(Duration::from_millis(left_ms.max(0).unsigned_abs()))

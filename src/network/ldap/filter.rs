@@ -10,22 +10,26 @@ const DEPTH_MAX: usize = 16;
 pub(super) fn parse(text: &str) -> Option<LdapFilter> {
     let whole = if text.starts_with('(') { text.to_owned() } else { format!("({text})") };
     let mut rest = whole.as_str();
-    next(&mut rest, DEPTH_MAX).filter(|_| rest.is_empty())
+    let filter = take_filter(&mut rest, DEPTH_MAX)?;
+    rest.is_empty().then_some(filter)
 }
 
-fn next(rest: &mut &str, depth: usize) -> Option<LdapFilter> {
+/// Takes one filter in brackets off the front of `rest`. It may be nested `depth` levels deep.
+fn take_filter(rest: &mut &str, depth: usize) -> Option<LdapFilter> {
     let inner = rest.strip_prefix('(')?;
     let Some(after) = inner.strip_prefix(['&', '|', '!']) else {
         let (text, after) = inner.split_once(')')?;
         *rest = after.trim_start();
         return comparison(text);
     };
+
     *rest = after.trim_start();
     let mut parts = Vec::new();
     while !rest.starts_with(')') {
-        parts.push(next(rest, depth.checked_sub(1)?)?);
+        parts.push(take_filter(rest, depth.checked_sub(1)?)?);
     }
     *rest = rest.strip_prefix(')')?.trim_start();
+
     match (inner.chars().next()?, parts.len()) {
         ('&', 1..) => Some(LdapFilter::And(parts)),
         ('|', 1..) => Some(LdapFilter::Or(parts)),
@@ -34,9 +38,14 @@ fn next(rest: &mut &str, depth: usize) -> Option<LdapFilter> {
     }
 }
 
+/// Parses a comparison such as `cn=admins`, `age>=3`, `mail=*`, `cn=a*b` or `member:rule:=value`.
 fn comparison(text: &str) -> Option<LdapFilter> {
-    let (left, value) = text.split_once('=').filter(|_| !text.contains('('))?;
+    if text.contains('(') {
+        return None;
+    }
+    let (left, value) = text.split_once('=')?;
     let name = left.strip_suffix(['>', '<', '~', ':']).unwrap_or(left).to_owned();
+
     Some(match left.chars().next_back()? {
         '>' => LdapFilter::GreaterOrEqual(name, unescaped(value)?),
         '<' => LdapFilter::LessOrEqual(name, unescaped(value)?),
@@ -56,7 +65,8 @@ fn comparison(text: &str) -> Option<LdapFilter> {
         _ if value.contains('*') => {
             let mut any = value.split('*').map(unescaped).collect::<Option<Vec<_>>>()?;
             let final_ = any.pop().filter(|part| !part.is_empty());
-            let initial = Some(any.remove(0)).filter(|part| !part.is_empty());
+            let first = any.remove(0);
+            let initial = (!first.is_empty()).then_some(first);
             LdapFilter::Substring(name, LdapSubstringFilter { initial, any, final_ })
         }
         _ => LdapFilter::Equality(name, unescaped(value)?),

@@ -52,9 +52,11 @@ pub(super) struct Password {
 }
 
 impl Password {
-    fn of(entry: &LdapSearchResultEntry) -> Self {
+    fn from_entry(entry: &LdapSearchResultEntry) -> Self {
         let first = |name: &str| values(entry, name).ok()?.first().copied();
-        let modified = first(MODIFIED).filter(|_| FAILURES.into_iter().find_map(first).is_none());
+        // The time of the last change stands in for a version, unless a failed bind may have set it.
+        let records_failures = FAILURES.into_iter().find_map(first).is_some();
+        let modified = if records_failures { None } else { first(MODIFIED) };
         let flags = first(FLAGS_NOW).and_then(|flags| flags.parse::<i64>().ok());
         Self {
             version: VERSIONS.into_iter().find_map(first).or(modified).map(str::to_owned),
@@ -69,10 +71,14 @@ pub(super) fn values<'a>(
     entry: &'a LdapSearchResultEntry,
     name: &str,
 ) -> Result<Vec<&'a str>, Trouble> {
-    let found = entry.attributes.iter().filter(|one| one.atype.eq_ignore_ascii_case(name));
-    let texts: Result<_, _> =
-        found.flat_map(|one| &one.vals).map(|it| str::from_utf8(it)).collect();
-    texts.map_err(|_| Trouble::Unusable(format!("{name} of {:?} is not a text", entry.dn)))
+    entry
+        .attributes
+        .iter()
+        .filter(|attribute| attribute.atype.eq_ignore_ascii_case(name))
+        .flat_map(|attribute| &attribute.vals)
+        .map(|value| str::from_utf8(value))
+        .collect::<Result<_, _>>()
+        .map_err(|_| Trouble::Unusable(format!("{name} of {:?} is not a text", entry.dn)))
 }
 
 /// A time of Active Directory; none for its two ways to say never.
@@ -81,11 +87,16 @@ pub(super) fn millis_of(text: &str) -> Option<i64> {
     steps.map(|steps| steps / STEPS_PER_MS - MS_BEFORE_1970)
 }
 
+/// Whether an administrator has disabled the account, or it has expired.
 fn is_disabled(entry: &LdapSearchResultEntry) -> Result<bool, Trouble> {
     let [flags, expires, lock, locked] = STATES.map(|name| values(entry, name));
-    // Any other time is a lock after wrong passwords, by which a stranger could end a user's connections.
+    // Flag 2 of `userAccountControl` means disabled. In `pwdAccountLockedTime`, only this special time
+    // does. Any other is a lock after wrong passwords, by which a stranger could end a user's
+    // connections.
     Ok(flags?.iter().any(|flags| flags.parse::<i64>().is_ok_and(|flags| flags & 2 != 0))
-        || expires?.iter().any(|at| millis_of(at).is_some_and(|at| at < Clock::System.now()))
+        || expires?
+            .iter()
+            .any(|time| millis_of(time).is_some_and(|time| time < Clock::System.now()))
         || lock?.iter().any(|lock| lock.eq_ignore_ascii_case("true"))
         || locked?.contains(&"000001010000Z"))
 }
@@ -93,14 +104,16 @@ fn is_disabled(entry: &LdapSearchResultEntry) -> Result<bool, Trouble> {
 /// The security identifier of the user's primary group, as text: the user's own, with another last part.
 fn primary_group(entry: &LdapSearchResultEntry) -> Option<String> {
     let last: u32 = values(entry, PRIMARY_GROUP).ok()?.first()?.parse().ok()?;
-    let own = entry.attributes.iter().find(|one| one.atype.eq_ignore_ascii_case(SID))?;
-    let (&[revision, .., authority], parts) = own.vals.first()?.split_first_chunk::<8>()?;
+    let sid =
+        entry.attributes.iter().find(|attribute| attribute.atype.eq_ignore_ascii_case(SID))?;
+    let (&[revision, .., authority], parts) = sid.vals.first()?.split_first_chunk::<8>()?;
     let (_, domain) = parts.as_chunks::<4>().0.split_last()?;
     let domain: Vec<_> = domain.iter().map(|part| u32::from_le_bytes(*part).to_string()).collect();
     Some(format!("S-{revision}-{authority}-{}-{last}", domain.join("-")))
 }
 
-/// The user with this name.
+/// Looks up the user `name`, with its groups if the settings ask for them. A user that does not exist
+/// is no error, but an entry without a distinguished name.
 pub(super) async fn user(
     connection: &mut Connection,
     settings: &Settings,
@@ -111,19 +124,22 @@ pub(super) async fn user(
     let named = LdapFilter::Equality(attribute.clone(), name.to_owned());
     let wanted =
         [&STATES[..], &VERSIONS, &FAILURES, &[SID, PRIMARY_GROUP, MODIFIED, FLAGS_NOW]].concat();
-    let users = (&settings.users, settings.page_size);
-    let mut found = connection.search(users, &[Some(&named), filter], &wanted).await?;
+    let users = &settings.users;
+    let mut matches =
+        connection.search(users, settings.page_size, &[Some(&named), filter], &wanted).await?;
+
     let mut user = Entry { name: name.to_owned(), ..Entry::default() };
-    let password = found.first().map(Password::of).unwrap_or_default();
-    match &found[..] {
+    let password = matches.first().map(Password::from_entry).unwrap_or_default();
+    match &matches[..] {
         // A user whom the filter leaves out may come with a token, and must not lose its denials.
         [] if filter.is_some() && settings.groups.is_some() => {
-            found = connection.search(users, &[Some(&named)], &wanted).await?;
+            matches =
+                connection.search(users, settings.page_size, &[Some(&named)], &wanted).await?;
         }
         [] => {}
         [entry] => match values(entry, attribute)?[..] {
-            [own] => {
-                user.name = own.to_owned();
+            [spelled] => {
+                user.name = spelled.to_owned();
                 user.distinguished_name = Some(entry.dn.clone());
                 user.bar = is_disabled(entry)?.then_some("a disabled user");
             }
@@ -132,40 +148,52 @@ pub(super) async fn user(
         },
         _ => user.bar = Some("a name that several users have"),
     }
+
     // A search for groups that fails must not hide that the user is disabled.
     if let Some(search) = settings.groups.as_ref()
         && user.bar.is_none()
     {
-        user.groups = groups(connection, (settings, search), &user.name, &found).await?;
+        user.groups = groups(connection, settings, search, &user.name, &matches).await?;
     }
     Ok((user, password))
 }
 
+/// Finds the groups of the user `name`, whose entries are `entries`. If some groups may be missing,
+/// the result is partial, so that the denials of all groups apply.
 async fn groups(
     connection: &mut Connection,
-    (settings, search): (&Settings, &Search),
+    settings: &Settings,
+    search: &Search,
     name: &str,
     entries: &[LdapSearchResultEntry],
 ) -> Result<Groups, Trouble> {
     static WARNINGS: LogRateLimit = LogRateLimit::new();
-    let own = entries.iter().map(|entry| entry.dn.clone()).chain(settings.members.values(name));
     let primary = entries.iter().filter_map(primary_group);
-    let own: Vec<_> = own
+    let direct: Vec<_> = entries
+        .iter()
+        .map(|entry| entry.dn.clone())
+        .chain(settings.members.values(name))
         .map(|value| listing(settings, value))
         .chain(primary.map(|sid| LdapFilter::Equality(SID.to_owned(), sid)))
         .collect();
+
+    // `gap` is the reason why groups may be missing.
     connection.was_referred = false;
-    let (groups, mut gap) = match climb(connection, (settings, search), own.clone(), true).await {
-        // The filter may be there because users have too many groups.
-        Err(Trouble::Unusable(why)) if search.filter.is_some() => {
-            (climb(connection, (settings, search), own, false).await?, Some(why))
-        }
-        groups => (groups?, None),
-    };
+    let (groups, mut gap) =
+        match collect_nested_groups(connection, settings, search, direct.clone(), true).await {
+            // The filter may be there because users have too many groups, so try again within it.
+            Err(Trouble::Unusable(why)) if search.filter.is_some() => (
+                collect_nested_groups(connection, settings, search, direct, false).await?,
+                Some(why),
+            ),
+            groups => (groups?, None),
+        };
+
     if connection.was_referred && settings.minds_referrals {
         gap =
             Some("a referral is not followed, whatever ldap.java.naming.referral says".to_owned());
     }
+
     let Some(why) = gap else { return Ok(groups) };
     if WARNINGS.passes() {
         tracing::warn!(
@@ -182,33 +210,41 @@ fn listing(settings: &Settings, member: String) -> LdapFilter {
     LdapFilter::Equality(settings.members.attribute.clone(), member)
 }
 
-/// The groups that meet one of the conditions in `open`, and those that they are in. The filter of the settings chooses
-/// the groups that count. With `passes_all` the way to them may lead through any group.
-async fn climb(
+/// Collects the groups that meet one of the conditions in `pending`, and the groups that those are in.
+///
+/// Only groups that pass the filter of the settings count. If `follows_any_group`, the way to them
+/// may lead through groups that do not pass it.
+async fn collect_nested_groups(
     connection: &mut Connection,
-    (settings, search): (&Settings, &Search),
-    mut open: Vec<LdapFilter>,
-    passes_all: bool,
+    settings: &Settings,
+    search: &Search,
+    mut pending: Vec<LdapFilter>,
+    follows_any_group: bool,
 ) -> Result<Groups, Trouble> {
     let mut seen = BTreeSet::new();
     let mut names = BTreeSet::new();
-    let place = (search, settings.page_size);
     let filter = search.filter.as_ref();
-    while !open.is_empty() {
-        let some = LdapFilter::Or(open.split_off(open.len().saturating_sub(MEMBERS_MAX)));
-        let mut found = connection.search(place, &[Some(&some), filter], &[]).await?;
-        for group in &found {
-            let own = values(group, &search.name_attribute)?;
-            if own.is_empty() {
+    while !pending.is_empty() {
+        let batch = LdapFilter::Or(pending.split_off(pending.len().saturating_sub(MEMBERS_MAX)));
+        let mut matches =
+            connection.search(search, settings.page_size, &[Some(&batch), filter], &[]).await?;
+        for group in &matches {
+            let group_names = values(group, &search.name_attribute)?;
+            if group_names.is_empty() {
                 return Err(Trouble::Unusable(format!("the group {:?} has no name", group.dn)));
             }
-            names.extend(own.into_iter().map(str::to_owned));
+            names.extend(group_names.into_iter().map(str::to_owned));
         }
-        if passes_all && filter.is_some() {
-            found = connection.search(place, &[Some(&some)], &[]).await?;
+
+        // Each new group may itself be a member of further groups.
+        if follows_any_group && filter.is_some() {
+            matches = connection.search(search, settings.page_size, &[Some(&batch)], &[]).await?;
         }
-        let new = found.into_iter().filter(|group| seen.insert(group.dn.clone()));
-        open.extend(new.map(|group| listing(settings, group.dn)));
+        for group in matches {
+            if seen.insert(group.dn.clone()) {
+                pending.push(listing(settings, group.dn));
+            }
+        }
         if seen.len() > GROUPS_MAX {
             return Err(Trouble::Unusable(format!("the user is in more than {GROUPS_MAX} groups")));
         }

@@ -26,7 +26,8 @@ fn literal(part: &str) -> Option<String> {
 /// Splits a pattern around its group. The directory can only be searched for whole values.
 fn split(pattern: &str) -> Option<(Regex, String, String)> {
     let (before, rest) = pattern.trim_start_matches('^').trim_end_matches('$').split_once('(')?;
-    let whole = Regex::new(&format!("^(?:{pattern})$")).ok().filter(|it| it.captures_len() == 2)?;
+    let whole =
+        Regex::new(&format!("^(?:{pattern})$")).ok().filter(|regex| regex.captures_len() == 2)?;
     Some((whole, literal(before)?, literal(rest.split_once(')')?.1)?))
 }
 
@@ -42,18 +43,25 @@ impl Members {
         Ok(members)
     }
 
+    /// Whether the attribute lists members by the distinguished names of their entries.
     fn has_links(&self) -> bool {
         ["member", "uniqueMember"].iter().any(|name| self.attribute.eq_ignore_ascii_case(name))
     }
 
     /// The values for the user `name`, besides the distinguished name of its entry.
     pub(super) fn values(&self, name: &str) -> Vec<String> {
+        let mut values = Vec::new();
         // A name must not pass for the distinguished name of somebody else.
-        let plain = (!self.has_links() && !name.contains('=')).then(|| name.to_owned());
-        let framed = self.pattern.as_ref().and_then(|(whole, before, after)| {
-            Some(format!("{before}{name}{after}")).filter(|value| whole.is_match(value))
-        });
-        plain.into_iter().chain(framed).collect()
+        if !self.has_links() && !name.contains('=') {
+            values.push(name.to_owned());
+        }
+        if let Some((whole, before, after)) = &self.pattern {
+            let value = format!("{before}{name}{after}");
+            if whole.is_match(&value) {
+                values.push(value);
+            }
+        }
+        values
     }
 }
 

@@ -31,6 +31,7 @@ pub(super) struct Servers {
 pub(super) struct Attempts<'a> {
     servers: &'a Servers,
     settings: &'a Settings,
+    /// The index of the server that is tried first, and how many servers have been tried.
     first: usize,
     tried: usize,
     has_connected: bool,
@@ -40,8 +41,12 @@ pub(super) struct Attempts<'a> {
 
 impl Servers {
     pub(super) fn new() -> Self {
-        let (preferred, outage, binding) = Default::default();
-        Self { dependency: Dependency::on("ldap"), preferred, outage, binding }
+        Self {
+            dependency: Dependency::on("ldap"),
+            preferred: AtomicUsize::new(0),
+            outage: Mutex::default(),
+            binding: tokio::sync::Mutex::default(),
+        }
     }
 
     /// Fails if no server could be reached lately. Logins then do not wait: the background finds the way back.
@@ -67,24 +72,32 @@ impl Servers {
     }
 }
 
-/// The name, the password and the fingerprint of the account for searches.
-type Account<'a> = (&'a str, &'a str, Fingerprint);
+/// The account for searches.
+#[derive(Clone, Copy)]
+pub(super) struct Account<'a> {
+    name: &'a str,
+    password: &'a str,
+    fingerprint: Fingerprint,
+}
+
+impl Account<'_> {
+    /// Begins an attempt to send the password, whose refusal all nodes learn.
+    fn attempt(self) -> Attempt {
+        Attempt::new(&format!("ldap {}", self.name.to_lowercase()), "", self.password.as_bytes())
+    }
+}
 
 fn refusal(name: &str) -> String {
     format!("the directory refuses {PASSWORD} for {name}")
-}
-
-fn attempt((name, password, _): Account<'_>) -> Attempt {
-    Attempt::new(&format!("ldap {}", name.to_lowercase()), "", password.as_bytes())
 }
 
 impl Attempts<'_> {
     /// Fails if this node or another has had the password refused.
     fn admit(&self, account: Account<'_>) -> Result<(), Trouble> {
         let dependency = &self.servers.dependency;
-        dependency.admit(account.2).map_err(Trouble::Refused)?;
-        if attempt(account).is_held_back() {
-            Err(Trouble::Refused(dependency.holds_back(refusal(account.0))))
+        dependency.admit(account.fingerprint).map_err(Trouble::Refused)?;
+        if account.attempt().is_held_back() {
+            Err(Trouble::Refused(dependency.holds_back(refusal(account.name))))
         } else {
             Ok(())
         }
@@ -96,7 +109,8 @@ impl Attempts<'_> {
         Trouble::Unusable(why)
     }
 
-    /// Connects to the next server that answers, and binds for searches.
+    /// Connects to the next server that answers, and binds as the account for searches. If its
+    /// password is refused, this tries once more with the setting's latest value.
     pub(super) async fn for_searches(&mut self) -> Result<Connection, Trouble> {
         let Some((name, secret)) = &self.settings.account else { return self.connect(None).await };
         let dependency = &self.servers.dependency;
@@ -104,7 +118,8 @@ impl Attempts<'_> {
         let mut is_first = true;
         loop {
             let password = secret.value(dependency).await;
-            let account = (&**name, &*password, Fingerprint::of(&[PASSWORD, name, &password]));
+            let fingerprint = Fingerprint::of(&[PASSWORD, name, &password]);
+            let account = Account { name, password: &password, fingerprint };
             let outcome = match self.admit(account) {
                 // Another node's success with the next password ends the refusal of this one.
                 Ok(()) if dependency.is_refusing() && secret.has_replaced(&password).await => {
@@ -113,26 +128,31 @@ impl Attempts<'_> {
                 Ok(()) => self.connect(Some(account)).await,
                 Err(refused) => Err(refused),
             };
+
             match outcome {
                 // The setting may have the next password already.
-                Err(Trouble::Refused(_)) if std::mem::take(&mut is_first) => self.tried = start,
+                Err(Trouble::Refused(_)) if is_first => {
+                    is_first = false;
+                    self.tried = start;
+                }
                 outcome => return outcome,
             }
         }
     }
 
-    /// Connects to the next server that answers.
+    /// Connects to the next server that answers, and binds as `account` if there is one. If no server
+    /// has answered during this question, an outage begins.
     pub(super) async fn connect(
         &mut self,
         account: Option<Account<'_>>,
     ) -> Result<Connection, Trouble> {
-        let all = &self.settings.servers;
-        while self.tried < all.len() {
-            let at = (self.first + self.tried) % all.len();
+        let addresses = &self.settings.servers;
+        while self.tried < addresses.len() {
+            let index = (self.first + self.tried) % addresses.len();
             self.tried += 1;
             // Set before the attempt: a question that runs out of time leaves the next one a start further on.
-            self.servers.preferred.store(at, Ordering::Relaxed);
-            let server = &all[at];
+            self.servers.preferred.store(index, Ordering::Relaxed);
+            let server = &addresses[index];
             match self.open(server, account).await {
                 Err(Trouble::Outage(why)) => {
                     self.errors.push(format!("{}:{}: {why}", server.host, server.port));
@@ -145,6 +165,7 @@ impl Attempts<'_> {
                 }
             }
         }
+
         let why = self.errors.join("; ");
         if !self.has_connected {
             self.servers.dependency.unavailable(&why);
@@ -155,26 +176,34 @@ impl Attempts<'_> {
         Err(Trouble::Outage(why))
     }
 
+    /// Connects to `server`, and binds as `account` if there is one. Records a refusal of its password,
+    /// and from time to time looks up when that password expires.
     async fn open(
         &self,
         server: &Address,
         account: Option<Account<'_>>,
     ) -> Result<Connection, Trouble> {
         let mut connection = Connection::open(self.settings, server).await?;
-        let Some(account @ (name, password, credential)) = account else { return Ok(connection) };
-        let (mut looked, dependency) =
-            (self.servers.binding.lock().await, &self.servers.dependency);
-        let mut attempt = attempt(account);
+        let Some(account) = account else { return Ok(connection) };
+        let Account { name, password, fingerprint: credential } = account;
+        let dependency = &self.servers.dependency;
+
+        // Wait for other binds, on this node and on others: one of them may get the password refused.
+        let mut expiry_looked_up = self.servers.binding.lock().await;
+        let mut attempt = account.attempt();
         attempt.wait_for_turn().await;
         self.admit(account)?;
+
         match connection.bind(name, password).await? {
             Bind::Right => {
                 dependency.accepted();
                 attempt.accepted();
-                let is_fresh =
-                    |(same, at): (_, Instant)| same == credential && at.elapsed() < EXPIRY_INTERVAL;
-                if !looked.is_some_and(is_fresh) {
-                    *looked = Some((credential, Instant::now()));
+
+                let is_expiry_known = expiry_looked_up.is_some_and(|(same, time)| {
+                    same == credential && time.elapsed() < EXPIRY_INTERVAL
+                });
+                if !is_expiry_known {
+                    *expiry_looked_up = Some((credential, Instant::now()));
                     let left = match connection.password_lasts {
                         None => expiry::in_entry(&mut connection, self.settings, name).await,
                         told => told,

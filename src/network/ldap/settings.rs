@@ -84,18 +84,26 @@ impl Unread {
         }
     }
 
+    /// Reads the settings of the search for `kind`, which is `user` or `group`. `defaults` has its
+    /// base, its object class and its name attribute. `root` is the name from the server's URL.
     fn search(&mut self, kind: &str, defaults: [&str; 3], root: &str) -> Result<Search, String> {
         let [base, class, name] = defaults;
         let class = self.text(&format!("{kind}.object.class"), class);
         let class = LdapFilter::Equality("objectClass".to_owned(), class);
-        let wrong = || format!("ldap.{kind}.search.filter is not a filter of RFC 4515");
-        let filter = self.take(&format!("{kind}.search.filter"));
-        let filter = filter.map(|text| filter::parse(&text).ok_or_else(wrong)).transpose()?;
+        let filter =
+            match self.take(&format!("{kind}.search.filter")) {
+                Some(text) => Some(filter::parse(&text).ok_or_else(|| {
+                    format!("ldap.{kind}.search.filter is not a filter of RFC 4515")
+                })?),
+                None => None,
+            };
+
         let scope = match &*self.one_of(&format!("{kind}.search.scope"), &["1", "0", "2"])? {
             "0" => LdapSearchScope::Base,
             "1" => LdapSearchScope::OneLevel,
             _ => LdapSearchScope::Subtree,
         };
+
         let base = self.text(&format!("{kind}.search.base"), base);
         let base = if root.is_empty() { base } else { format!("{base},{root}") };
         let name_attribute = self.text(&format!("{kind}.name.attribute"), name);
@@ -111,10 +119,11 @@ fn address(url: &str, has_tls: bool) -> Option<(Address, String)> {
         "ldaps" => (true, 636),
         _ => return None,
     };
-    let (place, root) = rest.split_once('/').unwrap_or((rest, ""));
-    let (host, port) = match place.rsplit_once(':').filter(|_| !place.ends_with(']')) {
-        Some((host, port)) => (host, port.parse().ok()?),
-        None => (place, port),
+
+    let (authority, root) = rest.split_once('/').unwrap_or((rest, ""));
+    let (host, port) = match authority.rsplit_once(':') {
+        Some((host, port)) if !authority.ends_with(']') => (host, port.parse().ok()?),
+        _ => (authority, port),
     };
     let root = percent_decode_str(root).decode_utf8().ok()?.into_owned();
     let is_host = !host.is_empty() && !host.contains('@');
@@ -127,6 +136,7 @@ impl Settings {
         let tls = tls::Client::load(&|key: &str| given.get(key).cloned())
             .map_err(|why| format!("the settings ldap.ssl.*: {why}"))?;
         let mut unread = Unread(given.clone());
+
         let has_tls =
             unread.one_of("java.naming.security.protocol", &["plaintext", "ssl"])? == "ssl";
         let urls = unread.take(URL).ok_or_else(|| format!("ldap.{URL} is missing"))?;
@@ -136,10 +146,13 @@ impl Settings {
             format!("ldap.{URL} must have addresses such as ldaps://host:636, separated by spaces")
         })?;
         let root = servers.first().map(|(_, root)| root.clone()).unwrap_or_default();
+
+        // These settings are only checked.
         unread.one_of("java.naming.security.authentication", &["simple", "none"])?;
         // The caller has decided by it whether groups count.
         unread.one_of("group.authorization.enable", &["true", "false"])?;
         unread.one_of("search.mode", &["groups"])?;
+
         let name = unread.take("java.naming.security.principal");
         let account = match (name, unread.take("java.naming.security.credentials")) {
             (Some(name), Some(password)) => Some((name, Secret::new(PASSWORD, password))),
@@ -150,8 +163,11 @@ impl Settings {
                 );
             }
         };
+
         let groups = unread.search("group", ["ou=groups", "groupOfNames", "cn"], &root)?;
-        let pattern = unread.take("group.member.attribute.pattern").filter(|_| has_groups);
+        // The pattern is taken in any case, so that it does not count as unsupported.
+        let pattern = unread.take("group.member.attribute.pattern");
+        let pattern = if has_groups { pattern } else { None };
         let settings = Self {
             servers: servers.into_iter().map(|(server, _)| server).collect(),
             start_tls: unread.one_of("starttls.enable", &["false", "true"])? == "true",
@@ -172,11 +188,13 @@ impl Settings {
                 unread.number("retry.timeout.ms", 86_400_000)?.into(),
             ),
         };
+
         if settings.retry_timeout < 2 * settings.refresh {
             return Err(
                 "ldap.retry.timeout.ms must be at least twice ldap.refresh.interval.ms".into()
             );
         }
+
         let is_known = |key: &str| {
             key.starts_with("ssl.") || IGNORED.iter().any(|start| key.starts_with(start))
         };

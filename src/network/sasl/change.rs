@@ -16,10 +16,12 @@ pub fn check_change(
             |_: Mechanism, key: &str| (key == "sasl.jaas.config").then(|| text.to_owned());
         jaas::load(mechanism, &settings, Side::Server)
     };
+
     let new = read(new)?;
     if mechanism != Mechanism::Plain || !is_for_nodes {
         return Ok(());
     }
+
     let old = old.and_then(|old| read(old).ok()).unwrap_or_default();
     let (Some(old), Some(new)) = (plain(&old), plain(&new)) else { return Ok(()) };
     // The change is also allowed if nodes could not log in to each other with the old users either.

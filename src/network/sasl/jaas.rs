@@ -59,9 +59,9 @@ pub(super) fn options_of<'a>(
     mechanism: Mechanism,
 ) -> Result<&'a BTreeMap<String, String>, String> {
     let module = modules.iter().find(|module| module.class == class);
-    let missing =
-        || format!("The JAAS configuration for {} needs the module {class}", mechanism.name());
-    module.map(|module| &module.options).ok_or_else(missing)
+    module.map(|module| &module.options).ok_or_else(|| {
+        format!("The JAAS configuration for {} needs the module {class}", mechanism.name())
+    })
 }
 
 /// The login modules of `mechanism`: those of `sasl.jaas.config`, or of a section of the JAAS file.
@@ -70,21 +70,22 @@ pub(super) fn load(
     settings: Lookup<'_>,
     side: Side,
 ) -> Result<Vec<Module>, String> {
-    let modules =
-        match settings(mechanism, "sasl.jaas.config") {
-            Some(text) => {
-                let modules = parse(&text)?;
-                let count = modules.len();
-                vec![only(modules).map_err(|_| {
-                    format!("sasl.jaas.config takes one login module, and has {count}")
-                })?]
+    let modules = match settings(mechanism, "sasl.jaas.config") {
+        Some(text) => {
+            let modules = parse(&text)?;
+            let count = modules.len();
+            if count != 1 {
+                return Err(format!("sasl.jaas.config takes one login module, and has {count}"));
             }
-            None => load_file(mechanism, settings, side)?,
-        };
+            modules
+        }
+        None => load_file(mechanism, settings, side)?,
+    };
+
     match modules.iter().position(|module| !MODULES.contains(&&*module.class)) {
         // The error omits the module's name: with a stray quote, a password can be parsed as a module name.
-        Some(at) => {
-            Err(format!("No LoginModule found for number {} of {}", at + 1, mechanism.name()))
+        Some(index) => {
+            Err(format!("No LoginModule found for number {} of {}", index + 1, mechanism.name()))
         }
         None => Ok(modules),
     }
@@ -97,32 +98,37 @@ pub(super) fn only(modules: Vec<Module>) -> Result<Module, String> {
     })
 }
 
+/// Reads the login modules of `side` from the JAAS file. For a server, the section of its listener
+/// takes precedence over the general one.
 fn load_file(
     mechanism: Mechanism,
     settings: Lookup<'_>,
     side: Side,
 ) -> Result<Vec<Module>, String> {
-    let listener = settings(mechanism, LISTENER).filter(|_| side == Side::Server);
     let global = if side == Side::Server { "KafkaServer" } else { "KafkaClient" };
-    let names: Vec<String> = listener
-        .map(|listener| format!("{listener}.{global}"))
-        .into_iter()
-        .chain([global.to_owned()])
-        .collect();
+    let mut names = Vec::new();
+    if let Some(listener) = settings(mechanism, LISTENER)
+        && side == Side::Server
+    {
+        names.push(format!("{listener}.{global}"));
+    }
+    names.push(global.to_owned());
+
     let path = settings(mechanism, JAAS_FILE).map(|named| path_of(&named));
     if let Some(path) = &path {
         let read = std::fs::read(path)
             .map_err(|error| format!("cannot read the JAAS file {path}: {error}"))?;
         let text = encoding::decode_lossy(&read);
-        let found =
+        let section =
             parse_file(&text, &names).map_err(|error| format!("the JAAS file {path}: {error}"))?;
-        if let Some(mut modules) = found {
+        if let Some(mut modules) = section {
             for value in modules.iter_mut().flat_map(|module| module.options.values_mut()) {
                 *value = expanded(value, &property);
             }
             return Ok(modules);
         }
     }
+
     let names: Vec<String> = names.iter().rev().map(|name| format!("'{name}'")).collect();
     Err(format!(
         "There is no JAAS entry {}, and '{JAAS_FILE}' is {}. Set sasl.jaas.config for {}",
@@ -154,11 +160,12 @@ fn property(name: &str) -> Option<String> {
 /// The text with the value of each property in the place of `${NAME}`.
 fn expanded(text: &str, property: &dyn Fn(&str) -> Option<String>) -> String {
     let mut pieces = text.split("${");
-    let first = pieces.next().unwrap_or_default().to_owned();
-    pieces.fold(first, |done, piece| {
+    let mut result = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
         let replaced = piece.split_once('}').and_then(|(name, rest)| Some(property(name)? + rest));
-        done + &replaced.unwrap_or_else(|| format!("${{{piece}"))
-    })
+        result += &replaced.unwrap_or_else(|| format!("${{{piece}"));
+    }
+    result
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -240,6 +247,7 @@ impl<'a> Tokens<'a> {
         text
     }
 
+    /// Reads the rest of an escape sequence after its backslash.
     fn escaped(&mut self) -> Option<char> {
         let first = self.rest.next()?;
         let Some(mut code) = first.to_digit(8) else {
@@ -254,6 +262,7 @@ impl<'a> Tokens<'a> {
                 other => other,
             });
         };
+
         // Up to \377: a third digit belongs to the code only after 0 to 3.
         for _ in 0..if first <= '3' { 2 } else { 1 } {
             let Some(digit) = self.rest.peek().and_then(|c| c.to_digit(8)) else { break };
@@ -261,6 +270,19 @@ impl<'a> Tokens<'a> {
             code = code * 8 + digit;
         }
         char::from_u32(code)
+    }
+
+    /// Reads the rest of the word that begins with `first`.
+    fn word(&mut self, first: char) -> String {
+        let mut word = String::from(first);
+        while let Some(c) = self.rest.peek().copied() {
+            if !(self.is_letter(c) || c.is_ascii_digit() || c == '.') {
+                break;
+            }
+            word.push(c);
+            self.rest.next();
+        }
+        word
     }
 }
 
@@ -277,17 +299,7 @@ impl Iterator for Tokens<'_> {
                     self.skip_comment();
                     continue;
                 }
-                _ if self.is_letter(first) => {
-                    let mut word = String::from(first);
-                    while let Some(c) = self.rest.peek().copied() {
-                        if !(self.is_letter(c) || c.is_ascii_digit() || c == '.') {
-                            break;
-                        }
-                        word.push(c);
-                        self.rest.next();
-                    }
-                    Token::Text(word)
-                }
+                _ if self.is_letter(first) => Token::Text(self.word(first)),
                 sign => Token::Sign(sign),
             });
         }
@@ -330,6 +342,10 @@ pub(super) fn parse(text: &str) -> Result<Vec<Module>, String> {
     }
 }
 
+/// Parses the rest of a login module after its `class`: `FLAG key=value … ;`.
+///
+/// An error quotes the flag only if the module `is_first`. Later, a stray quote may have put a part
+/// of a password in its place.
 fn module(class: Token, tokens: &mut Tokens<'_>, is_first: bool) -> Result<Module, String> {
     let flag =
         tokens.next().ok_or("A JAAS login module lacks its control flag, such as required")?;
@@ -340,6 +356,7 @@ fn module(class: Token, tokens: &mut Tokens<'_>, is_first: bool) -> Result<Modul
         let flag = if is_first { format!(" '{flag}'") } else { String::new() };
         return Err(format!("A JAAS login module has an unknown control flag{flag}"));
     }
+
     let mut options = BTreeMap::new();
     for number in 1.. {
         let key = match tokens.next() {
@@ -348,15 +365,20 @@ fn module(class: Token, tokens: &mut Tokens<'_>, is_first: bool) -> Result<Modul
             Some(token) => token.text(),
         };
         let is_assigned = tokens.next() == Some(Token::Sign('='));
-        let value = tokens.next().filter(|_| is_assigned).and_then(Token::text);
-        let (Some(key), Some(value)) = (&key, value) else {
-            let key = shown(key.as_deref(), number);
-            return Err(format!(
-                "Value not specified for {key} in JAAS config. Quote a value unless it is a word of letters"
-            ));
-        };
-        options.insert(key.clone(), value);
+        let value = tokens.next().and_then(Token::text);
+        match (&key, value) {
+            (Some(key), Some(value)) if is_assigned => {
+                options.insert(key.clone(), value);
+            }
+            _ => {
+                let key = shown(key.as_deref(), number);
+                return Err(format!(
+                    "Value not specified for {key} in JAAS config. Quote a value unless it is a word of letters"
+                ));
+            }
+        }
     }
+
     let class = class.text().ok_or("Login module not specified in JAAS config")?;
     Ok(Module { class, options })
 }
@@ -373,9 +395,10 @@ pub(super) fn parse_file(text: &str, names: &[String]) -> Result<Option<Vec<Modu
             return Err("two sections have the same name".to_owned());
         }
     }
-    Ok(names.iter().find_map(|name| sections.remove(name).filter(|found| !found.is_empty())))
+    Ok(names.iter().find_map(|name| sections.remove(name).filter(|modules| !modules.is_empty())))
 }
 
+/// Parses the rest of a section after its name: `{ MODULES };`.
 fn section(tokens: &mut Tokens<'_>) -> Result<Vec<Module>, String> {
     if tokens.next() != Some(Token::Sign('{')) {
         return Err("expected '{' after the name of a section".to_owned());

@@ -48,14 +48,15 @@ impl Login {
     pub fn with_tokens(source: TokenSource) -> Self {
         Self { mechanism: Mechanism::OAuthBearer, proof: Proof::Tokens(source) }
     }
+
     /// Reads and checks the settings of `mechanism`. Settings with a listener are those of a node, whose own login is
     /// in the same section of a JAAS file as its users.
     pub fn load(mechanism: Mechanism, settings: Lookup<'_>) -> Result<Self, String> {
-        let of = |side: Side| Proof::load(mechanism, settings, side);
+        let load = |side: Side| Proof::load(mechanism, settings, side);
         let proof = match settings(mechanism, LISTENER) {
             // Earlier releases read a node's login from the section of clients.
-            Some(_) => of(Side::Server).or_else(|error| of(Side::Client).map_err(|_| error)),
-            None => of(Side::Client),
+            Some(_) => load(Side::Server).or_else(|error| load(Side::Client).map_err(|_| error)),
+            None => load(Side::Client),
         };
         Ok(Self { mechanism, proof: proof? })
     }
@@ -120,9 +121,11 @@ impl Proof {
     /// Reads the user name and password from `modules`. The first module that has an option wins.
     fn password(mechanism: Mechanism, modules: &[Module]) -> Result<Self, String> {
         let option = |key: &str| {
-            let has_passwords =
-                |module: &&Module| [PLAIN_MODULE, SCRAM_MODULE].contains(&&*module.class);
-            modules.iter().filter(has_passwords).find_map(|module| module.options.get(key)).cloned()
+            modules
+                .iter()
+                .filter(|module| [PLAIN_MODULE, SCRAM_MODULE].contains(&&*module.class))
+                .find_map(|module| module.options.get(key))
+                .cloned()
         };
         let missing = || {
             let mechanism = mechanism.name();
@@ -130,6 +133,7 @@ impl Proof {
                 "The JAAS configuration for {mechanism} needs the options username and password"
             )
         };
+
         let is_token =
             option(scram::TOKEN_AUTH).is_some_and(|value| value.eq_ignore_ascii_case("true"));
         let user = option("username").ok_or_else(missing)?;

@@ -150,7 +150,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    pub(crate) fn of_user(user: &str) -> Self {
+    pub(crate) fn for_user(user: &str) -> Self {
         let principal = format!("User:{user}");
         let groups = Groups::default();
         Self { principal, expires_at_ms: None, by_token: None, groups }
@@ -195,11 +195,13 @@ struct Refusal {
 }
 
 impl Refusal {
+    /// A refusal whose `text` both the client and the log get.
     fn told(text: impl Into<String>) -> Self {
         let text = text.into();
         Self { told: Some(text.clone()), ..Self::hidden(text) }
     }
 
+    /// A refusal whose `cause` only the log gets.
     fn hidden(cause: impl Into<String>) -> Self {
         Self { told: None, logged: cause.into(), is_temporary: false }
     }
@@ -228,8 +230,26 @@ const HANDLERS: [&str; 3] = [
     "org.apache.kafka.common.security.scram.internals.ScramServerCallbackHandler",
 ];
 
+/// Fails if the settings name a Java callback handler for `mechanism` that has no equivalent here.
+fn check_handler_class(mechanism: Mechanism, settings: Lookup<'_>) -> Result<(), String> {
+    let Some(class) = settings(mechanism, "sasl.server.callback.handler.class") else {
+        return Ok(());
+    };
+    // An OAUTHBEARER class may be set without its mechanism's prefix; the other mechanisms ignore it.
+    if HANDLERS.contains(&class.as_str())
+        || class.starts_with(oauth::PACKAGE)
+        || class == LDAP_HANDLER
+    {
+        return Ok(());
+    }
+    Err(format!(
+        "{} cannot use the Java class {class} of sasl.server.callback.handler.class",
+        mechanism.name()
+    ))
+}
+
 impl Server {
-    /// Reads and checks the settings of `mechanisms`.
+    /// Reads and checks the settings of `mechanisms`, and loads their users, keys and keytab.
     pub fn load(mechanisms: &[Mechanism], settings: Lookup<'_>) -> Result<Self, String> {
         let mut plain = Vec::new();
         let mut oauth = None;
@@ -243,16 +263,9 @@ impl Server {
                 groups_claim = oauth::groups::GroupsClaim::load(&module, settings)?.map(Arc::new);
                 continue;
             }
-            let class = settings(mechanism, "sasl.server.callback.handler.class");
-            // An OAUTHBEARER class may be set without its mechanism's prefix; the other mechanisms ignore it.
-            let is_known =
-                |class: &str| HANDLERS.contains(&class) || class.starts_with(oauth::PACKAGE);
-            if let Some(class) = class.filter(|class| !is_known(class) && class != LDAP_HANDLER) {
-                return Err(format!(
-                    "{} cannot use the Java class {class} of sasl.server.callback.handler.class",
-                    mechanism.name()
-                ));
-            }
+
+            check_handler_class(mechanism, settings)?;
+
             match mechanism {
                 Mechanism::Plain => plain = modules,
                 Mechanism::Gssapi => {
@@ -263,17 +276,19 @@ impl Server {
                 _ => {}
             }
         }
+
         let token_key = mechanisms
             .first()
             .and_then(|mechanism| settings(*mechanism, "delegation.token.secret.key"));
         let plain = plain::Accounts::new(&plain);
         let scram = scram::server::Keys::new(token_key);
+        let has_directory = mechanisms.contains(&Mechanism::Plain)
+            && settings(Mechanism::Plain, "sasl.server.callback.handler.class").as_deref()
+                == Some(LDAP_HANDLER);
         Ok(Self {
             mechanisms: mechanisms.to_vec(),
             plain: Arc::new(plain),
-            has_directory: mechanisms.contains(&Mechanism::Plain)
-                && settings(Mechanism::Plain, "sasl.server.callback.handler.class").as_deref()
-                    == Some(LDAP_HANDLER),
+            has_directory,
             scram: Arc::new(scram),
             groups_claim,
             oauth,
@@ -331,15 +346,17 @@ impl Server {
 /// One client's attempt to authenticate.
 pub struct Exchange {
     mechanism: Mechanism,
+    /// Whether this is a re-authentication.
     is_again: bool,
     state: State,
     groups_claim: Option<Arc<oauth::groups::GroupsClaim>>,
 }
 
+/// The message that an exchange expects next, with what it needs to check it.
 enum State {
     Plain(Arc<plain::Accounts>),
     ScramFirst(scram::Mechanism, Arc<scram::server::Keys>),
-    ScramLast(scram::Mechanism, Box<scram::server::Begun>),
+    ScramLast(scram::Mechanism, Box<scram::server::PendingLogin>),
     OAuth(Arc<oauth::Validator>),
     /// The client has received the error, and must acknowledge it.
     OAuthRefused(Refusal),
@@ -363,12 +380,12 @@ impl Exchange {
     /// exchange: the caller asks the directory in the place of [`step`](Self::step).
     pub fn for_directory(&mut self, message: &[u8]) -> Option<(String, String)> {
         let State::Plain(accounts) = &self.state else { return None };
-        let credentials = accounts.stranger(message)?;
+        let credentials = accounts.credentials_of_other_user(message)?;
         self.state = State::Over;
         Some(credentials)
     }
 
-    /// Answers the client's next message.
+    /// Answers the client's next message. Unless the answer is a challenge, the exchange is over.
     pub fn step(&mut self, message: &[u8], users: &dyn Users, now_ms: Millis) -> Step {
         let step = match std::mem::replace(&mut self.state, State::Over) {
             State::Plain(accounts) => {
@@ -383,22 +400,7 @@ impl Exchange {
             State::ScramLast(mechanism, begun) => begun
                 .last(mechanism, message)
                 .map(|(identity, message)| Step::Done { message, identity }),
-            State::OAuth(validator) => {
-                let checked =
-                    validator.check(message, now_ms).map(|checked| match &self.groups_claim {
-                        Some(claim) => claim.add(message, checked),
-                        None => checked,
-                    });
-                checked.map(|checked| match checked {
-                    oauth::Checked::Valid(identity) => Step::Done { message: Vec::new(), identity },
-                    oauth::Checked::Invalid { json, cause } => {
-                        let refusal =
-                            Refusal { told: Some(json.clone()), ..Refusal::hidden(cause) };
-                        self.state = State::OAuthRefused(refusal);
-                        Step::Challenge(json.into_bytes())
-                    }
-                })
-            }
+            State::OAuth(validator) => self.check_token(&validator, message, now_ms),
             State::OAuthRefused(refusal) => Err(refusal),
             State::Kerberos(mut exchange) => match exchange.step(message, now_ms) {
                 Ok(kerberos::Step::Challenge(challenge)) => {
@@ -406,7 +408,7 @@ impl Exchange {
                     Ok(Step::Challenge(challenge))
                 }
                 Ok(kerberos::Step::Done(user)) => {
-                    Ok(Step::Done { message: Vec::new(), identity: Identity::of_user(&user) })
+                    Ok(Step::Done { message: Vec::new(), identity: Identity::for_user(&user) })
                 }
                 Err(kerberos::Rejection { cause, is_temporary }) => {
                     Err(Refusal { is_temporary, ..Refusal::hidden(cause) })
@@ -417,12 +419,37 @@ impl Exchange {
         step.unwrap_or_else(|refusal| Step::Failed(self.failure(refusal)))
     }
 
+    /// Checks the first message of OAUTHBEARER. An invalid token is answered with a challenge that has
+    /// the error, and the exchange fails only when the client acknowledges that (RFC 7628).
+    fn check_token(
+        &mut self,
+        validator: &oauth::Validator,
+        message: &[u8],
+        now_ms: Millis,
+    ) -> Result<Step, Refusal> {
+        let mut checked = validator.check(message, now_ms)?;
+        if let Some(claim) = &self.groups_claim {
+            checked = claim.add(message, checked);
+        }
+
+        match checked {
+            oauth::Checked::Valid(identity) => Ok(Step::Done { message: Vec::new(), identity }),
+            oauth::Checked::Invalid { json, cause } => {
+                let refusal = Refusal { told: Some(json.clone()), ..Refusal::hidden(cause) };
+                self.state = State::OAuthRefused(refusal);
+                Ok(Step::Challenge(json.into_bytes()))
+            }
+        }
+    }
+
+    /// Completes a refusal with Kafka's general text for the client, and shortens its cause for the log.
     fn failure(&self, refusal: Refusal) -> Failure {
         let told = refusal.told.unwrap_or_else(|| {
             let action = if self.is_again { "re-authentication" } else { "authentication" };
             let mechanism = self.mechanism.name();
             format!("Authentication failed during {action} due to invalid credentials with SASL mechanism {mechanism}")
         });
+
         let mut logged = refusal.logged;
         if let Some((end, _)) = logged.char_indices().nth(LOGGED_MAX) {
             logged.truncate(end);

@@ -38,12 +38,13 @@ impl Accounts {
     }
 
     /// The user and the password of a well-formed message, unless the user is one of these accounts.
-    pub(super) fn stranger(&self, message: &[u8]) -> Option<(String, String)> {
+    pub(super) fn credentials_of_other_user(&self, message: &[u8]) -> Option<(String, String)> {
         let parts: Vec<&str> = str::from_utf8(message).ok()?.splitn(4, '\0').collect();
-        let [asked, user, password] = parts[..] else { return None };
-        let is_whole =
-            !user.is_empty() && !password.is_empty() && (asked.is_empty() || asked == user);
-        (is_whole && !self.has(user)).then(|| (user.to_owned(), password.to_owned()))
+        let [authorization_id, user, password] = parts[..] else { return None };
+        let is_valid = !user.is_empty()
+            && !password.is_empty()
+            && (authorization_id.is_empty() || authorization_id == user);
+        (is_valid && !self.has(user)).then(|| (user.to_owned(), password.to_owned()))
     }
 
     /// Verifies the only PLAIN message: `[authorization id] NUL user NUL password`.
@@ -51,31 +52,35 @@ impl Accounts {
         let text = String::from_utf8_lossy(message);
         // For the error text, a message with more than four NUL-separated fields counts as having four.
         let parts: Vec<&str> = text.splitn(5, '\0').take(4).collect();
-        let [asked, user, password] = parts[..] else {
+        let [authorization_id, user, password] = parts[..] else {
             let count = parts.len();
             let told = format!("Invalid SASL/PLAIN response: expected 3 tokens, got {count}");
             return Err(Refusal::told(told));
         };
+
         if user.is_empty() {
             return Err(Refusal::told("Authentication failed: username not specified"));
         }
         if password.is_empty() {
             return Err(Refusal::told("Authentication failed: password not specified"));
         }
-        let known = self.digests.get(user);
-        let digest = known.map_or(&[0; 32][..], AsRef::as_ref);
+
+        // An unknown user is compared with a dummy, so that the time does not tell that it is unknown.
+        let stored = self.digests.get(user);
+        let digest = stored.map_or(&[0; 32][..], AsRef::as_ref);
         let is_right = hmac::verify(&self.key, password.as_bytes(), digest).is_ok();
-        if !is_right || known.is_none() {
-            let why = if known.is_none() { "an unknown user" } else { "a wrong password" };
+        if !is_right || stored.is_none() {
+            let why = if stored.is_none() { "an unknown user" } else { "a wrong password" };
             return Err(Refusal {
                 told: Some("Authentication failed: Invalid username or password".to_owned()),
                 ..Refusal::hidden(format!("{why}, {user:?}"))
             });
         }
-        if !asked.is_empty() && asked != user {
+
+        if !authorization_id.is_empty() && authorization_id != user {
             return Err(Refusal::told(super::OTHER_AUTHORIZATION_ID));
         }
-        Ok(Identity::of_user(user))
+        Ok(Identity::for_user(user))
     }
 }
 

@@ -114,12 +114,12 @@ async fn right_passwords_let_in() {
     for mechanism in MECHANISMS {
         let login = login(mechanism, "username=\"alice\" password=\"wonder,land=\"");
         let end = run(&server, &login, NOW, |message| message).await;
-        assert_eq!(end, End::In(Identity::of_user("alice")), "{mechanism:?}");
+        assert_eq!(end, End::In(Identity::for_user("alice")), "{mechanism:?}");
     }
     let odd = login(Mechanism::ScramSha512, "username=\"a,b=c\" password=x");
     assert_eq!(
         run(&server, &odd, NOW, |message| message).await,
-        End::In(Identity::of_user("a,b=c"))
+        End::In(Identity::for_user("a,b=c"))
     );
 }
 
@@ -217,7 +217,7 @@ fn plain_answers_with_kafkas_messages() {
     for message in ["\0é\0ü", "é\0é\0ü"] {
         let mut exchange = server.begin(Mechanism::Plain).expect("it is there");
         let step = exchange.step(message.as_bytes(), &Known::new(), NOW);
-        assert_eq!(step, Step::Done { message: Vec::new(), identity: Identity::of_user("é") });
+        assert_eq!(step, Step::Done { message: Vec::new(), identity: Identity::for_user("é") });
     }
 }
 

@@ -105,7 +105,7 @@ impl From<Refusal> for rustls::Error {
 /// Why a handshake has failed, by the error of its stream.
 pub fn cause(error: &io::Error) -> Cause {
     match tls_error(error) {
-        Some(error) => cause_of(error),
+        Some(error) => classify(error),
         None => match error.kind() {
             io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock => Cause::Timeout,
             io::ErrorKind::UnexpectedEof
@@ -127,10 +127,12 @@ pub fn explain(error: &io::Error) -> String {
             _ => error.to_string(),
         };
     };
+
     if let Some(refusal) = refusal(tls) {
         return refusal.text.clone();
     }
-    match (cause_of(tls), tls) {
+
+    match (classify(tls), tls) {
         (Cause::NotTls, _) => {
             "the peer does not speak TLS: its settings may have another security.protocol"
                 .to_owned()
@@ -170,7 +172,8 @@ fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()
 }
 
-fn cause_of(error: &rustls::Error) -> Cause {
+/// Classifies an error of rustls, or an alert that the peer has sent.
+fn classify(error: &rustls::Error) -> Cause {
     use rustls::Error as E;
     match error {
         E::InvalidCertificate(_) => {

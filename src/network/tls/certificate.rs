@@ -97,15 +97,17 @@ impl<'a> Extension<'a> {
 }
 
 impl<'a> Certificate<'a> {
-    /// Reads a certificate; none where the bytes are not one.
+    /// Reads a certificate (RFC 5280, 4.1). Returns `None` if the bytes are not one.
     pub(super) fn read(bytes: &'a [u8]) -> Option<Self> {
         let signed = Signed::read(bytes)?;
         let mut parts = signed.body.inside();
+        // The encoded version counts from 0, and version 1 leaves it out.
         let version = match parts.read(der::field(0)) {
             Some(version) => version.inside().read(der::INTEGER)?.number()?.checked_add(1)?,
             None => 1,
         };
         let serial = parts.read(der::INTEGER)?.content;
+        // Skip the signature's algorithm, which follows the body once more.
         parts.read(der::SEQUENCE)?;
         let issuer = parts.read(der::SEQUENCE)?;
         let mut validity = parts.read(der::SEQUENCE)?.inside();
@@ -113,8 +115,8 @@ impl<'a> Certificate<'a> {
         let not_after = time::read(&validity.next()?)?;
         let subject = parts.read(der::SEQUENCE)?;
         let public_key = parts.read(der::SEQUENCE)?;
-        let extensions = parts.find(|part| part.tag == der::field(3));
-        let extensions = match extensions {
+
+        let extensions = match parts.find(|part| part.tag == der::field(3)) {
             Some(field) => field.inside().read(der::SEQUENCE)?.inside(),
             None => Reader::new(&[]),
         };
@@ -169,23 +171,26 @@ impl<'a> Certificate<'a> {
 
     /// Whether the subject is also the issuer, as in an authority's key rollover.
     pub(super) fn is_self_issued(&self) -> bool {
-        Name::of(&self.issuer) == Name::of(&self.subject)
+        Name::normalize(&self.issuer) == Name::normalize(&self.subject)
     }
 
     /// Refuses extensions that might hide a constraint: damaged, duplicate, and unknown critical ones.
     pub(super) fn check_extensions(&self) -> Result<(), String> {
         let damaged = || "has a damaged extension".to_owned();
-        let mut all = self.extensions.clone();
+        let mut elements = self.extensions.clone();
         let mut seen = BTreeSet::new();
-        for element in all.by_ref() {
-            let one =
-                Extension::read(&element).filter(|one| seen.insert(one.id)).ok_or_else(damaged)?;
-            if one.is_critical && !extension::UNDERSTOOD.contains(&one.id) {
-                let id = name::numbers(one.id);
+        for element in elements.by_ref() {
+            let parsed = Extension::read(&element).ok_or_else(damaged)?;
+            if !seen.insert(parsed.id) {
+                return Err(damaged());
+            }
+            if parsed.is_critical && !extension::UNDERSTOOD.contains(&parsed.id) {
+                let id = name::numbers(parsed.id);
                 return Err(format!("has the unknown critical extension {id:.100}"));
             }
         }
-        if all.rest().is_empty() { Ok(()) } else { Err(damaged()) }
+        // The reader stops at an element that it cannot read.
+        if elements.rest().is_empty() { Ok(()) } else { Err(damaged()) }
     }
 
     /// The purposes that the certificate is limited to; none if it has no such limit.
@@ -218,9 +223,10 @@ pub(super) struct AlternativeName<'a>(pub(super) Element<'a>);
 
 impl<'a> AlternativeName<'a> {
     pub(super) fn dns(&self) -> Option<&'a str> {
-        (self.0.tag == DNS)
-            .then_some(self.0.content)
-            .and_then(|name| std::str::from_utf8(name).ok())
+        if self.0.tag != DNS {
+            return None;
+        }
+        std::str::from_utf8(self.0.content).ok()
     }
 
     /// The four or sixteen bytes of an address.

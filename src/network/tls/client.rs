@@ -13,7 +13,7 @@ use super::outlook::{Outlook, Role};
 use super::server::{named_authorities, trust_in};
 use super::settings::{Files, Settings};
 use super::trust::Trust;
-use super::verifier::{ServerCheck, of_browsers};
+use super::verifier::{ServerCheck, browser_verifier};
 use super::{Lookup, store, suites};
 use vltava_protocol::clock::Clock;
 
@@ -42,8 +42,8 @@ impl Client {
         Self::load_at(settings, Clock::System)
     }
 
-    /// As [`load`](Self::load). With the system's authorities, webpki judges the server: anybody can get a certificate
-    /// from those, and none needs Java's rules.
+    /// Like [`load`](Self::load), for HTTPS. With the system's authorities, webpki judges the server:
+    /// anybody can get a certificate from those, and no such certificate needs Java's rules.
     pub(crate) fn for_https(settings: Lookup<'_>) -> Result<Self, String> {
         Self::read(settings, Clock::System, true)
     }
@@ -54,10 +54,9 @@ impl Client {
 
     fn read(settings: Lookup<'_>, clock: Clock, is_for_https: bool) -> Result<Self, String> {
         let settings = Settings::new(settings);
-        let checks_names = match settings
-            .get("ssl.endpoint.identification.algorithm")
-            .map_or("https", str::trim)
-        {
+        let algorithm =
+            settings.get("ssl.endpoint.identification.algorithm").map_or("https", str::trim);
+        let checks_names = match algorithm {
             "" => false,
             algorithm if algorithm.eq_ignore_ascii_case("https") => true,
             algorithm => {
@@ -80,28 +79,34 @@ impl Client {
     /// Reloads the files if any has changed, and returns whether one had. On an error nothing changes. Does blocking
     /// file I/O.
     pub fn reload(&self) -> Result<bool, String> {
-        Ok(self.renewal()?.map(|new| self.current.store(Arc::new(new))).is_some())
+        let Some(renewed) = self.renewal()? else { return Ok(false) };
+        self.current.store(Arc::new(renewed));
+        Ok(true)
     }
 
+    /// Reads the files again. Returns `None` if none has changed.
     fn renewal(&self) -> Result<Option<Loaded>, String> {
-        let read =
-            || Loaded::read(&self.settings, &self.clock, self.checks_names, self.is_for_https);
-        self.current.load().files.have_changed().then(read).transpose()
+        if !self.current.load().files.have_changed() {
+            return Ok(None);
+        }
+        Loaded::read(&self.settings, &self.clock, self.checks_names, self.is_for_https).map(Some)
     }
 
-    /// Has [`Client::look_ahead`] include this client for as long as it is held.
+    /// Registers this client for [`Client::look_ahead`], for as long as it is held. `user` says in
+    /// reports what the client is for.
     pub fn watched(self, user: String, role: Role) -> Arc<Self> {
         let client = Arc::new(self);
-        let mut all = WATCHED.lock();
-        all.retain(|(one, ..)| one.strong_count() > 0);
-        all.push((Arc::downgrade(&client), user, role));
+        let mut watched = WATCHED.lock();
+        watched.retain(|(other, ..)| other.strong_count() > 0);
+        watched.push((Arc::downgrade(&client), user, role));
         client
     }
 
-    /// Adds what ends soon or is refused for the watched clients of this process. Does blocking file I/O.
+    /// Adds to `outlook` the certificates that expire soon, and the changed files that are refused, of
+    /// all watched clients of this process. Does blocking file I/O.
     pub fn look_ahead(outlook: &mut Outlook) {
-        let all = WATCHED.lock().clone();
-        for (client, user, role) in all {
+        let watched = WATCHED.lock().clone();
+        for (client, user, role) in watched {
             let Some(client) = client.upgrade() else { continue };
             let loaded = client.current.load();
             outlook.add_stores(&user, role, &loaded.identities, &loaded.trust);
@@ -126,6 +131,7 @@ impl Client {
 }
 
 impl Loaded {
+    /// Reads the key store and the trust store, and builds the configuration of rustls.
     fn read(
         settings: &Settings,
         clock: &Clock,
@@ -136,17 +142,22 @@ impl Loaded {
         let identities = Identities::new(store::key_entries(settings, &mut files)?)
             .map_err(|error| format!("the key store: {error}"))?;
         let identities = Arc::new(identities);
+
         let named = named_authorities(settings, &mut files)?;
-        let is_usual =
+        let has_default_trust =
             named.is_none() && checks_names && settings.filled("ssl.crl.location").is_none();
         let trust = Arc::new(trust_in(named, settings, &mut files, clock)?);
-        let public =
-            (is_for_https && is_usual).then(|| of_browsers(trust.certificates())).flatten();
+        let public = if is_for_https && has_default_trust {
+            browser_verifier(trust.certificates())
+        } else {
+            None
+        };
         let verifier =
             public.unwrap_or_else(|| Arc::new(ServerCheck { trust: trust.clone(), checks_names }));
-        let builder =
-            suites::builder(ClientConfig::builder_with_details, settings, clock)?.dangerous();
-        let builder = builder.with_custom_certificate_verifier(verifier);
+
+        let builder = suites::builder(ClientConfig::builder_with_details, settings, clock)?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier);
         let config = if identities.is_empty() {
             builder.with_no_client_auth()
         } else {

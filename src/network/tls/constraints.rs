@@ -22,34 +22,42 @@ pub(super) fn check(
     if names.len().saturating_mul(permitted.len() + excluded.len()) > COMPARISONS_MAX {
         return Err("there are too many names".to_owned());
     }
+
     for (tag, content) in &names {
         let name = Element { tag: *tag, content, whole: content };
-        let of_its_kind = |limit: &&Element<'_>| limit.tag == name.tag;
-        let mut permitted = permitted.iter().filter(of_its_kind).peekable();
-        let is_permitted = permitted.peek().is_none()
-            || permitted.any(|limit| is_within(&name, limit.content, false) == Some(true));
-        let mut excluded = excluded.iter().filter(of_its_kind);
-        if !is_permitted
-            || excluded.any(|limit| is_within(&name, limit.content, true) != Some(false))
-        {
-            return Err(match name.inside().next().filter(|_| name.tag == DIRECTORY) {
-                Some(directory) => format!("it has the name {}", name::shown(&directory)),
-                None => format!("it has the name {:.200}", AlternativeName(name).to_string()),
+        if !is_allowed(&name, &permitted, &excluded) {
+            return Err(match name.inside().next() {
+                Some(directory) if name.tag == DIRECTORY => {
+                    format!("it has the name {}", name::shown(&directory))
+                }
+                _ => format!("it has the name {:.200}", AlternativeName(name).to_string()),
             });
         }
     }
     Ok(())
 }
 
+/// Whether `name` is within one of the `permitted` names of its kind, if there are any, and outside
+/// all `excluded` ones. A comparison that cannot be decided counts against the name.
+fn is_allowed(name: &Element<'_>, permitted: &[Element<'_>], excluded: &[Element<'_>]) -> bool {
+    let mut permitted = permitted.iter().filter(|limit| limit.tag == name.tag).peekable();
+    let mut excluded = excluded.iter().filter(|limit| limit.tag == name.tag);
+    let is_permitted = permitted.peek().is_none()
+        || permitted.any(|limit| is_within(name, limit.content, false) == Some(true));
+    is_permitted && excluded.all(|limit| is_within(name, limit.content, true) == Some(false))
+}
+
 /// The permitted names and the excluded ones; none if any part is not understood.
 fn read(value: &[u8]) -> Option<[Vec<Element<'_>>; 2]> {
     let mut limits = [Vec::new(), Vec::new()];
     for list in Reader::new(value).read(der::SEQUENCE)?.parts()? {
-        let at = [der::field(0), der::field(1)].iter().position(|tag| *tag == list.tag)?;
+        let index = [der::field(0), der::field(1)].iter().position(|tag| *tag == list.tag)?;
         for subtree in list.parts()? {
             // A subtree's minimum and maximum are unused in practice; some authorities write the minimum, which is 0.
             match subtree.parts()?[..] {
-                [base] | [base, Element { tag: 0x80, content: [0], .. }] => limits[at].push(base),
+                [base] | [base, Element { tag: 0x80, content: [0], .. }] => {
+                    limits[index].push(base)
+                }
                 _ => return None,
             }
         }
@@ -65,9 +73,14 @@ fn names(certificate: &Certificate<'_>, is_host: bool) -> Vec<(u8, Vec<u8>)> {
     if names.is_empty() {
         names.extend(name::mail_addresses(subject).map(|address| (EMAIL, address.to_vec())));
     }
+
     let has_hosts = certificate.alternative_names().any(|name| name.dns().is_some());
-    let common = name::common_name(subject).filter(|_| is_host && !has_hosts);
-    names.extend(common.map(|common| (DNS, common.into_bytes())));
+    if is_host
+        && !has_hosts
+        && let Some(common) = name::common_name(subject)
+    {
+        names.push((DNS, common.into_bytes()));
+    }
     if !subject.content.is_empty() {
         names.push((DIRECTORY, subject.whole.to_vec()));
     }
@@ -93,7 +106,8 @@ fn is_within(name: &Element<'_>, limit: &[u8], in_part: bool) -> Option<bool> {
                 && bytes.all(|((byte, network), mask)| byte & mask == network & mask)
         }
         DIRECTORY => {
-            let read = |bytes: &[u8]| Some(Name::of(&Reader::new(bytes).read(der::SEQUENCE)?));
+            let read =
+                |bytes: &[u8]| Some(Name::normalize(&Reader::new(bytes).read(der::SEQUENCE)?));
             read(name.content)?.is_below(&read(limit)?)
         }
         _ => return None,

@@ -85,16 +85,26 @@ impl SignatureVerificationAlgorithm for Ecdsa {
         signature: &[u8],
     ) -> Result<(), InvalidSignature> {
         let Self(curve, hash, _) = self;
+
+        // The signature is a sequence of two numbers, which the ECDSA crates take at full length.
         let numbers = Reader::new(signature)
             .read(der::SEQUENCE)
-            .and_then(|both| both.parts())
-            .filter(|both| both.len() == 2)
+            .and_then(|sequence| sequence.parts())
+            .filter(|numbers| numbers.len() == 2)
             .ok_or(InvalidSignature)?;
-        let numbers =
-            numbers.iter().map(|one| padded(der::significant(one.content), curve.bytes()));
-        let signature = numbers.collect::<Option<Vec<_>>>().ok_or(InvalidSignature)?.concat();
+        let signature = numbers
+            .iter()
+            .map(|number| padded(der::significant(number.content), curve.bytes()))
+            .collect::<Option<Vec<_>>>()
+            .ok_or(InvalidSignature)?
+            .concat();
+
         let hash = digest::digest(hash, message);
-        curve.has_signed(point, hash.as_ref(), &signature).then_some(()).ok_or(InvalidSignature)
+        if curve.has_signed(point, hash.as_ref(), &signature) {
+            Ok(())
+        } else {
+            Err(InvalidSignature)
+        }
     }
 
     fn public_key_alg_id(&self) -> AlgorithmIdentifier {
@@ -123,18 +133,23 @@ impl P521Key {
         let mut parts = Reader::new(key.secret_der()).read(der::SEQUENCE)?.inside();
         parts.read(der::INTEGER)?;
         let mut private = parts.read(der::OCTET_STRING);
+
         // PKCS #8 names the curve and then wraps a SEC1 key. A bare SEC1 key names its curve after the private key.
         let is_p521 = match parts.next()? {
             curve if private.is_some() => {
                 !curve.content.is_empty() && alg_id::ECDSA_P521.ends_with(curve.content)
             }
             algorithm => {
-                let older = Reader::new(parts.read(der::OCTET_STRING)?.content);
-                private = older.flat_map(|key| key.inside()).nth(1);
+                let sec1 = Reader::new(parts.read(der::OCTET_STRING)?.content);
+                private = sec1.flat_map(|key| key.inside()).nth(1);
                 algorithm.content == alg_id::ECDSA_P521.as_ref()
             }
         };
-        let number = padded(der::significant(private.filter(|_| is_p521)?.content), P521_BYTES)?;
+        if !is_p521 {
+            return None;
+        }
+
+        let number = padded(der::significant(private?.content), P521_BYTES)?;
         let public = p521::SecretKey::from_slice(&number).ok()?.public_key();
         let point = public.to_encoded_point(false).as_bytes().to_vec();
         Some(Self { private: p521::ecdsa::SigningKey::from_slice(&number).ok()?, point })

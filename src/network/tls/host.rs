@@ -30,6 +30,7 @@ pub(super) fn check(certificate: &Certificate<'_>, host: &ServerName<'_>) -> Res
     if fits {
         return Ok(());
     }
+
     let subject = certificate.subject_text();
     let names: Vec<String> = names().take(NAMES_SHOWN_MAX).map(|name| name.to_string()).collect();
     let names = if names.is_empty() { "no alternative names".to_owned() } else { names.join(", ") };
@@ -38,6 +39,7 @@ pub(super) fn check(certificate: &Certificate<'_>, host: &ServerName<'_>) -> Res
 
 const NAMES_SHOWN_MAX: usize = 10;
 
+/// Whether `host` matches a name of a certificate, label by label.
 fn fits(host: &str, pattern: &str) -> bool {
     let host = host.trim_end_matches('.');
     let pattern = pattern.trim_end_matches('.');
@@ -49,6 +51,7 @@ fn fits(host: &str, pattern: &str) -> bool {
         && parts.next().is_none()
 }
 
+/// Whether one label of a host matches a label of a pattern, in which `*` stands for any letters.
 fn part_fits(part: &str, pattern: &str) -> bool {
     let part = part.to_ascii_lowercase();
     let pattern = pattern.to_ascii_lowercase();
@@ -56,8 +59,8 @@ fn part_fits(part: &str, pattern: &str) -> bool {
     let Some(mut part) = part.strip_prefix(first) else { return false };
     let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
     for piece in middle.split('*') {
-        let Some(at) = part.find(piece) else { return false };
-        part = &part[at + piece.len()..];
+        let Some(start) = part.find(piece) else { return false };
+        part = &part[start + piece.len()..];
     }
     part.ends_with(last)
 }

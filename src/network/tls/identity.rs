@@ -34,12 +34,13 @@ struct Identity {
 impl Identities {
     /// Joins each key with its chain. An error says why a key cannot be used.
     pub(super) fn new(entries: Vec<KeyEntry>) -> Result<Self, String> {
-        let identities = entries.into_iter().map(|entry| {
+        let mut identities = Vec::new();
+        for entry in entries {
             let alias = entry.alias.clone();
             let key = certified(entry).map_err(|error| format!("the key {alias}: {error}"))?;
-            Ok(Identity { alias, key: Arc::new(key) })
-        });
-        identities.collect::<Result<_, String>>().map(Self)
+            identities.push(Identity { alias, key: Arc::new(key) });
+        }
+        Ok(Self(identities))
     }
 
     /// When the first of the certificates expires, in seconds since 1970.
@@ -57,6 +58,7 @@ impl Identities {
         self.0.iter().map(|identity| &*identity.key.cert)
     }
 
+    /// The keys that can sign by one of the `schemes`.
     fn choose(&self, schemes: &[SignatureScheme]) -> impl Iterator<Item = &Arc<CertifiedKey>> {
         self.0
             .iter()
@@ -64,40 +66,33 @@ impl Identities {
             .filter(|key| key.key.choose_scheme(schemes).is_some())
     }
 
-    /// Refuses `newer` if its subject or alternative names differ from the current certificates', unless allowed: that
-    /// is more often a mistake than a renewal. Additional alternative names are accepted.
-    pub(super) fn allow(
+    /// Checks that `newer` may replace these certificates.
+    ///
+    /// Another subject, or a missing alternative name, is more often a mistake than a renewal. So each
+    /// is refused unless its flag allows it. Additional alternative names are accepted.
+    pub(super) fn check_replacement(
         &self,
         newer: &Self,
-        subjects: bool,
-        alternative_names: bool,
+        allows_new_subjects: bool,
+        allows_new_names: bool,
     ) -> Result<(), String> {
-        if !(subjects && alternative_names) && self.0.len() != newer.0.len() {
+        if !(allows_new_subjects && allows_new_names) && self.0.len() != newer.0.len() {
             let old = self.0.len();
             let new = newer.0.len();
             return Err(format!("the key store had {old} keys, and the new one has {new}"));
         }
+
         for (old, new) in self.0.iter().zip(&newer.0) {
-            let read = |identity: &Identity| {
-                let certificate =
-                    identity.key.cert.first().and_then(|bytes| Certificate::read(bytes));
-                let names: Vec<String> = certificate
-                    .as_ref()
-                    .map(|one| one.alternative_names().map(|name| name.to_string()).collect())
-                    .unwrap_or_default();
-                let subject = certificate.and_then(|one| name::java_text(&one.subject));
-                (subject.unwrap_or_default(), names)
-            };
-            let (old_subject, old_names) = read(old);
-            let (new_subject, new_names) = read(new);
+            let (old_subject, old_names) = old.subject_and_names();
+            let (new_subject, new_names) = new.subject_and_names();
             let alias = &old.alias;
-            if !subjects && !old_subject.eq_ignore_ascii_case(&new_subject) {
+            if !allows_new_subjects && !old_subject.eq_ignore_ascii_case(&new_subject) {
                 return Err(format!(
                     "the certificate {alias} was for {old_subject}, and the new one is for {new_subject}: \
                      ssl.allow.dn.changes=true allows that"
                 ));
             }
-            if !alternative_names && !old_names.iter().all(|name| new_names.contains(name)) {
+            if !allows_new_names && !old_names.iter().all(|name| new_names.contains(name)) {
                 return Err(format!(
                     "the certificate {alias} was for {}, and the new one is for {}: ssl.allow.san.changes=true allows that",
                     old_names.join(", "),
@@ -106,6 +101,19 @@ impl Identities {
             }
         }
         Ok(())
+    }
+}
+
+impl Identity {
+    /// The subject and the alternative names of the key's own certificate, as texts. They are empty
+    /// where they cannot be read.
+    fn subject_and_names(&self) -> (String, Vec<String>) {
+        let Some(certificate) = self.key.cert.first().and_then(|bytes| Certificate::read(bytes))
+        else {
+            return (String::new(), Vec::new());
+        };
+        let names = certificate.alternative_names().map(|name| name.to_string()).collect();
+        (name::java_text(&certificate.subject).unwrap_or_default(), names)
     }
 }
 
@@ -124,16 +132,16 @@ impl ResolvesClientCert for Identities {
         authorities: &[&[u8]],
         schemes: &[SignatureScheme],
     ) -> Option<Arc<CertifiedKey>> {
-        let known: Vec<Name> = authorities
+        let named: Vec<Name> = authorities
             .iter()
             .filter_map(|name| Reader::new(name).next())
-            .map(|name| Name::of(&name))
+            .map(|name| Name::normalize(&name))
             .collect();
-        let is_known =
-            |name: &Element<'_>| authorities.is_empty() || known.contains(&Name::of(name));
+        let is_named =
+            |name: &Element<'_>| authorities.is_empty() || named.contains(&Name::normalize(name));
         let fits = |key: &&Arc<CertifiedKey>| {
             let mut chain = key.cert.iter().filter_map(|bytes| Certificate::read(bytes));
-            chain.any(|certificate| is_known(&certificate.issuer) || is_known(&certificate.subject))
+            chain.any(|certificate| is_named(&certificate.issuer) || is_named(&certificate.subject))
         };
         self.choose(schemes).find(fits).cloned()
     }
@@ -146,22 +154,27 @@ impl ResolvesClientCert for Identities {
 /// The key with its chain: its own certificate first, then those that lead to an authority.
 fn certified(entry: KeyEntry) -> Result<CertifiedKey, String> {
     let mut pool = entry.certificates;
-    let (at, key) = own_certificate(&entry.key, &pool)?;
-    let mut chain = vec![pool.remove(at)];
+    let (index, key) = own_certificate(&entry.key, &pool)?;
+    let mut chain = vec![pool.remove(index)];
     while let Some(last) = chain.last().and_then(|last| Certificate::read(last)) {
-        let issuer = Name::of(&last.issuer);
+        let issuer = Name::normalize(&last.issuer);
         let is_issuer = |bytes: &CertificateDer<'_>| {
-            Certificate::read(bytes).is_some_and(|one| Name::of(&one.subject) == issuer)
+            Certificate::read(bytes)
+                .is_some_and(|candidate| Name::normalize(&candidate.subject) == issuer)
         };
         // Self-issued does not imply root: an authority's new key is signed by its old one, under the same name.
         let is_root = last.is_self_issued() && last.signed.is_by(last.public_key.whole);
-        let Some(at) = pool.iter().position(is_issuer).filter(|_| !is_root) else { break };
-        chain.push(pool.remove(at));
+        if is_root {
+            break;
+        }
+        let Some(index) = pool.iter().position(is_issuer) else { break };
+        chain.push(pool.remove(index));
     }
     Ok(CertifiedKey::new(chain, key))
 }
 
-/// The index of the key's own certificate in a list, and the signing key.
+/// Finds the certificate that belongs to `key`. Returns its index in `certificates`, and the key in
+/// the form that signs.
 fn own_certificate(
     key: &PrivateKeyDer<'_>,
     certificates: &[CertificateDer<'_>],
@@ -171,26 +184,29 @@ fn own_certificate(
         key.public_key().is_none_or(|public| public.as_ref() == certificate.public_key.whole)
     };
     let p521 = || P521Key::read(key).map(|key| Arc::new(key) as Arc<dyn SigningKey>);
+
     if let Some(key) = any_supported_type(key).ok().or_else(p521) {
-        for (at, bytes) in certificates.iter().enumerate() {
+        for (index, bytes) in certificates.iter().enumerate() {
             if is_own(&*key, &read(bytes)?) {
-                return Ok((at, key));
+                return Ok((index, key));
             }
         }
         return Err("it does not belong to the certificate beside it".to_owned());
     }
+
     // Java leaves out the public half of a key for an elliptic curve. The certificate has it.
-    for (at, bytes) in certificates.iter().enumerate() {
-        let completed = completed(key, &read(bytes)?).map(PrivatePkcs8KeyDer::from);
-        if let Some(key) = completed.and_then(|key| any_supported_type(&key.into()).ok()) {
-            return Ok((at, key));
+    for (index, bytes) in certificates.iter().enumerate() {
+        let with_public_key = with_public_key(key, &read(bytes)?).map(PrivatePkcs8KeyDer::from);
+        if let Some(key) = with_public_key.and_then(|key| any_supported_type(&key.into()).ok()) {
+            return Ok((index, key));
         }
     }
     Err(unusable(key, certificates.first().and_then(|bytes| Certificate::read(bytes))))
 }
 
-/// The PKCS #8 key with the public key of a certificate; none where they are for different curves.
-fn completed(key: &PrivateKeyDer<'_>, certificate: &Certificate<'_>) -> Option<Vec<u8>> {
+/// Rebuilds a PKCS #8 key for an elliptic curve, with the public key of `certificate` added. Returns
+/// `None` if they are for different curves.
+fn with_public_key(key: &PrivateKeyDer<'_>, certificate: &Certificate<'_>) -> Option<Vec<u8>> {
     let mut parts = Reader::new(key.secret_der()).read(der::SEQUENCE)?.inside();
     let version = parts.read(der::INTEGER)?;
     let algorithm = parts.read(der::SEQUENCE)?;
@@ -198,12 +214,14 @@ fn completed(key: &PrivateKeyDer<'_>, certificate: &Certificate<'_>) -> Option<V
         Reader::new(parts.read(der::OCTET_STRING)?.content).read(der::SEQUENCE)?.inside();
     let private_version = private.read(der::INTEGER)?;
     let number = der::significant(private.read(der::OCTET_STRING)?.content);
+
     let mut public = certificate.public_key.inside();
     let curve = public.read(der::SEQUENCE)?;
     let public = public.read(der::BIT_STRING)?;
     if curve.whole != algorithm.whole {
         return None;
     }
+
     // A point is a byte and two coordinates, each as long as the private number.
     let length = public.bits()?.len() / 2;
     let number = der::element(der::OCTET_STRING, &[&padded(number, length)?]);
@@ -234,6 +252,7 @@ fn unusable(key: &PrivateKeyDer<'_>, certificate: Option<Certificate<'_>>) -> St
             id => format!("a key of the kind {}", numbers(id)),
         })
     });
+
     match kind {
         Some(kind) => format!("{kind} cannot be used; {SUPPORTED}"),
         None if Reader::new(key.secret_der()).next().is_none() => "it is damaged".to_owned(),

@@ -31,6 +31,7 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>, keys: Keys<'_>) -> Resu
             return Err("the password of the key store is wrong, or the file is damaged".to_owned());
         }
     }
+
     let mut input = Fields(body.get(MAGIC.len()..).ok_or(DAMAGED)?);
     let version = input.number32().ok_or(DAMAGED)?;
     let count = input.number32().ok_or(DAMAGED)?;
@@ -38,6 +39,7 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>, keys: Keys<'_>) -> Resu
     for _ in 0..count {
         let kind = input.number32().ok_or(DAMAGED)?;
         let alias = String::from_utf8_lossy(input.counted16().ok_or(DAMAGED)?).into_owned();
+        // Skip the time at which the entry was made.
         input.take(8).ok_or(DAMAGED)?;
         match kind {
             KEY => {
@@ -47,6 +49,8 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>, keys: Keys<'_>) -> Resu
                 for _ in 0..length {
                     certificates.push(certificate(&mut input, version).ok_or(DAMAGED)?);
                 }
+
+                // In a trust store, a key's own certificate is trusted, as in Java.
                 let Keys::Read(passwords) = keys else {
                     store.trusted.extend(certificates.into_iter().next());
                     continue;
@@ -82,6 +86,7 @@ fn unprotect(key: &[u8], password: &str) -> Option<Vec<u8>> {
     if algorithm.content != PROTECTED_KEY {
         return None;
     }
+
     let password = utf16(password);
     let hash = |last: &[u8]| digest(&SHA1_FOR_LEGACY_USE_ONLY, &[&password, last].concat());
     let mut plain = Vec::with_capacity(data.len());
@@ -94,6 +99,7 @@ fn unprotect(key: &[u8], password: &str) -> Option<Vec<u8>> {
 }
 
 fn certificate(input: &mut Fields<'_>, version: u32) -> Option<CertificateDer<'static>> {
+    // From version 2 on, the name of the certificate's type comes first.
     if version > 1 {
         input.counted16()?;
     }

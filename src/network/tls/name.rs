@@ -29,10 +29,12 @@ const SHOWN_MAX: usize = 200;
 pub(super) struct Name(Vec<Vec<Vec<u8>>>);
 
 impl Name {
-    pub(super) fn of(name: &Element<'_>) -> Self {
+    pub(super) fn normalize(name: &Element<'_>) -> Self {
         let parts = name.inside().map(|part| {
-            let compared = |one: Element<'_>| folded(&one).unwrap_or_else(|| one.whole.to_vec());
-            let mut attributes: Vec<_> = part.inside().map(compared).collect();
+            let mut attributes: Vec<_> = part
+                .inside()
+                .map(|attribute| folded(&attribute).unwrap_or_else(|| attribute.whole.to_vec()))
+                .collect();
             attributes.sort();
             attributes
         });
@@ -77,6 +79,7 @@ pub(super) fn shown(name: &Element<'_>) -> String {
     if is_long { shown + "…" } else { shown }
 }
 
+/// An attribute as Java writes it: `CN=text`, or else its bytes in hexadecimal after `#`.
 fn attribute_text(attribute: &Element<'_>) -> Option<String> {
     let mut parts = attribute.inside();
     let kind = parts.read(der::OBJECT_ID)?.content;
@@ -112,6 +115,7 @@ pub(super) fn numbers(id: &[u8]) -> String {
     for byte in id {
         arc = arc << 7 | u128::from(byte & 0x7f);
         if byte & 0x80 == 0 {
+            // The first number of the encoding stands for two arcs.
             if arcs.is_empty() {
                 let first = (arc / 40).min(2);
                 arcs.push(first);
@@ -124,16 +128,17 @@ pub(super) fn numbers(id: &[u8]) -> String {
     arcs.iter().map(u128::to_string).collect::<Vec<_>>().join(".")
 }
 
+/// Escapes the special characters of RFC 2253, and the spaces at both ends.
 fn escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let is_space = |letter: char| letter == ' ' || letter == '\r';
     let last = text.trim_end_matches(is_space).len();
     let first = text.len() - text.trim_start_matches(is_space).len();
-    for (at, letter) in text.char_indices() {
+    for (index, letter) in text.char_indices() {
         match letter {
             '\0' => out.push_str("\\00"),
             ',' | '=' | '+' | '<' | '>' | '#' | ';' | '"' | '\\' => out.extend(['\\', letter]),
-            _ if at < first || at >= last => out.extend(['\\', letter]),
+            _ if index < first || index >= last => out.extend(['\\', letter]),
             _ => out.push(letter),
         }
     }
@@ -144,7 +149,7 @@ fn escaped(text: &str) -> String {
 fn values<'a>(name: &Element<'a>, kind: &'static [u8]) -> impl Iterator<Item = Element<'a>> {
     name.inside().flat_map(|part| part.inside()).filter_map(move |attribute| {
         let mut parts = attribute.inside();
-        (parts.read(der::OBJECT_ID)?.content == kind).then(|| parts.next())?
+        if parts.read(der::OBJECT_ID)?.content == kind { parts.next() } else { None }
     })
 }
 
@@ -160,14 +165,19 @@ pub(super) fn common_name(name: &Element<'_>) -> Option<String> {
 
 /// The identifier of the attribute with this short name, such as `OU`.
 pub(super) fn attribute(short: &str) -> Result<&'static [u8], String> {
-    let known = SHORT_NAMES.iter().find(|(_, name)| name.eq_ignore_ascii_case(short));
-    let names = || SHORT_NAMES.map(|(_, name)| name).join(", ");
-    known.map(|(id, _)| *id).ok_or_else(|| format!("{short} is not one of {}", names()))
+    match SHORT_NAMES.iter().find(|(_, name)| name.eq_ignore_ascii_case(short)) {
+        Some((id, _)) => Ok(id),
+        None => {
+            Err(format!("{short} is not one of {}", SHORT_NAMES.map(|(_, name)| name).join(", ")))
+        }
+    }
 }
 
 /// The texts of all attributes of one kind; none if one of them is no text.
 pub(super) fn texts(name: &Element<'_>, kind: &'static [u8]) -> Option<Vec<String>> {
-    values(name, kind).map(|value| text_of(&value).filter(|_| is_text(value.tag))).collect()
+    values(name, kind)
+        .map(|value| if is_text(value.tag) { text_of(&value) } else { None })
+        .collect()
 }
 
 fn text_of(value: &Element<'_>) -> Option<String> {

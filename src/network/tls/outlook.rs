@@ -50,27 +50,41 @@ impl Outlook {
 
     /// Adds changed files or settings that are not in use.
     pub fn add_refusal(&mut self, user: &str, why: &str, allows_restart: bool) {
-        let known = self.refused.entry(why.to_owned()).or_insert((BTreeSet::new(), true));
-        known.0.insert(user.to_owned());
-        known.1 &= allows_restart;
+        let (users, all_allow_restart) =
+            self.refused.entry(why.to_owned()).or_insert((BTreeSet::new(), true));
+        users.insert(user.to_owned());
+        *all_allow_restart &= allows_restart;
     }
 
-    pub(super) fn add_stores(&mut self, user: &str, role: Role, own: &Identities, trust: &Trust) {
-        let mut found = Vec::from_iter(own.chains().flat_map(|it| self.of_chain(it, role, trust)));
-        found.extend(self.of_trusted(own, trust));
+    /// Adds the findings about one user's own certificates, its trust store and its revocation lists.
+    pub(super) fn add_stores(
+        &mut self,
+        user: &str,
+        role: Role,
+        identities: &Identities,
+        trust: &Trust,
+    ) {
+        let mut findings = Vec::from_iter(
+            identities.chains().flat_map(|chain| self.check_chain(chain, role, trust)),
+        );
+        findings.extend(self.check_trusted(identities, trust));
         for (path, due) in trust.revocations.due().filter(|(_, due)| *due < self.now_s) {
             let due = time::show(due);
             let text = format!("the revocation list {path} is outdated: the next was due on {due}");
-            found.push((Code::RevocationListOutdated, text));
+            findings.push((Code::RevocationListOutdated, text));
         }
-        for one in found {
-            let known = self.found.entry(one).or_insert((BTreeSet::new(), role));
-            known.0.insert(user.to_owned());
-            known.1 = known.1.max(role);
+
+        for finding in findings {
+            let (users, greatest_role) =
+                self.found.entry(finding).or_insert((BTreeSet::new(), role));
+            users.insert(user.to_owned());
+            *greatest_role = role.max(*greatest_role);
         }
     }
 
-    fn of_chain(
+    /// Returns a finding for each certificate in one of the node's own chains that is not valid now, or
+    /// expires soon.
+    fn check_chain(
         &self,
         chain: &[CertificateDer<'_>],
         role: Role,
@@ -79,76 +93,102 @@ impl Outlook {
         let Some((own, others)) = chain.split_first() else { return Vec::new() };
         let now = UnixTime::since_unix_epoch(Duration::from_secs(self.now_s.unsigned_abs()));
         let peer = if role < Role::Listener { Peer::Client } else { Peer::Server };
-        let judge = |bytes: &CertificateDer<'_>| {
-            let one = Certificate::read(bytes)?;
-            let text = self.ending(&one)?;
+
+        let mut findings = Vec::new();
+        for bytes in chain {
+            let Some(certificate) = Certificate::read(bytes) else { continue };
+            let Some(text) = self.describe_expiry(&certificate) else { continue };
             // Nodes and Java ignore the dates of a root, of what the trust store has, and of what no path needs.
-            let is_harmless = (one.not_before..=one.not_after).contains(&self.now_s)
-                || (bytes != own && one.is_self_issued())
+            let is_harmless = (certificate.not_before..=certificate.not_after)
+                .contains(&self.now_s)
+                || (bytes != own && certificate.is_self_issued())
                 || trust.check(peer, own, others, now).is_ok();
-            Some((
-                if is_harmless { Code::CertificateExpires } else { Code::CertificateInvalid },
-                text,
-            ))
-        };
-        chain.iter().filter_map(judge).collect()
+            let code =
+                if is_harmless { Code::CertificateExpires } else { Code::CertificateInvalid };
+            findings.push((code, text));
+        }
+        findings
     }
 
-    fn of_trusted(&self, own: &Identities, trust: &Trust) -> Vec<(Code, String)> {
-        let shown = own.chains().flatten().filter_map(|bytes| Certificate::read(bytes));
-        let issuers = Vec::from_iter(shown.map(|one| Name::of(&one.issuer)));
-        let all =
-            Vec::from_iter(trust.certificates().iter().filter_map(|it| Certificate::read(it)));
-        let matters = |one: &&Certificate<'_>| {
-            let renews = |other: &Certificate<'_>| {
-                other.public_key.whole == one.public_key.whole && other.not_after > one.not_after
-            };
-            one.not_after < self.now_s + SOON_S
-                && (all.len() <= CHOSEN_MAX || issuers.contains(&Name::of(&one.subject)))
-                && !all.iter().any(renews)
-        };
-        let texts = all.iter().filter(matters).filter_map(|one| self.ending(one));
-        texts.map(|text| (Code::CertificateExpires, text)).collect()
+    /// Returns a finding for each certificate in the trust store that expires soon or has expired,
+    /// unless the store has a later one with the same key. In a bundle of public authorities, only the
+    /// issuers of the node's own certificates count.
+    fn check_trusted(&self, identities: &Identities, trust: &Trust) -> Vec<(Code, String)> {
+        let own_issuers: Vec<Name> = identities
+            .chains()
+            .flatten()
+            .filter_map(|bytes| Certificate::read(bytes))
+            .map(|certificate| Name::normalize(&certificate.issuer))
+            .collect();
+        let trusted = Vec::from_iter(
+            trust.certificates().iter().filter_map(|bytes| Certificate::read(bytes)),
+        );
+        let is_bundle = trusted.len() > CHOSEN_MAX;
+
+        let mut findings = Vec::new();
+        for certificate in &trusted {
+            if certificate.not_after >= self.now_s + SOON_S {
+                continue;
+            }
+            if is_bundle && !own_issuers.contains(&Name::normalize(&certificate.subject)) {
+                continue;
+            }
+            let is_renewed = trusted.iter().any(|other| {
+                other.public_key.whole == certificate.public_key.whole
+                    && other.not_after > certificate.not_after
+            });
+            if !is_renewed && let Some(text) = self.describe_expiry(certificate) {
+                findings.push((Code::CertificateExpires, text));
+            }
+        }
+        findings
     }
 
-    fn ending(&self, one: &Certificate<'_>) -> Option<String> {
-        let (state, at) = if one.not_after < self.now_s {
-            ("has expired: it was valid until", one.not_after)
-        } else if one.not_before > self.now_s {
-            ("is not valid yet: it begins on", one.not_before)
-        } else if one.not_after < self.now_s + SOON_S {
-            ("expires soon: it is valid until", one.not_after)
+    /// Says that a certificate has expired, is not valid yet, or expires soon. Returns `None` otherwise.
+    fn describe_expiry(&self, certificate: &Certificate<'_>) -> Option<String> {
+        let (state, date) = if certificate.not_after < self.now_s {
+            ("has expired: it was valid until", certificate.not_after)
+        } else if certificate.not_before > self.now_s {
+            ("is not valid yet: it begins on", certificate.not_before)
+        } else if certificate.not_after < self.now_s + SOON_S {
+            ("expires soon: it is valid until", certificate.not_after)
         } else {
             return None;
         };
-        let kind = if one.is_authority() { "the authority " } else { "" };
-        Some(format!("the certificate of {kind}{} {state} {}", one.subject_text(), time::show(at)))
+        let kind = if certificate.is_authority() { "the authority " } else { "" };
+        Some(format!(
+            "the certificate of {kind}{} {state} {}",
+            certificate.subject_text(),
+            time::show(date)
+        ))
     }
 
-    /// All findings.
+    /// Converts all findings to problems. The weight of an invalid certificate depends on its role.
     pub fn problems(self) -> Vec<Problem> {
         let problem = |code: Code, text: &str, users: BTreeSet<String>| {
             let users = Vec::from_iter(users).join(", ");
             code.problem(format!("{}. It concerns {users} (docs/certificates.md)", OnOneLine(text)))
         };
-        let mut all = Vec::new();
+
+        let mut problems = Vec::new();
         for ((code, text), (users, role)) in self.found {
-            let mut one = problem(code, &text, users);
+            let mut finding = problem(code, &text, users);
             match role {
                 _ if code != Code::CertificateInvalid => {}
-                Role::Link | Role::Outbound => one.severity = Severity::Attention,
+                Role::Link | Role::Outbound => finding.severity = Severity::Attention,
                 Role::Listener => {}
-                Role::Nodes => one.strands = Some(Strands::All),
+                Role::Nodes => finding.strands = Some(Strands::All),
             }
-            all.push(one);
+            problems.push(finding);
         }
+
         for (why, (users, allows_restart)) in self.refused {
             let text = format!(
                 "changed certificates or security settings are refused, and the old ones stay in use: {why}"
             );
             let strands = (!allows_restart).then_some(Strands::Itself);
-            all.push(Problem { strands, ..problem(Code::RenewalRefused, &text, users) });
+            problems.push(Problem { strands, ..problem(Code::RenewalRefused, &text, users) });
         }
-        all
+        problems
     }
 }

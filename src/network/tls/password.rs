@@ -39,7 +39,8 @@ pub(super) fn decrypt_key(bytes: &[u8], password: &str) -> Result<Vec<u8>, Strin
     Ok(key)
 }
 
-/// Decrypts `data` by an AlgorithmIdentifier.
+/// Decrypts `data` by the scheme that the AlgorithmIdentifier `algorithm` names: PBES2, PBES1 with MD5
+/// and DES, or one of PKCS #12.
 pub(super) fn decrypt(
     algorithm: &Element<'_>,
     data: &[u8],
@@ -51,6 +52,7 @@ pub(super) fn decrypt(
     if id == PBES2 {
         return pbes2(&parameters, data, password);
     }
+
     let mut parts = parameters.inside();
     let salt = parts.read(der::OCTET_STRING).ok_or(DAMAGED)?.content;
     let iterations = iterations(parts.read(der::INTEGER))?;
@@ -63,7 +65,9 @@ pub(super) fn decrypt(
         return cbc(des::Des::new_from_slice(&key[..8]), &key[8..], data)
             .ok_or_else(|| WRONG.to_owned());
     }
+
     let Some([scheme]) = id.strip_prefix(PKCS12) else { return Err(unsupported(id)) };
+    // An empty password has two encodings, so each is tried.
     let mut result = Err(unsupported(id));
     for password in utf16_forms(password) {
         let derive = |purpose, length| {
@@ -102,12 +106,14 @@ pub(super) fn iterations(element: Option<Element<'_>>) -> Result<u32, String> {
     number.ok_or_else(|| format!("the number of iterations is not between 1 and {ITERATIONS_MAX}"))
 }
 
+/// Decrypts by PBES2, with a key from PBKDF2. The ciphers are AES-128, AES-192, AES-256 and triple DES.
 fn pbes2(parameters: &Element<'_>, data: &[u8], password: &str) -> Result<Vec<u8>, String> {
     let mut parts = parameters.inside();
     let derivation = parts.read(der::SEQUENCE).ok_or(DAMAGED)?;
     let mut cipher = parts.read(der::SEQUENCE).ok_or(DAMAGED)?.inside();
     let id = cipher.read(der::OBJECT_ID).ok_or(DAMAGED)?.content;
     let vector = cipher.read(der::OCTET_STRING).ok_or_else(|| unsupported(id))?.content;
+
     let key = |length| pbkdf2(&derivation, password, length);
     let plain = match id {
         [0x60, 0x86, 0x48, 1, 0x65, 3, 4, 1, 2] => {
@@ -141,6 +147,7 @@ pub(super) fn pbkdf2(
     let mut parts = parts.read(der::SEQUENCE).ok_or(DAMAGED)?.inside();
     let salt = parts.read(der::OCTET_STRING).ok_or(DAMAGED)?.content;
     let iterations = iterations(parts.read(der::INTEGER))?;
+    // Skip the optional length of the key. The function is HMAC-SHA-1 unless one is named.
     parts.read(der::INTEGER);
     let function =
         parts.read(der::SEQUENCE).and_then(|function| function.inside().read(der::OBJECT_ID));
@@ -151,6 +158,7 @@ pub(super) fn pbkdf2(
         Some([0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 2, 11]) => pbkdf2::PBKDF2_HMAC_SHA512,
         Some(id) => return Err(unsupported(id)),
     };
+
     let mut key = vec![0; length];
     let iterations = std::num::NonZeroU32::new(iterations).ok_or(DAMAGED)?;
     pbkdf2::derive(algorithm, iterations, salt, password.as_bytes(), &mut key);
@@ -171,12 +179,13 @@ fn cbc<C: BlockCipher + BlockDecryptMut>(
 }
 
 fn rc4(key: &[u8], data: &[u8]) -> Vec<u8> {
-    let mut state: [u8; 256] = std::array::from_fn(|at| at as u8);
+    let mut state: [u8; 256] = std::array::from_fn(|index| index as u8);
     let mut j = 0_u8;
     for i in 0..256 {
         j = j.wrapping_add(state[i]).wrapping_add(key[i % key.len()]);
         state.swap(i, usize::from(j));
     }
+
     let mut i = 0_u8;
     let mut j = 0_u8;
     let mut next = || {
@@ -211,6 +220,7 @@ pub(super) fn derive(
     };
     let mut input = [fill(salt), fill(password)].concat();
     let mut out = Vec::with_capacity(length);
+
     loop {
         let mut context = digest::Context::new(hash);
         context.update(&vec![purpose; block]);
@@ -227,9 +237,10 @@ pub(super) fn derive(
         // RFC 7292, B.2: adds this iteration's hash (repeated to block length), plus one, to each block of the input.
         for chunk in input.chunks_mut(block) {
             let mut carry = 1_u16;
-            for (at, byte) in chunk.iter_mut().enumerate().rev() {
-                let sum =
-                    u16::from(*byte) + u16::from(round.as_ref()[at % round.as_ref().len()]) + carry;
+            for (index, byte) in chunk.iter_mut().enumerate().rev() {
+                let sum = u16::from(*byte)
+                    + u16::from(round.as_ref()[index % round.as_ref().len()])
+                    + carry;
                 *byte = sum as u8;
                 carry = sum >> 8;
             }

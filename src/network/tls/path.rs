@@ -23,12 +23,15 @@ pub(super) enum Peer {
     Client,
 }
 
-/// Checks the dates, extensions and purposes of the peer's own certificate. Its key usage is not looked at, unlike in
-/// Java: earlier releases took keys without digitalSignature.
+/// Checks the dates, extensions and purposes of the peer's own certificate. Unlike in Java, its key
+/// usage is not checked, because earlier releases accepted keys without digitalSignature.
 pub(super) fn check_own(peer: Peer, own: &Certificate<'_>, now: i64) -> Result<(), Refusal> {
     check_alone(own, now)?;
     let wanted = [FOR_ANYTHING, if peer == Peer::Client { FOR_CLIENTS } else { FOR_SERVERS }];
-    if own.purposes().is_some_and(|all| !all.iter().any(|purpose| wanted.contains(purpose))) {
+    if own
+        .purposes()
+        .is_some_and(|purposes| !purposes.iter().any(|purpose| wanted.contains(purpose)))
+    {
         return Err(bad(own, "is for another purpose"));
     }
     Ok(())
@@ -39,24 +42,29 @@ pub(super) fn check(peer: Peer, path: &[Certificate<'_>], now: i64) -> Result<()
     let [_, between @ .., own] = path else {
         return Err(Refusal::new(Cause::UnknownAuthority, "the peer has no certificate"));
     };
-    for (at, authority) in between.iter().enumerate() {
+
+    for (index, authority) in between.iter().enumerate() {
         check_alone(authority, now)?;
         // A self-issued certificate (a key rollover) does not count towards the path length.
-        let below = between[at + 1..].iter().filter(|one| !one.is_self_issued()).count();
+        let below =
+            between[index + 1..].iter().filter(|certificate| !certificate.is_self_issued()).count();
         if authority.authorities_below_max().is_some_and(|max| below > max) {
             return Err(bad(authority, "does not allow so many authorities below it"));
         }
     }
-    for (at, authority) in path[..=between.len()].iter().enumerate() {
+
+    // The name constraints of each authority, also of the anchor, apply to all certificates below it.
+    for (index, authority) in path[..=between.len()].iter().enumerate() {
         let refused = |below: &Certificate<'_>, why: String| {
             bad(below, &format!("is not within the limits of {}: {why}", authority.subject_text()))
         };
-        for below in between[at..].iter().filter(|one| !one.is_self_issued()) {
+        for below in between[index..].iter().filter(|certificate| !certificate.is_self_issued()) {
             constraints::check(authority, below, false).map_err(|why| refused(below, why))?;
         }
         let is_host = peer == Peer::NamedServer;
         constraints::check(authority, own, is_host).map_err(|why| refused(own, why))?;
     }
+
     policies::check(between, own).map_err(|why| bad(own, why))
 }
 

@@ -23,40 +23,42 @@ pub(super) struct Section<'a> {
 
 /// All sections of a text.
 pub(super) fn sections(text: &str) -> Result<Vec<Section<'_>>, String> {
-    let mut found = Vec::new();
+    let mut sections = Vec::new();
     let mut rest = text;
     while let Some((_, begun)) = rest.split_once(BEGIN) {
         let (label, begun) = begun.split_once(DASHES).ok_or("a PEM header has no end")?;
         let end = format!("-----END {label}{DASHES}");
         let (body, behind) =
             begun.split_once(&end).ok_or_else(|| format!("the PEM section {label} has no end"))?;
-        // Headers such as `DEK-Info: …` stand before the first empty line.
-        let headers = if body.contains(':') { body.rfind(':') } else { None };
-        let data =
-            headers.map_or(body, |last| body[last..].split_once('\n').map_or("", |(_, data)| data));
+
+        // Headers such as `DEK-Info: …` come first. The data begins on the line after the last one.
+        let data = match body.rfind(':') {
+            Some(colon) => body[colon..].split_once('\n').map_or("", |(_, data)| data),
+            None => body,
+        };
         let data = data.replace("\\n", "").replace("\\r", "");
         let letters: Vec<u8> =
             data.bytes().filter(|byte| !byte.is_ascii_whitespace() && *byte != b'\\').collect();
         let bytes = STANDARD
             .decode(letters)
             .map_err(|_| format!("the PEM section {label} is not base64"))?;
-        found.push(Section {
+
+        sections.push(Section {
             label: label.trim(),
             bytes,
             is_encrypted: body.contains("ENCRYPTED"),
         });
         rest = behind;
     }
-    Ok(found)
+    Ok(sections)
 }
 
 /// The certificates of a text, in their order. There is at least one.
 pub(super) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let sections = sections(text)?;
-    let is_certificate = |section: &&Section<'_>| section.label.ends_with("CERTIFICATE");
     let certificates: Option<Vec<_>> = sections
         .iter()
-        .filter(is_certificate)
+        .filter(|section| section.label.ends_with("CERTIFICATE"))
         .map(|section| {
             // A `TRUSTED CERTIFICATE` of OpenSSL has more behind the certificate.
             let certificate = Reader::new(&section.bytes).read(der::SEQUENCE);
@@ -83,6 +85,7 @@ pub fn private_key(text: &str, password: Option<&str>) -> Result<PrivateKeyDer<'
     if key.is_encrypted && key.label != "ENCRYPTED PRIVATE KEY" {
         return Err("the private key is encrypted in OpenSSL's old way: convert it by `openssl pkcs8 -topk8`".to_owned());
     }
+
     match key.label {
         "PRIVATE KEY" => Ok(PrivatePkcs8KeyDer::from(key.bytes).into()),
         "RSA PRIVATE KEY" => Ok(PrivatePkcs1KeyDer::from(key.bytes).into()),

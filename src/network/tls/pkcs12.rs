@@ -36,6 +36,7 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>, keys: Keys<'_>) -> Resu
     {
         return Err(WRONG.to_owned());
     }
+
     let mut bags = Bags::default();
     let safe = der::from_ber(&safe).ok_or(DAMAGED)?;
     for part in Reader::new(&safe).read(der::SEQUENCE).ok_or(DAMAGED)?.inside() {
@@ -58,6 +59,7 @@ fn content(info: &Element<'_>, password: Option<&str>) -> Result<Vec<u8>, String
             .map(|data| data.content.to_vec())
             .ok_or_else(|| DAMAGED.to_owned());
     }
+
     if kind != ENCRYPTED_DATA {
         return Err("the key store is encrypted for a certificate, not by a password".to_owned());
     }
@@ -66,13 +68,12 @@ fn content(info: &Element<'_>, password: Option<&str>) -> Result<Vec<u8>, String
     let mut parts = parts.read(der::SEQUENCE).ok_or(DAMAGED)?.inside();
     parts.read(der::OBJECT_ID).ok_or(DAMAGED)?;
     let algorithm = parts.read(der::SEQUENCE).ok_or(DAMAGED)?;
-    let pieces =
-        |parts: &mut Reader<'_>| parts.read(der::field(0)).map(|field| der::joined(field.content));
-    let data = parts
-        .read(0x80)
-        .map(|data| data.content.to_vec())
-        .or_else(|| pieces(&mut parts))
-        .ok_or(DAMAGED)?;
+    // The encrypted bytes are one string, or come in pieces.
+    let data = match parts.read(0x80) {
+        Some(whole) => whole.content.to_vec(),
+        None => der::joined(parts.read(der::field(0)).ok_or(DAMAGED)?.content),
+    };
+
     let password = password.ok_or("the key store is encrypted, but its password is not set")?;
     password::decrypt(&algorithm, &data, password)
 }
@@ -84,6 +85,7 @@ fn is_intact(mac: &Element<'_>, safe: &[u8], password: &str) -> Result<bool, Str
     let mut algorithm = info.read(der::SEQUENCE).ok_or(DAMAGED)?.inside();
     let expected = info.read(der::OCTET_STRING).ok_or(DAMAGED)?.content;
     let id = algorithm.read(der::OBJECT_ID).ok_or(DAMAGED)?.content;
+
     if id == PBMAC1 {
         let mut parts = algorithm.read(der::SEQUENCE).ok_or(DAMAGED)?.inside();
         let derivation = parts.read(der::SEQUENCE).ok_or(DAMAGED)?;
@@ -97,6 +99,8 @@ fn is_intact(mac: &Element<'_>, safe: &[u8], password: &str) -> Result<bool, Str
         let key = hmac::Key::new(algorithm, &password::pbkdf2(&derivation, password, length)?);
         return Ok(hmac::verify(&key, safe, expected).is_ok());
     }
+
+    // Otherwise the key of the MAC is derived in the way of PKCS #12.
     let salt = parts.read(der::OCTET_STRING).ok_or(DAMAGED)?.content;
     let iterations =
         parts.read(der::INTEGER).map_or(Ok(1), |number| password::iterations(Some(number)))?;
@@ -109,6 +113,7 @@ fn is_intact(mac: &Element<'_>, safe: &[u8], password: &str) -> Result<bool, Str
         [0x60, 0x86, 0x48, 1, 0x65, 3, 4, 2, 3] => (&digest::SHA512, hmac::HMAC_SHA512),
         _ => return Err("the key store is signed by an algorithm that is not supported".to_owned()),
     };
+
     let fits = |password: Vec<u8>| {
         let key = password::derive(
             hash,
@@ -133,11 +138,14 @@ struct Bags {
 }
 
 impl Bags {
+    /// Adds the key or the certificate in `bag`. The kinds of bags are 1 for a plain key, 2 for an
+    /// encrypted key, and 3 for a certificate.
     fn add(&mut self, bag: &Element<'_>, keys: Keys<'_>) -> Result<(), String> {
         let mut parts = bag.inside();
         let kind = parts.read(der::OBJECT_ID).ok_or(DAMAGED)?.content;
         let value = parts.read(der::field(0)).ok_or(DAMAGED)?;
         let attributes = Attributes::read(parts.read(der::SET));
+
         match (kind.strip_prefix(BAG), keys) {
             (Some([1 | 2]), Keys::Skip) => self.skipped += 1,
             (Some([1]), Keys::Read(_)) => {
@@ -172,11 +180,13 @@ impl Bags {
 
     /// Builds the store. Each key gets all certificates, and finds its own chain among them.
     fn into_store(self) -> Store {
-        let all: Vec<_> =
+        let certificates: Vec<_> =
             self.certificates.iter().map(|(_, certificate)| certificate.clone()).collect();
         let is_marked = self.certificates.iter().any(|(attributes, _)| attributes.is_trusted);
         let has_keys = self.skipped > 0 || !self.keys.is_empty();
-        let counts = |attributes: &Attributes| {
+        // Trusted are the marked certificates, those of the keys in a trust store, and all of a store
+        // that has neither marks nor keys.
+        let is_trusted = |attributes: &Attributes| {
             attributes.is_trusted
                 || (self.skipped > 0 && attributes.has_key)
                 || !(has_keys || is_marked)
@@ -184,11 +194,11 @@ impl Bags {
         let trusted = self
             .certificates
             .into_iter()
-            .filter(|(attributes, _)| counts(attributes))
+            .filter(|(attributes, _)| is_trusted(attributes))
             .map(|(_, certificate)| certificate);
         let keys = self.keys.into_iter().map(|(alias, key)| {
             let key = PrivatePkcs8KeyDer::from(key).into();
-            KeyEntry { alias, key, certificates: all.clone() }
+            KeyEntry { alias, key, certificates: certificates.clone() }
         });
         Store { trusted: trusted.collect(), keys: keys.collect() }
     }
@@ -206,7 +216,7 @@ struct Attributes {
 
 impl Attributes {
     fn read(set: Option<Element<'_>>) -> Self {
-        let mut read = Self::default();
+        let mut attributes = Self::default();
         for attribute in set.into_iter().flat_map(|set| set.inside()) {
             let mut parts = attribute.inside();
             let kind = parts.read(der::OBJECT_ID).map(|kind| kind.content);
@@ -214,11 +224,11 @@ impl Attributes {
                 let name = parts.read(der::SET).and_then(|values| values.inside().next());
                 let (units, _) = name.map_or(&[][..], |name| name.content).as_chunks::<2>();
                 let units: Vec<u16> = units.iter().map(|unit| u16::from_be_bytes(*unit)).collect();
-                read.alias = String::from_utf16_lossy(&units);
+                attributes.alias = String::from_utf16_lossy(&units);
             }
-            read.is_trusted |= kind == Some(TRUSTED);
-            read.has_key |= kind == Some(KEY_ID);
+            attributes.is_trusted |= kind == Some(TRUSTED);
+            attributes.has_key |= kind == Some(KEY_ID);
         }
-        read
+        attributes
     }
 }

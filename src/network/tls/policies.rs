@@ -22,6 +22,8 @@ pub(super) fn check(
     }
 }
 
+/// Walks down the path, and returns whether some policy holds for all of it or none is required.
+/// Returns `None` if a certificate's policies cannot be read.
 fn has_policy_or_needs_none<'a>(
     between: &[Certificate<'a>],
     own: &Certificate<'a>,
@@ -33,11 +35,13 @@ fn has_policy_or_needs_none<'a>(
         until_no_any: u32::MAX,
     };
     for authority in between {
+        // A self-issued certificate, as in a key rollover, does not count towards the limits.
         let is_step = !authority.is_self_issued();
         state.narrow(authority, state.until_no_any > 0 || !is_step)?;
         state.map(authority)?;
         state.count(authority, is_step)?;
     }
+
     state.narrow(own, state.until_no_any > 0)?;
     state.count(own, true)?;
     Some(state.until_required > 0 || !state.valid.is_empty())
@@ -55,7 +59,8 @@ struct State<'a> {
 }
 
 impl<'a> State<'a> {
-    /// Keeps the policies that `certificate` has too.
+    /// Keeps only the policies that `certificate` has too. If it has `anyPolicy` and `any_counts`, that
+    /// is all of them.
     fn narrow(&mut self, certificate: &Certificate<'a>, any_counts: bool) -> Option<()> {
         let mut narrowed = BTreeSet::new();
         let mut has_any = false;
@@ -99,6 +104,7 @@ impl<'a> State<'a> {
         for left in [&mut self.until_required, &mut self.until_no_mapping, &mut self.until_no_any] {
             *left = left.saturating_sub(is_step.into());
         }
+
         for limit in list(certificate, extension::POLICY_CONSTRAINTS)? {
             let left = match limit.tag {
                 0x80 => &mut self.until_required,

@@ -36,12 +36,14 @@ struct List {
 }
 
 impl Revocations {
+    /// Reads the lists in the files of `ssl.crl.location`. A file is one list in DER, or any number in
+    /// PEM. `now` is in seconds since 1970.
     pub(super) fn read(settings: &Settings, files: &mut Files, now: i64) -> Result<Self, String> {
         let mut lists = Vec::new();
         for path in settings.list(KEY) {
             let explain = |error: String| format!("{KEY}={path}: {error}");
             let bytes = files.read(KEY, path)?;
-            let found = if bytes.first() == Some(&der::SEQUENCE) {
+            let encoded_lists = if bytes.first() == Some(&der::SEQUENCE) {
                 vec![bytes]
             } else {
                 let text = String::from_utf8_lossy(&bytes);
@@ -49,10 +51,11 @@ impl Revocations {
                 let lists = sections.into_iter().filter(|section| section.label.ends_with("CRL"));
                 lists.map(|section| section.bytes).collect()
             };
-            if found.is_empty() {
+            if encoded_lists.is_empty() {
                 return Err(explain("there is no revocation list in it".to_owned()));
             }
-            for bytes in found {
+
+            for bytes in encoded_lists {
                 let list = List::read(path, bytes).map_err(explain)?;
                 if let Some(next) = list.next.filter(|next| *next < now) {
                     tracing::warn!(
@@ -88,12 +91,13 @@ impl Revocations {
 
     /// Whether a list that names the certificate's issuer contains its serial number. No signature is checked.
     pub(super) fn mentions(&self, bytes: &[u8]) -> bool {
-        let Some(certificate) = self.0.first().and_then(|_| Certificate::read(bytes)) else {
+        if self.0.is_empty() {
             return false;
-        };
+        }
+        let Some(certificate) = Certificate::read(bytes) else { return false };
         self.0.iter().any(|list| {
             list.serials.contains(significant(certificate.serial))
-                && list.issuer == Name::of(&certificate.issuer)
+                && list.issuer == Name::normalize(&certificate.issuer)
         })
     }
 
@@ -101,7 +105,7 @@ impl Revocations {
     pub(super) fn has(&self, issuer: &Certificate<'_>, serial: &[u8]) -> bool {
         let mut lists = self.0.iter().filter(|list| list.serials.contains(significant(serial)));
         lists.any(|list| {
-            list.issuer == Name::of(&issuer.subject) && list.is_by(issuer.public_key.whole)
+            list.issuer == Name::normalize(&issuer.subject) && list.is_by(issuer.public_key.whole)
         })
     }
 }
@@ -114,10 +118,11 @@ impl List {
         }
         let Parsed { issuer, serials, next, .. } = parsed;
         let path = path.to_owned();
-        let issuer = Name::of(&issuer);
+        let issuer = Name::normalize(&issuer);
         Ok(Self { path, bytes, issuer, serials, next, signer: OnceLock::new() })
     }
 
+    /// Whether the public key `key` has signed the list.
     fn is_by(&self, key: &[u8]) -> bool {
         if let Some(signer) = self.signer.get()
             && signer == key
@@ -136,15 +141,20 @@ pub(super) struct Parsed<'a> {
     issuer: Element<'a>,
     serials: HashSet<Vec<u8>>,
     next: Option<i64>,
+    /// Whether it is a delta list or an indirect list, which do not stand on their own.
     is_partial: bool,
 }
 
 impl<'a> Parsed<'a> {
+    /// Reads a revocation list (RFC 5280, 5.1). Returns `None` if it is damaged.
     pub(super) fn read(bytes: &'a [u8]) -> Option<Self> {
         let mut parts = Signed::read(bytes)?.body.inside();
+        // Skip the version and the algorithm.
         parts.read(der::INTEGER);
         parts.read(der::SEQUENCE)?;
         let issuer = parts.read(der::SEQUENCE)?;
+
+        // The list's own time is followed by that of the next list, which is optional.
         time::read(&parts.next()?)?;
         let is_time =
             |element: &Element<'_>| matches!(element.tag, der::UTC_TIME | der::GENERALIZED_TIME);
@@ -152,23 +162,28 @@ impl<'a> Parsed<'a> {
         if next.is_some() {
             parts.next();
         }
+
         let revoked = parts.read(der::SEQUENCE);
         let serials = revoked
             .into_iter()
             .flat_map(|list| list.inside())
             .map(|entry| Some(significant(entry.inside().read(der::INTEGER)?.content).to_vec()))
             .collect::<Option<_>>()?;
+
         let extensions =
             parts.read(der::field(0)).and_then(|field| field.inside().read(der::SEQUENCE));
-        let is_partial = extensions.into_iter().flat_map(|list| list.inside()).any(|extension| {
-            let mut parts = extension.inside();
-            let id = parts.read(der::OBJECT_ID).map(|id| id.content);
-            let value = parts.find(|part| part.tag == der::OCTET_STRING);
-            let point = value.and_then(|value| Reader::new(value.content).read(der::SEQUENCE));
-            let mut fields = point.into_iter().flat_map(|point| point.inside());
-            id == Some(DELTA)
-                || (id == Some(DISTRIBUTION_POINT) && fields.any(|field| field.tag == INDIRECT))
-        });
+        let is_partial = extensions.into_iter().flat_map(|list| list.inside()).any(makes_partial);
         Some(Self { issuer, serials, next: next.and_then(|next| time::read(&next)), is_partial })
     }
+}
+
+/// Whether `extension` says that its list is a delta list or an indirect list.
+fn makes_partial(extension: Element<'_>) -> bool {
+    let mut parts = extension.inside();
+    let id = parts.read(der::OBJECT_ID).map(|id| id.content);
+    let value = parts.find(|part| part.tag == der::OCTET_STRING);
+    let point = value.and_then(|value| Reader::new(value.content).read(der::SEQUENCE));
+    let mut fields = point.into_iter().flat_map(|point| point.inside());
+    id == Some(DELTA)
+        || (id == Some(DISTRIBUTION_POINT) && fields.any(|field| field.tag == INDIRECT))
 }

@@ -24,6 +24,7 @@ enum Letters {
 }
 
 impl Rules {
+    /// Parses the value of `ssl.principal.mapping.rules`. The errors have Kafka's texts.
     pub(super) fn read(text: &str) -> Result<Self, String> {
         let explain = |rule: &str, rest: &str| {
             format!("Invalid rule: `{rule}`, unmatched substring: `{rest}`")
@@ -31,17 +32,20 @@ impl Rules {
         let mut rules = Vec::new();
         let mut rest = text.trim();
         while !rest.is_empty() {
+            // A `RULE:` is split into its pattern, its replacement, and all that follows them.
             let parsed = rest.strip_prefix("RULE:").and_then(|rule| {
                 let (expression, rule) = until_slash(rule)?;
                 let (replacement, rule) = until_slash(rule)?;
                 Some((expression, replacement, rule))
             });
+
             // Looks for the comma that ends a rule only after the rule's two slashes.
             let parsed_bytes = parsed.map_or(0, |(_, _, behind)| rest.len() - behind.len());
             let end =
                 rest[parsed_bytes..].find(',').map_or(rest.len(), |comma| parsed_bytes + comma);
             let rule = rest[..end].trim_end();
             rest = rest.get(end + 1..).unwrap_or_default().trim_start();
+
             match parsed {
                 Some((expression, replacement, _)) => {
                     let (letters, behind) = match &rule[parsed_bytes..] {
@@ -77,6 +81,7 @@ impl Rules {
             if !pattern.matches(name).ok_or_else(too_long)? {
                 continue;
             }
+
             let user = pattern
                 .replace(name, replacement, true)
                 .ok_or_else(|| format!("the rule {rule} cannot be applied to {name}"))?;
@@ -86,6 +91,7 @@ impl Rules {
                 Letters::Capital => user.to_uppercase(),
             });
         }
+
         let rules: Vec<String> = self.0.iter().map(Rule::to_string).collect();
         Err(format!("No rules apply to {name}, rules [{}]", rules.join(", ")))
     }
@@ -94,11 +100,11 @@ impl Rules {
 /// The text before the next slash that has no backslash before it, and the text behind it.
 fn until_slash(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
-    for (at, letter) in text.char_indices() {
+    for (index, letter) in text.char_indices() {
         match letter {
             _ if is_escaped => is_escaped = false,
             '\\' => is_escaped = true,
-            '/' => return Some((&text[..at], &text[at + 1..])),
+            '/' => return Some((&text[..index], &text[index + 1..])),
             _ => {}
         }
     }

@@ -111,6 +111,7 @@ impl Server {
             .map(name::attribute)
             .transpose()
             .map_err(|why| format!("ssl.groups.attribute: {why}"))?;
+
         let loaded = Loaded::read(&settings, &clock, is_for_nodes)?;
         loaded.try_with_itself()?;
         let current = ArcSwap::from_pointee(loaded);
@@ -136,7 +137,10 @@ impl Server {
     /// I/O.
     pub fn reload(&self) -> Result<bool, String> {
         let renewal = self.renewal().map_err(|refused| refused.why)?;
-        let has_changed = renewal.map(|new| self.current.store(Arc::new(new))).is_some();
+        let has_changed = renewal.is_some();
+        if let Some(renewed) = renewal {
+            self.current.store(Arc::new(renewed));
+        }
         self.awaits_trust.store(false, Ordering::Relaxed);
         Ok(has_changed)
     }
@@ -147,15 +151,19 @@ impl Server {
         if !old.files.have_changed() {
             return Ok(None);
         }
+
         let new = Loaded::read(&self.settings, &self.clock, self.is_for_nodes)?;
         new.try_with_itself().inspect_err(|_| self.awaits_trust.store(true, Ordering::Relaxed))?;
-        // The certificate came before its authority. That is now as if the two had come in the right order.
+
+        // Earlier files were refused because the certificate came before its authority. If the new trust
+        // store accepts the old certificate too, that is as if the two had come in the right order.
         let is_mended = self.awaits_trust.load(Ordering::Relaxed) && new.trusts(&old, &self.clock);
         old.check_change(&new, &self.settings, is_mended)?;
         Ok(Some(new))
     }
 
-    /// Adds what ends soon or is refused here. `user` names the listener. Does blocking file I/O.
+    /// Adds to `outlook` this listener's certificates that expire soon, and its changed files if they
+    /// would be refused. `user` names the listener. Does blocking file I/O.
     pub fn look_ahead(&self, user: &str, role: Role, outlook: &mut Outlook) {
         let loaded = self.current.load();
         outlook.add_stores(user, role, &loaded.identities, &loaded.trust);
@@ -174,8 +182,9 @@ impl Server {
     /// The server certificate that expires first.
     pub fn first_to_end(&self) -> Option<Ending> {
         let loaded = self.current.load();
-        let all = loaded.identities.chains().flatten().filter_map(|bytes| Certificate::read(bytes));
-        let first = all.min_by_key(|certificate| certificate.not_after)?;
+        let certificates =
+            loaded.identities.chains().flatten().filter_map(|bytes| Certificate::read(bytes));
+        let first = certificates.min_by_key(|certificate| certificate.not_after)?;
         Some(Ending {
             subject: first.subject_text(),
             ends_at_ms: first.not_after.saturating_mul(1000),
@@ -188,9 +197,10 @@ impl Server {
         let name =
             ServerName::try_from(host).map_err(|_| format!("{host} is not a valid host name"))?;
         let loaded = self.current.load();
-        let owns = loaded.identities.chains().filter_map(|chain| Certificate::read(chain.first()?));
+        let certificates =
+            loaded.identities.chains().filter_map(|chain| Certificate::read(chain.first()?));
         let mut outcomes: Vec<_> =
-            owns.map(|certificate| host::check(&certificate, &name)).collect();
+            certificates.map(|certificate| host::check(&certificate, &name)).collect();
         if outcomes.iter().any(Result::is_ok) { Ok(()) } else { outcomes.pop().unwrap_or(Ok(())) }
     }
 
@@ -208,6 +218,7 @@ impl Server {
         let damaged = "the subject of the client's certificate is damaged";
         let certificate = Certificate::read(own).ok_or(damaged)?;
         let name = name::java_text(&certificate.subject).ok_or(damaged)?;
+
         // A client that resumes a session does not present its certificate again.
         let is_expired = certificate.not_after < self.clock.now() / 1000;
         if is_expired && !self.current.load().trust.certificates().contains(own) {
@@ -232,6 +243,7 @@ impl Server {
 }
 
 impl Loaded {
+    /// Reads the key store and the trust store, and builds the configuration of rustls.
     fn read(settings: &Settings, clock: &Clock, is_for_nodes: bool) -> Result<Self, String> {
         let mut files = Files::default();
         let identities = Identities::new(store::key_entries(settings, &mut files)?)
@@ -242,34 +254,40 @@ impl Loaded {
             );
         }
         let identities = Arc::new(identities);
+
         let trust = Arc::new(trust(settings, &mut files, clock)?);
         let builder = suites::builder(ServerConfig::builder_with_details, settings, clock)?;
-        let builder =
-            match settings.filled("ssl.client.auth").unwrap_or("none") {
-                mode if mode.eq_ignore_ascii_case("none") => builder.with_no_client_auth(),
-                mode if mode.eq_ignore_ascii_case("requested") => builder
-                    .with_client_cert_verifier(Arc::new(ClientCheck::new(trust.clone(), false))),
-                mode if mode.eq_ignore_ascii_case("required") => builder
-                    .with_client_cert_verifier(Arc::new(ClientCheck::new(trust.clone(), true))),
-                mode => {
-                    return Err(format!(
-                        "ssl.client.auth={mode} is not one of none, requested and required"
-                    ));
-                }
-            };
+        let client_check = |is_required| Arc::new(ClientCheck::new(trust.clone(), is_required));
+        let builder = match settings.filled("ssl.client.auth").unwrap_or("none") {
+            mode if mode.eq_ignore_ascii_case("none") => builder.with_no_client_auth(),
+            mode if mode.eq_ignore_ascii_case("requested") => {
+                builder.with_client_cert_verifier(client_check(false))
+            }
+            mode if mode.eq_ignore_ascii_case("required") => {
+                builder.with_client_cert_verifier(client_check(true))
+            }
+            mode => {
+                return Err(format!(
+                    "ssl.client.auth={mode} is not one of none, requested and required"
+                ));
+            }
+        };
+
         let mut config = builder.with_cert_resolver(identities.clone());
         // TLS sessions are kept in session tickets; this node keeps only their key. Each load creates a new key, so no
         // client can resume with a certificate that is not trusted any more.
         config.ticketer = Ticketer::new().map_err(|error| error.to_string())?;
         config.send_tls13_tickets = 1;
         config.session_storage = Arc::new(NoServerSessionStorage {});
+
         let node = is_for_nodes.then(|| node(settings, clock)).transpose()?;
         Ok(Self { config: Arc::new(config), identities, trust, files, node })
     }
 
     /// Checks that two nodes with these settings can connect to each other.
     fn try_with_itself(&self) -> Result<(), String> {
-        self.node.iter().try_for_each(|node| self.try_with(node)).map_err(|error| {
+        let Some(node) = &self.node else { return Ok(()) };
+        self.try_with(node).map_err(|error| {
             format!("a client with these ssl settings cannot connect to a server with the same ones: {error}")
         })
     }
@@ -281,8 +299,9 @@ impl Loaded {
         chains.all(|(own, others)| self.trust.check(Peer::Server, own, others, now).is_ok())
     }
 
-    /// Checks whether `settings` allow `newer` to replace this configuration. `is_mended`: other nodes are taken to
-    /// have its trust store.
+    /// Checks whether `settings` allow `newer` to replace this configuration, and whether nodes with the
+    /// two can connect to each other. The latter is skipped if `is_mended`, which means that the other
+    /// nodes are assumed to have the new trust store already.
     fn check_change(
         &self,
         newer: &Self,
@@ -293,12 +312,14 @@ impl Loaded {
         if self.node.as_ref().is_some_and(|node| self.try_with(node).is_err()) {
             return Ok(());
         }
+
         let [subjects, names] =
             ["ssl.allow.dn.changes", "ssl.allow.san.changes"].map(|key| settings.flag(key));
-        let beside = if is_mended { Ok(()) } else { self.try_beside(newer) };
-        let allowed = self.identities.allow(&newer.identities, subjects, names);
-        allowed.map_err(|why| Refused { why, allows_restart: beside.is_ok() })?;
-        Ok(beside?)
+        let coexistence = if is_mended { Ok(()) } else { self.try_beside(newer) };
+        self.identities
+            .check_replacement(&newer.identities, subjects, names)
+            .map_err(|why| Refused { why, allows_restart: coexistence.is_ok() })?;
+        Ok(coexistence?)
     }
 
     /// Checks that nodes with this configuration and nodes with the `newer` one can connect to each other.
@@ -359,9 +380,9 @@ pub(super) fn trust_in(
     let certificates = match named {
         Some(certificates) => certificates,
         None => {
-            let found =
+            let bundle =
                 PUBLIC_AUTHORITIES.iter().find_map(|path| std::fs::read_to_string(path).ok());
-            found.and_then(|text| super::pem::certificates(&text).ok()).unwrap_or_default()
+            bundle.and_then(|text| super::pem::certificates(&text).ok()).unwrap_or_default()
         }
     };
     let trust = Trust::new(certificates, Revocations::read(settings, files, clock.now() / 1000)?);

@@ -86,7 +86,7 @@ impl Files {
     pub(super) fn have_changed(&self) -> bool {
         self.0
             .iter()
-            .any(|(path, known)| contents(path).map_or(true, |bytes| hash(&bytes) != *known))
+            .any(|(path, old_hash)| contents(path).map_or(true, |bytes| hash(&bytes) != *old_hash))
     }
 }
 

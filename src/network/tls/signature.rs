@@ -17,10 +17,10 @@ const PSS: &[u8] = &[der::OBJECT_ID, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1
 
 /// RSA from 2048 bits on, P-256, P-384, P-521 and Ed25519, with SHA-2.
 pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
-    let of_ring = provider().signature_verification_algorithms;
+    let from_ring = provider().signature_verification_algorithms;
     // The first algorithm of a scheme is that of TLS 1.3. In TLS 1.2 a scheme leaves the curve open.
     let with_sha512: [Algorithm; 3] = [&P521_SHA512, &P384_SHA512, &P256_SHA512];
-    let mapping = of_ring.mapping.iter().map(|(scheme, algorithms)| {
+    let mapping = from_ring.mapping.iter().map(|(scheme, algorithms)| {
         let more: Option<Algorithm> = match *scheme {
             SignatureScheme::ECDSA_NISTP256_SHA256 => Some(&P521_SHA256),
             SignatureScheme::ECDSA_NISTP384_SHA384 => Some(&P521_SHA384),
@@ -28,13 +28,15 @@ pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::ne
         };
         (*scheme, algorithms.iter().copied().chain(more).collect::<Vec<_>>())
     });
+
     // ECDSA with P-521 is slow, so it is the last choice.
     let mapping: Vec<_> = mapping
         .chain([(SignatureScheme::ECDSA_NISTP521_SHA512, with_sha512.to_vec())])
-        .map(|(scheme, all)| (scheme, &*all.leak()))
+        .map(|(scheme, algorithms)| (scheme, &*algorithms.leak()))
         .collect();
+
     let others: [Algorithm; 2] = [&P521_SHA256, &P521_SHA384];
-    let all = [of_ring.all, &with_sha512[..], &others[..]].concat();
+    let all = [from_ring.all, &with_sha512[..], &others[..]].concat();
     WebPkiSupportedAlgorithms { all: all.leak(), mapping: mapping.leak() }
 });
 
@@ -49,6 +51,7 @@ pub(super) fn provider() -> CryptoProvider {
 pub(super) fn is_valid(algorithm: Algorithm, key: &[u8], message: &[u8], signature: &[u8]) -> bool {
     let parts = Reader::new(key).read(der::SEQUENCE).and_then(|key| key.parts());
     let Some([kind, bits]) = parts.as_deref() else { return false };
+
     // Treats a key that is restricted to RSASSA-PSS as an ordinary RSA key.
     let is_for_pss = kind.content.starts_with(PSS) && algorithm.signature_alg_id().starts_with(PSS);
     let rsa = alg_id::RSA_ENCRYPTION;
@@ -65,8 +68,10 @@ impl Signed<'_> {
         let named = self.algorithm.content;
         // Authorities write the same parameters of PSS in several ways. Only the right hash fits the signature.
         let is_named = |id: &[u8]| id == named || (id.starts_with(PSS) && named.starts_with(PSS));
-        let mut algorithms =
-            ALGORITHMS.all.iter().filter(|known| is_named(known.signature_alg_id().as_ref()));
+        let mut algorithms = ALGORITHMS
+            .all
+            .iter()
+            .filter(|algorithm| is_named(algorithm.signature_alg_id().as_ref()));
         algorithms.any(|algorithm| is_valid(*algorithm, key, self.body.whole, self.signature))
     }
 }

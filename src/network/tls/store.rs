@@ -32,13 +32,16 @@ pub(super) enum Keys<'a> {
     Skip,
 }
 
-/// The keys of `ssl.keystore.…`; none if no store is set.
+/// Reads the keys of `ssl.keystore.…`, from the settings themselves or from a file. Returns an empty
+/// list if no store is set. Settings that exclude each other are an error.
 pub(super) fn key_entries(settings: &Settings, files: &mut Files) -> Result<Vec<KeyEntry>, String> {
     let kind = settings.filled("ssl.keystore.type").unwrap_or("JKS");
     let location = settings.filled("ssl.keystore.location");
     let password = settings.get("ssl.keystore.password");
     let key_password = settings.get("ssl.key.password");
     let is_pem = kind.eq_ignore_ascii_case("PEM");
+
+    // The key and its certificates may be in the settings themselves, as PEM.
     match (settings.filled("ssl.keystore.key"), settings.filled("ssl.keystore.certificate.chain")) {
         (None, None) => {}
         (Some(_), None) => {
@@ -70,6 +73,8 @@ pub(super) fn key_entries(settings: &Settings, files: &mut Files) -> Result<Vec<
             return Ok(vec![KeyEntry { alias: "kafka".to_owned(), key, certificates }]);
         }
     }
+
+    // Otherwise they are in a file.
     let Some(location) = location else {
         return match password {
             Some(_) => {
@@ -78,6 +83,7 @@ pub(super) fn key_entries(settings: &Settings, files: &mut Files) -> Result<Vec<
             None => Ok(Vec::new()),
         };
     };
+
     let explain = |error| format!("ssl.keystore.location={location}: {error}");
     if is_pem {
         if password.is_some() {
@@ -88,6 +94,7 @@ pub(super) fn key_entries(settings: &Settings, files: &mut Files) -> Result<Vec<
         let certificates = pem::certificates(&text).map_err(explain)?;
         return Ok(vec![KeyEntry { alias: "kafka".to_owned(), key, certificates }]);
     }
+
     let password =
         password.ok_or("ssl.keystore.location is set, but ssl.keystore.password is not")?;
     let passwords: Vec<&str> = key_password.into_iter().chain([password]).collect();
@@ -110,7 +117,8 @@ fn pem_text(location: &str, files: &mut Files) -> Result<String, String> {
     Ok(format!("{key}\n{}", read(&format!("{location}/tls.crt"))?))
 }
 
-/// The certificates of `ssl.truststore.…`; none if no store is set.
+/// Reads the certificates of `ssl.truststore.…`, from the settings themselves or from a file. Returns
+/// `None` if no store is set. Settings that exclude each other are an error.
 pub(super) fn trusted(
     settings: &Settings,
     files: &mut Files,
@@ -119,6 +127,7 @@ pub(super) fn trusted(
     let location = settings.filled("ssl.truststore.location");
     let password = settings.get("ssl.truststore.password");
     let is_pem = kind.eq_ignore_ascii_case("PEM");
+
     if let Some(certificates) = settings.filled("ssl.truststore.certificates") {
         if !is_pem {
             return Err(format!(
@@ -134,11 +143,11 @@ pub(super) fn trusted(
         if password.is_some() {
             return Err(no_pem_password("ssl.truststore"));
         }
-        let certificates = pem::certificates(certificates);
-        return certificates
+        return pem::certificates(certificates)
             .map(Some)
             .map_err(|error| format!("ssl.truststore.certificates: {error}"));
     }
+
     let Some(location) = location else {
         return match password {
             Some(_) => {
@@ -150,6 +159,7 @@ pub(super) fn trusted(
     if is_pem && password.is_some() {
         return Err(no_pem_password("ssl.truststore"));
     }
+
     let explain = |error| format!("ssl.truststore.location={location}: {error}");
     let bytes = files.read("ssl.truststore.location", location)?;
     if is_pem {
@@ -167,12 +177,14 @@ fn no_pem_password(store: &str) -> String {
     format!("{store}.password is set, but a PEM store has no password{hint}")
 }
 
+/// Reads a store in JKS or PKCS #12. Its first bytes decide which, whatever `kind` says.
 fn read(kind: &str, bytes: &[u8], password: Option<&str>, keys: Keys<'_>) -> Result<Store, String> {
-    if !["JKS", "PKCS12", "P12"].iter().any(|known| kind.eq_ignore_ascii_case(known)) {
+    if !["JKS", "PKCS12", "P12"].iter().any(|supported| kind.eq_ignore_ascii_case(supported)) {
         return Err(format!(
             "stores of the type {kind} are not supported, only PEM, PKCS12 and JKS"
         ));
     }
+
     if bytes.starts_with(&jks::MAGIC) {
         jks::read(bytes, password, keys)
     } else if bytes.first() == Some(&vltava_protocol::der::SEQUENCE) {

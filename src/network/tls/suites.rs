@@ -32,10 +32,11 @@ pub(super) fn builder<S: ConfigSide>(
     settings: &Settings,
     clock: &Clock,
 ) -> Result<ConfigBuilder<S, WantsVerifier>, String> {
-    let builder = begin(provider(settings)?, Arc::new(Time(clock.clone())));
-    let none =
-        |_| "ssl.cipher.suites has no suite for the versions in ssl.enabled.protocols".to_owned();
-    builder.with_protocol_versions(&versions(settings)?).map_err(none)
+    begin(provider(settings)?, Arc::new(Time(clock.clone())))
+        .with_protocol_versions(&versions(settings)?)
+        .map_err(|_| {
+            "ssl.cipher.suites has no suite for the versions in ssl.enabled.protocols".to_owned()
+        })
 }
 
 /// The versions of `ssl.enabled.protocols`. If that is empty, those up to `ssl.protocol`, as in Java.
@@ -46,14 +47,16 @@ fn versions(settings: &Settings) -> Result<Vec<&'static SupportedProtocolVersion
     {
         return Err(format!("ssl.protocol={highest} is not a protocol: use TLSv1.3 or TLSv1.2"));
     }
+
     let mut names = settings.list("ssl.enabled.protocols");
     if names.is_empty() {
         names = if highest == "TLSv1.2" { vec!["TLSv1.2"] } else { vec!["TLSv1.2", "TLSv1.3"] };
     }
+
     let mut versions = Vec::new();
     let mut old = Vec::new();
     for name in names {
-        match VERSIONS.iter().find(|(known, _)| *known == name) {
+        match VERSIONS.iter().find(|(version_name, _)| *version_name == name) {
             Some((_, Some(version))) => versions.push(*version),
             Some((_, None)) => old.push(name),
             None => {
@@ -63,6 +66,7 @@ fn versions(settings: &Settings) -> Result<Vec<&'static SupportedProtocolVersion
             }
         }
     }
+
     let old = old.join(", ");
     if versions.is_empty() {
         return Err(format!(
@@ -79,25 +83,30 @@ fn versions(settings: &Settings) -> Result<Vec<&'static SupportedProtocolVersion
 fn provider(settings: &Settings) -> Result<Arc<CryptoProvider>, String> {
     let mut provider = signature::provider();
     let wanted = settings.list("ssl.cipher.suites");
-    if !wanted.is_empty() {
-        let all = std::mem::take(&mut provider.cipher_suites);
-        let names: Vec<String> = all.iter().map(java_name).collect();
-        let (known, unknown): (Vec<&str>, Vec<&str>) =
-            wanted.into_iter().partition(|name| names.iter().any(|known| known == name));
-        let unknown = unknown.join(", ");
-        if known.is_empty() {
-            let names = names.join(", ");
-            return Err(format!("ssl.cipher.suites: none of {unknown} is supported, only {names}"));
-        }
-        if !unknown.is_empty() {
-            tracing::warn!(
-                "ssl.cipher.suites: {unknown} is not supported; {} remains",
-                known.join(", ")
-            );
-        }
-        let find = |name: &str| names.iter().position(|known| known == name).map(|at| all[at]);
-        provider.cipher_suites = known.into_iter().filter_map(find).collect();
+    if wanted.is_empty() {
+        return Ok(Arc::new(provider));
     }
+
+    let available = std::mem::take(&mut provider.cipher_suites);
+    let names: Vec<String> = available.iter().map(java_name).collect();
+    let index_of = |wanted: &str| names.iter().position(|name| name == wanted);
+    let (supported, unknown): (Vec<&str>, Vec<&str>) =
+        wanted.into_iter().partition(|name| index_of(name).is_some());
+
+    let unknown = unknown.join(", ");
+    if supported.is_empty() {
+        let names = names.join(", ");
+        return Err(format!("ssl.cipher.suites: none of {unknown} is supported, only {names}"));
+    }
+    if !unknown.is_empty() {
+        tracing::warn!(
+            "ssl.cipher.suites: {unknown} is not supported; {} remains",
+            supported.join(", ")
+        );
+    }
+
+    provider.cipher_suites =
+        supported.into_iter().filter_map(index_of).map(|index| available[index]).collect();
     Ok(Arc::new(provider))
 }
 

@@ -29,18 +29,21 @@ pub(super) fn connect(
 ) -> Result<(ServerConnection, ClientConnection), rustls::Error> {
     let mut server = ServerConnection::new(server.clone())?;
     let mut client = ClientConnection::new(client.clone(), host)?;
+
     for _ in 0..ROUNDS_MAX {
         let mut bytes = Vec::new();
-        carry(client.write_tls(&mut bytes));
-        carry(server.read_tls(&mut bytes.as_slice()));
+        expect_io(client.write_tls(&mut bytes));
+        expect_io(server.read_tls(&mut bytes.as_slice()));
         let refused = server.process_new_packets().err();
+
         let mut bytes = Vec::new();
-        carry(server.write_tls(&mut bytes));
+        expect_io(server.write_tls(&mut bytes));
         if let Some(error) = refused {
             return Err(error);
         }
-        carry(client.read_tls(&mut bytes.as_slice()));
+        expect_io(client.read_tls(&mut bytes.as_slice()));
         client.process_new_packets()?;
+
         // Waits for both sides: with TLS 1.3 the client finishes before the server has seen the client certificate.
         if !client.is_handshaking()
             && !server.is_handshaking()
@@ -54,6 +57,6 @@ pub(super) fn connect(
 }
 
 /// Unwraps the result of in-memory I/O, which cannot fail.
-fn carry(moved: std::io::Result<usize>) {
+fn expect_io(moved: std::io::Result<usize>) {
     moved.expect("memory does not fail");
 }

@@ -37,21 +37,20 @@ impl Trust {
         certificates: Vec<CertificateDer<'static>>,
         revocations: Revocations,
     ) -> Self {
-        let authorities = certificates.iter().enumerate().filter_map(|(at, bytes)| {
+        let authorities = certificates.iter().enumerate().filter_map(|(index, bytes)| {
             let certificate = Certificate::read(bytes)?;
             // Before version 3, a certificate could not say whether it is an authority.
             let may_vouch = certificate.version < 3 || certificate.is_authority();
-            may_vouch.then(|| (Name::of(&certificate.subject), at))
+            may_vouch.then(|| (Name::normalize(&certificate.subject), index))
         });
         Self { authorities: authorities.collect(), certificates, revocations }
     }
 
     /// Refuses a revocation list that an authority in the store should have signed, but has not: it would not count.
     pub(super) fn check_lists(&self) -> Result<(), String> {
-        let keys = |issuer: &Name| {
-            self.named(issuer).map(|one| one.public_key.whole.to_vec()).collect::<Vec<_>>()
-        };
-        self.revocations.check(keys)
+        self.revocations.check(|issuer| {
+            self.named(issuer).map(|authority| authority.public_key.whole.to_vec()).collect()
+        })
     }
 
     pub(super) fn certificates(&self) -> &[CertificateDer<'static>] {
@@ -60,8 +59,10 @@ impl Trust {
 
     /// The authorities of the store with this subject.
     fn named(&self, name: &Name) -> impl Iterator<Item = Certificate<'_>> {
-        let named = self.authorities.iter().filter(move |(subject, _)| subject == name);
-        named.filter_map(|(_, at)| Certificate::read(&self.certificates[*at]))
+        self.authorities
+            .iter()
+            .filter(move |(subject, _)| subject == name)
+            .filter_map(|(_, index)| Certificate::read(&self.certificates[*index]))
     }
 
     /// Checks the certificate of a peer, which may have sent `others` to lead to an authority.
@@ -72,18 +73,26 @@ impl Trust {
         others: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Refusal> {
-        let damaged = || Refusal::new(Cause::BadCertificate, "the peer's certificate is damaged");
-        let certificate = Certificate::read(own).ok_or_else(damaged)?;
+        let certificate = Certificate::read(own).ok_or_else(|| {
+            Refusal::new(Cause::BadCertificate, "the peer's certificate is damaged")
+        })?;
+
+        // A certificate that is itself in the trust store can only be revoked.
         if self.certificates.contains(own) {
-            let issuer = Name::of(&certificate.issuer);
-            return self.named(&issuer).try_for_each(|by| self.check_revocation(&certificate, &by));
+            let issuer = Name::normalize(&certificate.issuer);
+            return self
+                .named(&issuer)
+                .try_for_each(|authority| self.check_revocation(&certificate, &authority));
         }
+
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         path::check_own(peer, &certificate, now)?;
+
+        // Search from each trusted authority that is the issuer of a certificate that the peer has sent.
         let others = others.iter().take(SENT_MAX).filter_map(|bytes| Certificate::read(bytes));
         let sent: Vec<_> = std::iter::once(certificate.clone())
             .chain(others)
-            .map(|one| (Name::of(&one.issuer), one))
+            .map(|sent| (Name::normalize(&sent.issuer), sent))
             .collect();
         let mut search =
             Search { trust: self, peer, now, sent: &sent, signatures: 0, refusal: None };
@@ -92,13 +101,14 @@ impl Trust {
             .authorities
             .iter()
             .filter(|(subject, _)| is_issuer(subject))
-            .filter_map(|(_, at)| Certificate::read(&self.certificates[*at]));
+            .filter_map(|(_, index)| Certificate::read(&self.certificates[*index]));
         if issuers.any(|authority| search.leads_to_peer(&[authority])) {
             return Ok(());
         }
+
         Err(search.refusal.unwrap_or_else(|| {
             let subject = certificate.subject_text();
-let issuer = name::shown(&certificate.issuer);
+            let issuer = name::shown(&certificate.issuer);
             let text = format!(
                 "the certificate of {subject} is signed by {issuer}, which is not in the trust store"
             );
@@ -113,9 +123,11 @@ let issuer = name::shown(&certificate.issuer);
         now: UnixTime,
     ) -> Option<Refusal> {
         let (own, others) = chain.split_first()?;
+        if !chain.iter().any(|certificate| self.revocations.mentions(certificate)) {
+            return None;
+        }
         // Run the full check: the client may have sent a revoked certificate that its path does not need.
-        let is_listed = chain.iter().any(|one| self.revocations.mentions(one));
-        is_listed.then(|| self.check(Peer::Client, own, others, now).err())?
+        self.check(Peer::Client, own, others, now).err()
     }
 
     fn check_revocation(
@@ -145,23 +157,25 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// Whether a valid path begins with these certificates, each of which has signed the next.
-    fn leads_to_peer(&mut self, begun: &[Certificate<'a>]) -> bool {
-        let Some(last) = begun.last() else { return false };
-        let subject = Name::of(&last.subject);
+    /// Whether a valid path to the peer begins with `prefix`, in which each certificate has signed the
+    /// next. Tries each certificate that the peer has sent as the next step.
+    fn leads_to_peer(&mut self, prefix: &[Certificate<'a>]) -> bool {
+        let Some(last) = prefix.last() else { return false };
+        let subject = Name::normalize(&last.subject);
         let sent = self.sent;
-        for (at, (issuer, next)) in sent.iter().enumerate() {
-            let is_own = at == 0;
-            let is_again = |one: &Certificate<'_>| {
-                (one.subject.whole, one.public_key.whole)
-                    == (next.subject.whole, next.public_key.whole)
+        for (index, (issuer, next)) in sent.iter().enumerate() {
+            let is_own = index == 0;
+            let is_again = |earlier: &Certificate<'_>| {
+                earlier.subject.whole == next.subject.whole
+                    && earlier.public_key.whole == next.public_key.whole
             };
             // A certificate that is not an authority may be anybody's, so its key must verify nothing.
-            let is_useless = !is_own && (!next.is_authority() || begun.iter().any(is_again));
+            let is_useless = !is_own && (!next.is_authority() || prefix.iter().any(is_again));
             if *issuer != subject || is_useless || !self.has_signed(last, next) {
                 continue;
             }
-            let path = [begun, std::slice::from_ref(next)].concat();
+
+            let path = [prefix, std::slice::from_ref(next)].concat();
             let is_found = if is_own { self.is_valid(&path) } else { self.leads_to_peer(&path) };
             if is_found {
                 return true;
@@ -170,11 +184,13 @@ impl<'a> Search<'a> {
         false
     }
 
+    /// Verifies a signature, unless too many have been verified for this peer. Notes the first wrong one.
     fn has_signed(&mut self, issuer: &Certificate<'_>, certificate: &Certificate<'_>) -> bool {
         self.signatures += 1;
         if self.signatures > SIGNATURES_MAX {
             return false;
         }
+
         let has_signed = certificate.signed.is_by(issuer.public_key.whole);
         if !has_signed && self.refusal.is_none() {
             let text = format!(
@@ -188,6 +204,7 @@ impl<'a> Search<'a> {
         has_signed
     }
 
+    /// Checks a complete path and its revocations, and notes why it is refused.
     fn is_valid(&mut self, path: &[Certificate<'_>]) -> bool {
         let checked = path::check(self.peer, path, self.now).and_then(|()| {
             path.windows(2).try_for_each(|pair| self.trust.check_revocation(&pair[1], &pair[0]))

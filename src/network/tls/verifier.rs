@@ -21,7 +21,7 @@ use super::trust::Trust;
 const HINT_BYTES_MAX: usize = 60_000;
 
 /// The verifier of webpki; none without any authority that it can read.
-pub(super) fn of_browsers(
+pub(super) fn browser_verifier(
     authorities: &[CertificateDer<'static>],
 ) -> Option<Arc<dyn ServerCertVerifier>> {
     let mut roots = RootCertStore::empty();
@@ -48,9 +48,12 @@ pub(super) struct ClientCheck {
 
 impl ClientCheck {
     pub(super) fn new(trust: Arc<Trust>, is_required: bool) -> Self {
-        let certificates = trust.certificates().iter().filter_map(|bytes| Certificate::read(bytes));
-        let mut authorities: Vec<_> =
-            certificates.map(|one| DistinguishedName::from(one.subject.whole.to_vec())).collect();
+        let mut authorities: Vec<_> = trust
+            .certificates()
+            .iter()
+            .filter_map(|bytes| Certificate::read(bytes))
+            .map(|certificate| DistinguishedName::from(certificate.subject.whole.to_vec()))
+            .collect();
         if authorities.iter().map(|name| name.as_ref().len() + 2).sum::<usize>() > HINT_BYTES_MAX {
             authorities.clear();
         }
@@ -133,24 +136,32 @@ impl ClientCertVerifier for ClientCheck {
 
 /// The public key of a certificate. rustls itself reads only certificates of version 3.
 fn key(certificate: &CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'static>, Refusal> {
-    let damaged = || Refusal::new(Cause::BadCertificate, "the peer's certificate is damaged");
-    let certificate = Certificate::read(certificate).ok_or_else(damaged)?;
+    let certificate = Certificate::read(certificate)
+        .ok_or_else(|| Refusal::new(Cause::BadCertificate, "the peer's certificate is damaged"))?;
     Ok(SubjectPublicKeyInfoDer::from(certificate.public_key.whole.to_vec()))
 }
 
+/// Verifies the signature of a TLS 1.2 handshake, which proves that the peer has its certificate's key.
 fn check_tls12(
     message: &[u8],
     certificate: &CertificateDer<'_>,
     signature: &DigitallySignedStruct,
 ) -> Result<HandshakeSignatureValid, rustls::Error> {
     let key = key(certificate)?;
-    let wrong =
-        || Refusal::new(Cause::BadCertificate, "the peer does not have the key of its certificate");
+
     // A TLS 1.2 signature scheme does not fix the curve, so several algorithms may match it.
-    let mut algorithms =
-        ALGORITHMS.mapping.iter().filter(|(scheme, _)| *scheme == signature.scheme);
-    let has_key = algorithms.any(|(_, algorithms)| {
-        algorithms.iter().any(|one| is_valid(*one, &key, message, signature.signature()))
-    });
-    if has_key { Ok(HandshakeSignatureValid::assertion()) } else { Err(wrong().into()) }
+    let has_key = ALGORITHMS
+        .mapping
+        .iter()
+        .filter(|(scheme, _)| *scheme == signature.scheme)
+        .flat_map(|(_, algorithms)| algorithms.iter())
+        .any(|algorithm| is_valid(*algorithm, &key, message, signature.signature()));
+    if !has_key {
+        return Err(Refusal::new(
+            Cause::BadCertificate,
+            "the peer does not have the key of its certificate",
+        )
+        .into());
+    }
+    Ok(HandshakeSignatureValid::assertion())
 }

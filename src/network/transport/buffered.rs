@@ -25,6 +25,7 @@ impl Buffered {
         Self { socket, ahead: BytesMut::new(), has_more: false }
     }
 
+    /// Reads as much as the socket has into the buffer.
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         loop {
             ready!(self.socket.poll_read_ready(cx))?;
@@ -44,16 +45,20 @@ impl AsyncRead for Buffered {
         room: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        // While the peer sends little, read straight into the caller's buffer.
         if this.ahead.is_empty() && !this.has_more {
             ready!(Pin::new(&mut this.socket).poll_read(cx, room))?;
             this.has_more = room.remaining() == 0;
             return Poll::Ready(Ok(()));
         }
+
+        // Free the buffer as soon as the socket has run dry.
         if this.ahead.is_empty() && this.poll_fill(cx)?.is_pending() {
             this.ahead = BytesMut::new();
             this.has_more = false;
             return Poll::Pending;
         }
+
         let len = this.ahead.len().min(room.remaining());
         room.put_slice(&this.ahead[..len]);
         this.ahead.advance(len);

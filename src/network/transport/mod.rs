@@ -98,8 +98,8 @@ impl Stream {
 
     /// The address of the other end; an unspecified one if it is not known.
     pub fn peer(&self) -> SocketAddr {
-        let known = self.handle().0.and_then(|socket| socket.peer_addr().ok()?.as_socket());
-        known.unwrap_or(([0; 4], 0).into())
+        let address = self.handle().0.and_then(|socket| socket.peer_addr().ok()?.as_socket());
+        address.unwrap_or(([0; 4], 0).into())
     }
 
     /// Splits the connection into its read half and its write half, for separate tasks.

@@ -59,21 +59,25 @@ impl Offers {
         self.arrivals.notify_waiters();
     }
 
-    fn newest(&self, address: &str) -> Option<Offer> {
+    /// Removes the newest open connection of the broker at `address`, and returns it.
+    fn take_newest(&self, address: &str) -> Option<Offer> {
         let mut idle = self.idle.lock();
         idle.retain_mut(Offer::is_open);
-        let at = idle.iter().position(|offer| address == ANY_BROKER || offer.address == address)?;
-        idle.remove(at)
+        let index =
+            idle.iter().position(|offer| address == ANY_BROKER || offer.address == address)?;
+        idle.remove(index)
     }
 
+    /// Takes a connection of the broker at `address`, and tells that broker so. Waits a moment for one.
     pub(super) async fn take(&self, address: &str) -> io::Result<Stream> {
         let deadline = Instant::now() + WAIT_MAX;
         loop {
             let arrival = pin!(self.arrivals.notified());
-            if let Some(Offer { mut stream, .. }) = self.newest(address) {
+            if let Some(Offer { mut stream, .. }) = self.take_newest(address) {
                 stream.write_u8(0).await?;
                 return Ok(stream);
             }
+
             let why = "it has opened no connection to this broker: see `cluster-mirrors --describe` there";
             timeout_at(deadline, arrival)
                 .await

@@ -20,7 +20,7 @@ impl Stream {
     /// Performs the server's side of the handshake. Nothing is allocated before the first byte arrives. A failure
     /// returns the stream, so that the peer can be given time to read the alert.
     pub async fn accept_tls(self, config: Arc<ServerConfig>) -> Result<Self, (io::Error, Self)> {
-        let Self::Tcp(stream) = self else { return Err((not_here(), self)) };
+        let Self::Tcp(stream) = self else { return Err((unsupported(), self)) };
         if let Err(error) = stream.readable().await {
             return Err((error, Self::Tcp(stream)));
         }
@@ -39,7 +39,7 @@ impl Stream {
         config: Arc<ClientConfig>,
         name: ServerName<'static>,
     ) -> io::Result<Self> {
-        let Self::Tcp(stream) = self else { return Err(not_here()) };
+        let Self::Tcp(stream) = self else { return Err(unsupported()) };
         let stream = TlsConnector::from(config).connect(name, Buffered::new(stream)).await?;
         Ok(Self::Tls(Box::new(stream.into())))
     }
@@ -53,6 +53,6 @@ impl Stream {
     }
 }
 
-fn not_here() -> io::Error {
+fn unsupported() -> io::Error {
     io::Error::new(io::ErrorKind::Unsupported, "the simulated network has no TLS")
 }

@@ -50,7 +50,8 @@ pub struct Vault {
 }
 
 impl Vault {
-    /// The Vault of a node's settings and of the variables of this process. Sends no request.
+    /// Returns the Vault that a node's settings and the variables of this process name. The last one is
+    /// reused if its settings are the same. Sends no request.
     pub fn of(settings: &Map) -> Result<Arc<Self>, String> {
         let settings = Settings::read(settings, &|name| std::env::var(name).ok())?;
         let mut last = LAST.lock();
@@ -91,33 +92,42 @@ impl Vault {
             .pointer("/data/data")
             .and_then(Value::as_object)
             .ok_or_else(|| not_kv(&path))?;
-        let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        let given = values.iter().filter(|(_, value)| !value.is_null());
-        Ok(given.map(|(key, value)| (key.clone(), text(value))).collect_map())
+
+        // A value that is no string is given as its JSON.
+        Ok(values
+            .iter()
+            .filter(|(_, value)| !value.is_null())
+            .map(|(key, value)| {
+                (key.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+            })
+            .collect_map())
     }
 
-    /// The secret's path in the API, and the answer there. `data` may also be the name of a folder.
+    /// Requests the secret at `path`. Returns the path of the API that was used, and the answer there.
     async fn find(&self, path: &str) -> Result<(String, Answer), Failure> {
-        let ask = async |path: String| self.session.call(&path, None).await.map(|it| (path, it));
+        let ask =
+            async |path: String| self.session.call(&path, None).await.map(|answer| (path, answer));
         let (engine, rest) = match self.engine_of(path).await {
             // A proxy may pass on only the secret's own path.
             Err(_) if path.contains("/data/") => return ask(path.to_owned()).await,
-            found => found?,
+            outcome => outcome?,
         };
-        let in_api = format!("{engine}data/{rest}");
+        let api_path = format!("{engine}data/{rest}");
         if !rest.starts_with("data/") {
-            return ask(in_api).await;
+            return ask(api_path).await;
         }
-        let first = ask(path.to_owned()).await?;
-        if !matches!(first.1.status, 403 | 404) {
-            return Ok(first);
+
+        // The path is probably that of the API already, but `data` may also be the name of a folder.
+        let is_missing = |answer: &Answer| matches!(answer.status, 403 | 404);
+        let as_given = ask(path.to_owned()).await?;
+        if !is_missing(&as_given.1) {
+            return Ok(as_given);
         }
-        Ok(Some(ask(in_api).await?)
-            .filter(|(_, it)| !matches!(it.status, 403 | 404))
-            .unwrap_or(first))
+        let as_folder = ask(api_path).await?;
+        Ok(if is_missing(&as_folder.1) { as_given } else { as_folder })
     }
 
-    /// The path of the engine, which may have several parts, and the rest.
+    /// Splits `path` into the path of its KV engine, which may have several parts, and the rest.
     async fn engine_of<'a>(&self, path: &'a str) -> Result<(String, &'a str), Failure> {
         // Vault answers this for every token with any right in the engine.
         let answer = self.session.call(&format!("sys/internal/ui/mounts/{path}"), None).await?;
@@ -126,11 +136,12 @@ impl Vault {
                 "Vault has no engine at {path}, or the token may not use it"
             )));
         }
+
         let engine = answer.text("/data/path")?;
         let is_kv = answer.text("/data/options/version").is_ok_and(|version| version == "2");
-        match path.strip_prefix(engine).filter(|_| is_kv) {
-            Some(rest) => Ok((engine.to_owned(), rest)),
-            None => Err(not_kv(path)),
+        match path.strip_prefix(engine) {
+            Some(rest) if is_kv => Ok((engine.to_owned(), rest)),
+            _ => Err(not_kv(path)),
         }
     }
 }
@@ -150,6 +161,7 @@ pub fn read_secret(settings: &Map, path: &str) -> Result<Map, String> {
                 Err(Failure::Unknown(why)) => why,
                 decided => return decided.map_err(|refusal| refusal.to_string()),
             };
+
             let pause = backoff.next_delay();
             if Instant::now() + pause > deadline || vault.has_given_up.load(Ordering::Relaxed) {
                 vault.has_given_up.store(true, Ordering::Relaxed);
@@ -166,12 +178,14 @@ pub async fn unwrap_keys(settings: &Map, texts: &[String]) -> Vec<Result<Vec<u8>
         Ok(vault) => vault,
         Err(why) => return vec![Err(Failure::Unknown(why)); texts.len()],
     };
+
     let mut keys = Vec::with_capacity(texts.len());
     for text in texts {
         match vault.transit("decrypt", json!({"ciphertext": text})).await {
             Ok(answer) => keys.push(answer.text("/data/plaintext").and_then(|key| {
-                let unreadable = |_| Failure::Unknown("Vault's answer has no key".to_owned());
-                STANDARD.decode(key).map_err(unreadable)
+                STANDARD
+                    .decode(key)
+                    .map_err(|_| Failure::Unknown("Vault's answer has no key".to_owned()))
             })),
             // The connection or the login has failed, so the other keys would only wait for the same.
             // Neither is a decision about a key.
@@ -186,7 +200,7 @@ pub async fn unwrap_keys(settings: &Map, texts: &[String]) -> Vec<Result<Vec<u8>
 
 /// Runs requests to their end, and blocks the thread meanwhile. It is for the start of a program.
 pub fn wait_for<T: Send>(work: impl Future<Output = T> + Send) -> T {
-    // The caller may be inside a runtime already.
+    // The caller may be inside a runtime already, so the work gets a thread of its own.
     let run = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.expect("a single-threaded runtime can always be built");

@@ -21,18 +21,19 @@ struct Used {
 
 /// The watch over a node's secret id.
 pub(super) struct Watch {
-    /// Apart from the session's, which has the end of the token.
+    /// Separate from the session's dependency, which reports the expiry of the token.
     dependency: Arc<Dependency>,
     used: Mutex<Option<Used>>,
 }
 
+/// Reads one of Vault's timestamps. Returns `None` for "never".
 fn time(value: &Value) -> Option<Millis> {
     static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
         let pattern = r"(?-u)^(\d{4})-(\d\d)-(\d\d)T(\d\d):(\d\d):(\d\d)(?:\.(\d+))?(?:Z|([+-])(\d\d):(\d\d))$";
         Regex::new(pattern).expect("the pattern is a constant")
     });
     // The year 1 stands for never.
-    calendar::captured(&PATTERN.captures(value.as_str()?)?).filter(|at| *at > 0)
+    calendar::captured(&PATTERN.captures(value.as_str()?)?).filter(|time_ms| *time_ms > 0)
 }
 
 impl Watch {
@@ -46,15 +47,16 @@ impl Watch {
     }
 
     /// Notes an accepted id, with the answer to its look-up.
-    pub(super) fn follow(&self, id: &str, answer: &Value) {
+    pub(super) fn note_accepted(&self, id: &str, answer: &Value) {
         let [made, end] =
             ["creation_time", "expiration_time"].map(|name| time(&answer["data"][name]));
         let life = made.zip(end).map(<[Millis; 2]>::from);
         *self.used.lock() = Some(Used { id: Fingerprint::of(&[id]), life });
     }
 
-    /// The id's remaining time, in the last third of its life: short ones are replaced by another program.
-    pub(super) fn last_stretch(&self) -> Option<Duration> {
+    /// Returns the id's remaining time, but only in the last third of its life. Another program
+    /// replaces short-lived ids, so an earlier warning would be a false alarm.
+    pub(super) fn time_left_if_near_end(&self) -> Option<Duration> {
         let [made, end] = self.used.lock().as_ref()?.life?;
         let left_ms = end - Clock::System.now();
         (left_ms < (end - made) / 3).then(|| Duration::from_millis(left_ms.max(0).unsigned_abs()))

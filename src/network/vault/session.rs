@@ -90,16 +90,18 @@ struct State {
 }
 
 impl State {
-    fn lasts(&mut self, left: Option<Duration>) {
+    fn note_time_left(&mut self, left: Option<Duration>) {
         if let Some(left) = left {
             self.ends_at = Some(Instant::now() + left);
             self.life = self.life.max(left);
         }
     }
 
-    /// The token's remaining time, in the last third of its life. Renewals come earlier, so they no longer extend it.
-    fn last_stretch(&self) -> Option<Duration> {
-        Some(self.ends_at? - Instant::now()).filter(|left| *left < self.life / 3)
+    /// Returns the token's remaining time, but only in the last third of its life. Renewals come
+    /// earlier than that, so they have stopped extending it.
+    fn time_left_if_near_end(&self) -> Option<Duration> {
+        let left = self.ends_at? - Instant::now();
+        (left < self.life / 3).then_some(left)
     }
 }
 
@@ -126,15 +128,14 @@ impl Session {
             }
             _ => None,
         };
-        let (state, logging_in) = Default::default();
         Ok(Self {
             settings,
             url,
-            state,
+            state: Mutex::default(),
             dependency: Dependency::on("vault"),
             secret_id,
             watch: Watch::new(),
-            logging_in,
+            logging_in: tokio::sync::Mutex::default(),
         })
     }
 
@@ -142,8 +143,10 @@ impl Session {
         matches!(self.settings.login, Login::AppRole(_)) && self.dependency.is_refusing()
     }
 
-    /// Sends a GET, or a POST if there is a body. After a 403 it logs in again, because the token may have expired.
-    /// The error is that of the connection or of the login.
+    /// Sends a GET, or a POST if there is a body, with the current token. After a 403 it logs in again
+    /// and repeats the request, because the token may have expired.
+    ///
+    /// An error is that of the connection or of the login. Any status of the request is an answer.
     pub(super) async fn call(&self, path: &str, body: Option<&Value>) -> Result<Answer, Failure> {
         let old = self.state.lock().token.clone();
         let mut denial = None;
@@ -154,8 +157,10 @@ impl Session {
             }
             denial = Some((old, answer));
         }
+
         let token = match (self.log_in().await, denial) {
-            // A policy must be able to take a key from a node that cannot log in again.
+            // If the old token is still valid, its 403 was a policy's decision. That must stand, or a
+            // policy could not take a key away from a node that cannot log in again.
             (Err(_), Some((old, denial))) if self.look_up(old).await?.status == 200 => {
                 return Ok(denial);
             }
@@ -165,6 +170,7 @@ impl Session {
             // If a policy is the cause, the old token is still valid, and each attempt would leave another one.
             drop(self.send("auth/token/revoke-self", Some(&old), Some(&json!({}))).await);
         }
+
         let answer = self.send(path, Some(&token), body).await?;
         if answer.status == 403 && self.settings.login == Login::Token {
             self.check_token(&token).await?;
@@ -176,20 +182,25 @@ impl Session {
         self.send("auth/token/lookup-self", Some(token), None).await
     }
 
-    /// Fails if a given token is dead without a decision of anybody: it has run out, or its file may still get a new
-    /// one. It dies in any long outage, and the program that writes the file needs time to log in again.
+    /// Decides what a 403 means for a token that the node was given.
+    ///
+    /// Succeeds if the 403 is a decision: the token is valid, or it was revoked and not replaced in
+    /// time. Fails if the token has only run out, or its file may still get a new one. A token runs
+    /// out in any long outage, and the program that writes the file needs time to log in again.
     async fn check_token(&self, token: &str) -> Result<(), Failure> {
         let answer = self.look_up(token).await?;
         if answer.status != 403 {
             return answer.body().map(drop);
         }
-        let (place, patience) = match &self.settings.credential {
+
+        let (source, patience) = match &self.settings.credential {
             Credential::File(file) => (file.display().to_string(), self.settings.replacement_time),
             Credential::Text(_) => ("VAULT_TOKEN".to_owned(), Duration::ZERO),
         };
-        let why = format!("the token in {place} is not valid");
+        let why = format!("the token in {source} is not valid");
         // A token locks nothing, and a valid one may only lack the right to look itself up. So it is never held back.
         self.dependency.refused(Fingerprint::of(&[token]), PAUSE, &why);
+
         let mut state = self.state.lock();
         let since = *state.dead_since.get_or_insert_with(Instant::now);
         // Vault rounds a token's time to seconds.
@@ -201,14 +212,15 @@ impl Session {
     /// longer works shows while there is time.
     pub(super) async fn renew(&self) {
         let Some(token) = self.state.lock().token.clone() else { return };
-        if self.state.lock().renew_at.is_some_and(|at| at <= Instant::now()) {
+        if self.state.lock().renew_at.is_some_and(|time| time <= Instant::now()) {
             let next = self.extend(&token).await.unwrap_or(Some(Instant::now() + RENEWAL_PAUSE));
             self.state.lock().renew_at = next;
         }
+
         let is_due = {
             let state = self.state.lock();
-            (state.last_stretch().is_some() || self.dependency.is_refusing())
-                && state.tried_at.is_none_or(|at| at.elapsed() >= RENEWAL_PAUSE)
+            (state.time_left_if_near_end().is_some() || self.dependency.is_refusing())
+                && state.tried_at.is_none_or(|time| time.elapsed() >= RENEWAL_PAUSE)
         };
         if is_due {
             self.state.lock().tried_at = Some(Instant::now());
@@ -218,7 +230,8 @@ impl Session {
             }
             drop(self.log_in().await);
         }
-        let left = self.state.lock().last_stretch();
+
+        let left = self.state.lock().time_left_if_near_end();
         if is_due || left.is_none() {
             self.dependency.expires(left.map(|left| ("the token for Vault", left)));
         }
@@ -232,39 +245,40 @@ impl Session {
             400 | 403 => self.look_up(token).await?.time("/data/ttl"),
             _ => return Err(answer.failure),
         };
-        self.state.lock().lasts(left);
+        self.state.lock().note_time_left(left);
         Ok(answer.renew_at())
     }
 
     /// The secret for a login. A setting is read again once its value is refused, or near its end.
     async fn secret(&self) -> Result<String, Failure> {
-        let is_suspect = self.dependency.is_refusing() || self.watch.last_stretch().is_some();
+        let is_suspect =
+            self.dependency.is_refusing() || self.watch.time_left_if_near_end().is_some();
         match (&self.secret_id, self.settings.credential.clone()) {
             (Some(id), _) => Ok(id.get(is_suspect).await),
             (None, Credential::Text(text)) => Ok(text),
-            (None, Credential::File(path)) => aside(move || read_credential(&path)).await,
+            (None, Credential::File(path)) => run_blocking(move || read_credential(&path)).await,
         }
     }
 
+    /// Warns if the secret id is near its end, unless its file or setting already has another one.
     pub(super) async fn watch_secret_id(&self) {
-        let left = self.watch.last_stretch();
+        let left = self.watch.time_left_if_near_end();
         let is_replaced =
             left.is_some() && self.secret().await.is_ok_and(|id| !self.watch.has_used(&id));
-        self.watch.warn(left.filter(|_| !is_replaced));
+        self.watch.warn(if is_replaced { None } else { left });
     }
 
     /// Waits for the role's turn among the nodes. Fails if the secret id would only add to the failures of the role.
     async fn attempt(&self, role: &str, id: &str) -> Result<Attempt, Failure> {
         let mut attempt = Attempt::new(&format!("vault {role}"), "", id.as_bytes());
         attempt.wait_for_turn().await;
-        let why = match attempt.is_held_back() {
-            true => "Vault has refused this secret id",
-            false if attempt.failures() < DEAD_IDS_MAX || !self.watch.has_used(id) => {
-                return Ok(attempt);
-            }
-            false => {
-                "Vault has refused the secret ids of other nodes, so this one waits for a new id too"
-            }
+
+        let why = if attempt.is_held_back() {
+            "Vault has refused this secret id"
+        } else if attempt.failures() >= DEAD_IDS_MAX && self.watch.has_used(id) {
+            "Vault has refused the secret ids of other nodes, so this one waits for a new id too"
+        } else {
+            return Ok(attempt);
         };
         Err(Failure::Refused(self.dependency.holds_back(why.to_owned())))
     }
@@ -273,24 +287,28 @@ impl Session {
     async fn look_up_secret_id(&self, id: &str, login: &Answer) {
         let role = login.text("/auth/metadata/role_name");
         let token = login.text("/auth/client_token");
-        let mut told = Value::Null;
+        let mut lookup = Value::Null;
         // A token with counted uses has none to spare.
         if let (Ok(role), Ok(token), None) = (role, token, login.time("/auth/num_uses")) {
             let path = format!("auth/{}/role/{role}/secret-id/lookup", self.settings.login_path);
             let answer = self.send(&path, Some(token), Some(&json!({"secret_id": id}))).await;
-            told = answer.map(|answer| answer.json).unwrap_or_default();
+            lookup = answer.map(|answer| answer.json).unwrap_or_default();
         }
-        self.watch.follow(id, &told);
+        self.watch.note_accepted(id, &lookup);
     }
 
+    /// Gets a token, and stores it. With an AppRole or Kubernetes that is a login, whose refusal holds
+    /// the credential back for a while. A token that the node is given is only read again.
     async fn log_in(&self) -> Result<String, Failure> {
         let _turn = self.logging_in.lock().await;
         let secret = self.secret().await?;
+
         let (body, pause) = match &self.settings.login {
-            Login::Token => return Ok(self.keep(secret, Some(Instant::now()), None)),
+            Login::Token => return Ok(self.store_token(secret, Some(Instant::now()), None)),
             Login::AppRole(role) => (json!({"role_id": role, "secret_id": secret}), LOCKING_PAUSE),
             Login::Kubernetes(role) => (json!({"role": role, "jwt": secret}), PAUSE),
         };
+
         let path = format!("auth/{}/login", self.settings.login_path);
         let credential = Fingerprint::of(&[&self.settings.address, &path, &body.to_string()]);
         self.dependency.admit(credential).map_err(Failure::Refused)?;
@@ -298,6 +316,7 @@ impl Session {
             Login::AppRole(role) => Some(self.attempt(role, &secret).await?),
             _ => None,
         };
+
         let answer = self.send(&path, None, Some(&body)).await?;
         if let Some(attempt) = &mut attempt {
             attempt.is_refused =
@@ -306,13 +325,11 @@ impl Session {
         let token = answer.text("/auth/client_token").inspect_err(|failure| {
             if let Failure::Refused(why) = failure {
                 // Vault says 403 if it cannot reach Kubernetes, or has locked the role already. Both may pass.
-                self.dependency.refused(
-                    credential,
-                    if answer.status == 403 { PAUSE } else { pause },
-                    why,
-                );
+                let pause = if answer.status == 403 { PAUSE } else { pause };
+                self.dependency.refused(credential, pause, why);
             }
         })?;
+
         self.dependency.accepted();
         if let Some(attempt) = attempt {
             attempt.accepted();
@@ -320,26 +337,38 @@ impl Session {
                 self.look_up_secret_id(&secret, &answer).await;
             }
         }
-        Ok(self.keep(token.to_owned(), answer.renew_at(), answer.time("/auth/lease_duration")))
+        Ok(self.store_token(
+            token.to_owned(),
+            answer.renew_at(),
+            answer.time("/auth/lease_duration"),
+        ))
     }
 
-    fn keep(&self, token: String, renew_at: Option<Instant>, life: Option<Duration>) -> String {
+    /// Makes `token` the current one, and returns it. The times are reset only if it is a new token.
+    fn store_token(
+        &self,
+        token: String,
+        renew_at: Option<Instant>,
+        life: Option<Duration>,
+    ) -> String {
         let mut state = self.state.lock();
         if state.token.replace(token.clone()).as_ref() != Some(&token) {
             state.renew_at = renew_at;
             state.tried_at = None;
             state.ends_at = None;
             state.life = Duration::ZERO;
-            state.lasts(life);
+            state.note_time_left(life);
         }
         token
     }
 
+    /// Returns the endpoint. After a failed request it is built anew, which reads the authorities again.
     async fn endpoint(&self) -> Result<Arc<Endpoint>, Failure> {
-        let known = self.state.lock().endpoint.clone();
-        if let Some(endpoint) = known {
+        let cached = self.state.lock().endpoint.clone();
+        if let Some(endpoint) = cached {
             return Ok(endpoint);
         }
+
         let url = self.url.clone();
         let mut trust = BTreeMap::new();
         if let Some(file) = &self.settings.authorities {
@@ -347,10 +376,12 @@ impl Session {
             trust.insert("ssl.truststore.location".to_owned(), file.clone());
         }
         let named = |why: String| why.replace("ssl.truststore.location", "vault.ca.file");
-        let made = aside(move || Endpoint::new(url, &trust).map_err(named)).await?;
+        let made = run_blocking(move || Endpoint::new(url, &trust).map_err(named)).await?;
         Ok(self.state.lock().endpoint.insert(Arc::new(made.for_logins())).clone())
     }
 
+    /// Sends one request with `token`, and tells the dependency what the outcome says about Vault. An
+    /// error means that there is no answer.
     async fn send(
         &self,
         path: &str,
@@ -360,8 +391,11 @@ impl Session {
         let endpoint = self.endpoint().await?;
         let mut headers = vec![("X-Vault-Request", "true")];
         headers.extend(token.map(|token| ("X-Vault-Token", token)));
-        headers.extend(self.settings.namespace.as_deref().map(|it| ("X-Vault-Namespace", it)));
-        headers.extend(body.map(|_| ("Content-Type", "application/json")));
+        headers.extend(self.settings.namespace.as_deref().map(|name| ("X-Vault-Namespace", name)));
+        if body.is_some() {
+            headers.push(("Content-Type", "application/json"));
+        }
+
         let base = self.url.path().trim_end_matches('/');
         let target = format!("{base}/v1/{}", utf8_percent_encode(path, IN_PATHS));
         let message = Message {
@@ -371,6 +405,7 @@ impl Session {
             body: body.map(|body| body.to_string().into()),
             answer_max: ANSWER_MAX,
         };
+
         let response = endpoint.call(&message, TIMEOUTS).await;
         if !response.as_ref().is_ok_and(|response| response.status == 403) {
             self.state.lock().dead_since = None;
@@ -381,6 +416,7 @@ impl Session {
             self.dependency.unavailable(&why);
             Failure::Unknown(why)
         })?;
+
         let json = serde_json::from_slice(&response.body).unwrap_or_default();
         let sent = ["secret_id", "jwt", "plaintext"].map(|name| body?.get(name)?.as_str());
         let secrets: Vec<_> = sent.into_iter().flatten().chain(token).collect();
@@ -408,30 +444,37 @@ fn failure(path: &str, status: u16, json: &Value, secrets: &[&str]) -> Failure {
             "{path} has status {status}, and no answer of Vault{hint}"
         ));
     };
-    let said = errors.iter().filter_map(Value::as_str).collect::<Vec<_>>().join("; ");
-    let secrets = secrets.iter().filter(|secret| !secret.is_empty());
-    let said = secrets.fold(said, |said, secret| said.replace(*secret, "[hidden]"));
-    let words = said.split(|c: char| c.is_whitespace() || c.is_control());
-    let said = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ");
-    let said: String = said.chars().take(ERROR_MAX).collect();
-    let why = format!("Vault answers {path} with status {status}: {said}");
+
+    let mut text = errors.iter().filter_map(Value::as_str).collect::<Vec<_>>().join("; ");
+    for secret in secrets.iter().filter(|secret| !secret.is_empty()) {
+        text = text.replace(*secret, "[hidden]");
+    }
+    let words: Vec<_> = text
+        .split(|c: char| c.is_whitespace() || c.is_control())
+        .filter(|word| !word.is_empty())
+        .collect();
+    let one_line: String = words.join(" ").chars().take(ERROR_MAX).collect();
+
+    let why = format!("Vault answers {path} with status {status}: {one_line}");
     if matches!(status, 400 | 403) { Failure::Refused(why) } else { Failure::Unknown(why) }
 }
 
 /// Runs work that waits for a disk.
-async fn aside<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, Failure> {
     let done = spawn_blocking(work).await.unwrap_or_else(|error| Err(error.to_string()));
     done.map_err(Failure::Unknown)
 }
 
+/// Reads a token or a secret id from a file, which may have nothing else but white space around it.
 fn read_credential(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(CREDENTIAL_MAX).read_to_end(&mut bytes));
     read.map_err(|error| {
         format!("cannot read {} for the login to Vault: {error}", path.display())
     })?;
+
     let text = encoding::decode(&bytes).unwrap_or_default();
     let text = text.trim();
     if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic()) {

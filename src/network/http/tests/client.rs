@@ -51,7 +51,7 @@ fn endpoint(url: &str, proxies: &[(&str, &str)]) -> Endpoint {
     let trust = [("ssl.truststore.type", "PEM"), ("ssl.truststore.certificates", authority)];
     let trust = BTreeMap::from(trust.map(|(key, value)| (key.to_owned(), value.to_owned())));
     let mut endpoint = Endpoint::new(Url::parse(url).expect("an address"), &trust).expect("valid");
-    endpoint.proxies = Proxies::of(proxies);
+    endpoint.proxies = Proxies::from_settings(proxies);
     endpoint
 }
 

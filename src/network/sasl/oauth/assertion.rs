@@ -4,8 +4,6 @@
 //! here and signed with a private key. Its claims come from the settings, then a template file, then the clock; later
 //! sources override earlier ones.
 
-use std::path::Path;
-
 use base64::Engine;
 use ring::rand::SystemRandom;
 use ring::signature::{
@@ -61,38 +59,45 @@ impl Assertions {
     /// Reads and checks the settings, and the files that they name.
     pub(super) fn load(settings: Lookup<'_>) -> Result<Self, String> {
         if setting(settings, FILE).is_some() {
-            let whole = |text: &str| Jwt::parse(text).map(|_| text.to_owned());
-            return Watched::open(&allowed_file(settings, FILE)?, whole).map(Self::File);
+            let path = allowed_file(settings, FILE)?;
+            return Watched::open(&path, |text| Jwt::parse(text).map(|_| text.to_owned()))
+                .map(Self::File);
         }
+
         let name = setting(settings, "sasl.oauthbearer.assertion.algorithm");
         let name = name.as_deref().unwrap_or("RS256");
-        let algorithm =
-            ["RS256", "ES256"].into_iter().find(|known| known.eq_ignore_ascii_case(name));
-        let algorithm =
-            algorithm.ok_or_else(|| format!("Unsupported signing algorithm: {name}"))?;
+        let algorithm = ["RS256", "ES256"]
+            .into_iter()
+            .find(|supported| supported.eq_ignore_ascii_case(name))
+            .ok_or_else(|| format!("Unsupported signing algorithm: {name}"))?;
+
         let passphrase = setting(settings, PASSPHRASE);
         let key_file = allowed_file(settings, KEY_FILE)?;
         let key = Watched::open(&key_file, move |text| {
             Key::read(text, algorithm, passphrase.as_deref())
         })?;
-        let template =
-            setting(settings, TEMPLATE).map(|_| allowed_file(settings, TEMPLATE)).transpose()?;
-        let open = |path: &Path| Watched::open(path, Template::read);
+
+        let template_file = match setting(settings, TEMPLATE) {
+            Some(_) => Some(allowed_file(settings, TEMPLATE)?),
+            None => None,
+        };
         let claims = [
             ("aud", "sasl.oauthbearer.assertion.claim.aud"),
             ("iss", ISSUER),
             ("sub", "sasl.oauthbearer.assertion.claim.sub"),
         ]
         .into_iter()
-        .filter_map(|(claim, key)| Some((claim.to_owned(), setting(settings, key)?.into())));
+        .filter_map(|(claim, key)| Some((claim.to_owned(), setting(settings, key)?.into())))
+        .collect();
+
         let seconds = |key: &str, default: u64| {
             number(settings, key, default).map(|seconds| i64::try_from(seconds).unwrap_or(i64::MAX))
         };
         Ok(Self::Signed(Box::new(Signer {
             algorithm,
             key,
-            claims: claims.collect(),
-            template: template.as_deref().map(open).transpose()?,
+            claims,
+            template: template_file.map(|path| Watched::open(&path, Template::read)).transpose()?,
             lifetime_s: seconds("sasl.oauthbearer.assertion.claim.exp.seconds", 300)?,
             early_s: seconds("sasl.oauthbearer.assertion.claim.nbf.seconds", 60)?,
             has_id: is_on(settings, "sasl.oauthbearer.assertion.claim.jti.include"),
@@ -120,6 +125,8 @@ impl Assertions {
 }
 
 impl Signer {
+    /// Builds and signs a new assertion. The template overrides the claims of the settings, but not
+    /// the algorithm and the times.
     fn sign(&self, now_ms: Millis) -> Result<String, String> {
         let template = self.template.as_ref().map(Watched::get).transpose()?;
         let mut header = Map::new();
@@ -128,6 +135,7 @@ impl Signer {
             header.extend(template.header.clone());
             claims.extend(template.claims.clone());
         }
+
         header.insert("alg".to_owned(), self.algorithm.into());
         header.insert("typ".to_owned(), "JWT".into());
         let now_s = now_ms.div_euclid(1000);
@@ -137,6 +145,7 @@ impl Signer {
         if self.has_id {
             claims.insert("jti".to_owned(), Uuid::random().to_string().into());
         }
+
         let [header, claims] =
             [header, claims].map(|part| BASE64.encode(Value::Object(part).to_string()));
         let text = format!("{header}.{claims}");
@@ -151,6 +160,7 @@ impl Key {
         if passphrase.is_none() && text.contains("ENCRYPTED") {
             return Err(format!("the private key is encrypted, but {PASSPHRASE} is not set"));
         }
+
         let key = tls::private_key(text, passphrase)?;
         let unfit = |error| format!("the private key cannot be used for {algorithm}: {error}");
         match (algorithm, &key) {

@@ -63,6 +63,7 @@ enum Source {
     Credentials(Arc<Credentials>),
 }
 
+/// A token endpoint with the client's credentials for it, and the last token from there.
 struct Credentials {
     endpoint: http::Endpoint,
     dependency: Arc<Dependency>,
@@ -72,7 +73,7 @@ struct Credentials {
     backoff: Backoff,
     /// How long a request is retried, which Kafka calls the maximum backoff.
     retry_max: Duration,
-    last: Mutex<Option<Held>>,
+    last: Mutex<Option<CachedToken>>,
     /// Locked while a token is fetched.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
@@ -82,20 +83,20 @@ struct Form {
     /// The client's id and secret; none if it has an assertion.
     authorization: Option<String>,
     /// The form body of the token request, up to the assertion.
-    start: String,
+    form_start: String,
     assertions: Option<Assertions>,
     /// The form body of the token request, after the assertion.
-    end: String,
+    form_end: String,
 }
 
 #[derive(Clone)]
-struct Held {
+struct CachedToken {
     token: String,
     renew_at_ms: Millis,
     expires_at_ms: Millis,
 }
 
-impl Held {
+impl CachedToken {
     fn new(token: String, now_ms: Millis) -> Result<Self, String> {
         let expires_at_ms = Jwt::parse(&token)?.time_ms("exp")?.unwrap_or(now_ms);
         let lifetime_ms = expires_at_ms.saturating_sub(now_ms);
@@ -105,15 +106,19 @@ impl Held {
 }
 
 impl Tokens {
+    /// Chooses the source of tokens by the settings, and reads the SASL extensions from the options
+    /// of the login module.
     pub(in crate::sasl) fn load(module: &Module, settings: Lookup<'_>) -> Result<Self, String> {
         let clock = Clock::default();
         let class = settings(Mechanism::OAuthBearer, "sasl.login.callback.handler.class");
         let class = class.as_deref().map(|class| class.strip_prefix(PACKAGE).unwrap_or(class));
+        // `prefix` begins the names of the options that are extensions.
         let (source, prefix) = match class {
             None if setting(settings, TOKEN_URL).is_some() => {
                 (Source::load(module, settings)?, "extension_")
             }
             None | Some("internals.unsecured.OAuthBearerUnsecuredLoginCallbackHandler") => {
+                // Make a token once, only to check the options.
                 unsecured::token(&module.options, clock.now())?;
                 (Source::Unsecured(module.options.clone()), "unsecuredLoginExtension_")
             }
@@ -127,6 +132,7 @@ impl Tokens {
                 ));
             }
         };
+
         let extensions: Vec<(String, String)> = module
             .options
             .iter()
@@ -160,16 +166,20 @@ impl Source {
         let class = setting(settings, RETRIEVER);
         let class = class.as_deref().map(|class| class.strip_prefix(PACKAGE).unwrap_or(class));
         let address = Address::load(settings, TOKEN_URL)?;
-        let credentials = |url, form| Credentials::load(url, form, module, settings).map(Self::of);
+
+        let credentials = |url, form| {
+            Credentials::load(url, form, module, settings)
+                .map(|loaded| Self::Credentials(Arc::new(loaded)))
+        };
         match (class.unwrap_or("DefaultJwtRetriever"), address) {
             ("DefaultJwtRetriever" | "FileJwtRetriever", Address::File(path)) => {
-                Watched::open(&path, checked).map(Self::File)
+                Watched::open(&path, check_token).map(Self::File)
             }
             ("DefaultJwtRetriever" | "ClientCredentialsJwtRetriever", Address::Http(url)) => {
-                credentials(url, Form::of_client(module, settings)?)
+                credentials(url, Form::for_client_credentials(module, settings)?)
             }
             ("JwtBearerJwtRetriever", Address::Http(url)) => {
-                credentials(url, Form::of_bearer(settings)?)
+                credentials(url, Form::for_jwt_bearer(settings)?)
             }
             ("FileJwtRetriever" | "ClientCredentialsJwtRetriever" | "JwtBearerJwtRetriever", _) => {
                 Err(format!(
@@ -181,15 +191,11 @@ impl Source {
             }
         }
     }
-
-    fn of(credentials: Credentials) -> Self {
-        Self::Credentials(Arc::new(credentials))
-    }
 }
 
 impl Form {
     /// The grant `client_credentials`: with an assertion, or else with a secret.
-    fn of_client(module: &Module, settings: Lookup<'_>) -> Result<Self, String> {
+    fn for_client_credentials(module: &Module, settings: Lookup<'_>) -> Result<Self, String> {
         // Reads a setting, or else the login module option that is its legacy form.
         let value = |key: &str, option: &str| {
             let option = module.options.get(option).map(|value| value.trim().to_owned());
@@ -197,47 +203,51 @@ impl Form {
         };
         let id = value(CLIENT_ID, "clientId");
         let mut scope = value(SCOPE, "scope");
+
         if [assertion::FILE, assertion::ISSUER].iter().any(|key| setting(settings, key).is_some()) {
             return Ok(Self {
                 authorization: None,
-                start: format!(
+                form_start: format!(
                     "client_assertion_type={}&client_assertion=",
                     encode(ASSERTION_TYPE)
                 ),
                 assertions: Some(Assertions::load(settings)?),
-                end: format!(
+                form_end: format!(
                     "&grant_type=client_credentials{}{}",
                     field("client_id", id.as_deref()),
                     field("scope", scope.as_deref())
                 ),
             });
         }
+
         let required = |key: &str, value: Option<String>| {
             value.ok_or_else(|| format!("The OAuth configuration option {key} value is required"))
         };
         let mut id = required(CLIENT_ID, id)?;
         let mut secret = required(CLIENT_SECRET, value(CLIENT_SECRET, "clientSecret"))?;
+
         if is_on(settings, "sasl.oauthbearer.header.urlencode") {
             id = encode(&id);
             secret = encode(&secret);
             scope = scope.as_deref().map(encode);
         }
+
         let scope = scope.map(|scope| format!("&scope={scope}")).unwrap_or_default();
         Ok(Self {
             authorization: Some(format!("Basic {}", STANDARD.encode(format!("{id}:{secret}")))),
-            start: format!("grant_type=client_credentials{scope}"),
+            form_start: format!("grant_type=client_credentials{scope}"),
             assertions: None,
-            end: String::new(),
+            form_end: String::new(),
         })
     }
 
     /// The grant of RFC 7523: the assertion itself stands for the user.
-    fn of_bearer(settings: Lookup<'_>) -> Result<Self, String> {
+    fn for_jwt_bearer(settings: Lookup<'_>) -> Result<Self, String> {
         Ok(Self {
             authorization: None,
-            start: format!("grant_type={}&assertion=", encode(BEARER_GRANT)),
+            form_start: format!("grant_type={}&assertion=", encode(BEARER_GRANT)),
             assertions: Some(Assertions::load(settings)?),
-            end: field("scope", setting(settings, SCOPE).as_deref()),
+            form_end: field("scope", setting(settings, SCOPE).as_deref()),
         })
     }
 
@@ -246,12 +256,18 @@ impl Form {
         // An assertion that is signed here differs each time.
         let stable = self.assertions.as_ref().and_then(Assertions::signer);
         let proof = self.authorization.as_deref().unwrap_or_default();
-        Fingerprint::of(&[&url.to_string(), proof, stable.as_deref().unwrap_or(body), &self.end])
+        Fingerprint::of(&[
+            &url.to_string(),
+            proof,
+            stable.as_deref().unwrap_or(body),
+            &self.form_end,
+        ])
     }
 
     fn body(&self, now_ms: Millis) -> Result<String, String> {
-        let assertion = self.assertions.as_ref().map(|all| all.get(now_ms)).transpose()?;
-        Ok([&self.start, &*encode(&assertion.unwrap_or_default()), &self.end].concat())
+        let assertion =
+            self.assertions.as_ref().map(|assertions| assertions.get(now_ms)).transpose()?;
+        Ok([&self.form_start, &*encode(&assertion.unwrap_or_default()), &self.form_end].concat())
     }
 }
 
@@ -283,29 +299,29 @@ impl Credentials {
 
     /// A valid token. It is renewed in the background before it ends.
     async fn token(self: &Arc<Self>, now_ms: Millis) -> Result<String, String> {
-        if let Some(held) = self.held(now_ms) {
-            if now_ms >= held.renew_at_ms
+        if let Some(cached) = self.cached(now_ms) {
+            if now_ms >= cached.renew_at_ms
                 && let Ok(turn) = self.turn.clone().try_lock_owned()
             {
-                self.start(turn, now_ms);
+                self.spawn_renewal(turn, now_ms);
             }
-            return Ok(held.token);
+            return Ok(cached.token);
         }
         // Concurrent callers wait here for the same token.
         let turn = self.turn.clone().lock_owned().await;
-        if let Some(held) = self.held(now_ms) {
-            return Ok(held.token);
+        if let Some(cached) = self.cached(now_ms) {
+            return Ok(cached.token);
         }
-        self.start(turn, now_ms).await.unwrap_or_else(|error| Err(error.to_string()))
+        self.spawn_renewal(turn, now_ms).await.unwrap_or_else(|error| Err(error.to_string()))
     }
 
     /// The last token, as long as it is valid.
-    fn held(&self, now_ms: Millis) -> Option<Held> {
-        self.last.lock().clone().filter(|held| now_ms < held.expires_at_ms)
+    fn cached(&self, now_ms: Millis) -> Option<CachedToken> {
+        self.last.lock().clone().filter(|cached| now_ms < cached.expires_at_ms)
     }
 
     /// Fetches a token in a separate task, so that a connection that times out does not cancel the request.
-    fn start(
+    fn spawn_renewal(
         self: &Arc<Self>,
         turn: OwnedMutexGuard<()>,
         now_ms: Millis,
@@ -318,15 +334,17 @@ impl Credentials {
         })
     }
 
+    /// Fetches a token, and caches it. After a failure, the old token is not renewed again for a while.
     async fn renew(&self, now_ms: Millis) -> Result<String, String> {
-        let fetched = self.fetch(now_ms).await.and_then(|token| Held::new(token, now_ms));
+        let fetched = self.fetch(now_ms).await.and_then(|token| CachedToken::new(token, now_ms));
         let mut last = self.last.lock();
         let error = match fetched {
-            Ok(held) => return Ok(last.insert(held).token.clone()),
+            Ok(cached) => return Ok(last.insert(cached).token.clone()),
             Err(error) => format!("no token from {}: {error}", self.endpoint.url),
         };
-        if let Some(held) = last.as_mut() {
-            held.renew_at_ms = now_ms.saturating_add(RENEWAL_PAUSE_MS);
+
+        if let Some(cached) = last.as_mut() {
+            cached.renew_at_ms = now_ms.saturating_add(RENEWAL_PAUSE_MS);
         }
         // Logged here, because the connection that needs the token may have given up by now.
         if FAILURES.passes() {
@@ -338,62 +356,80 @@ impl Credentials {
     /// Retries the request until the response is final, or the maximum backoff has passed.
     async fn fetch(&self, now_ms: Millis) -> Result<String, String> {
         let mut backoff = self.backoff;
-        let end = Instant::now() + self.retry_max;
+        let deadline = Instant::now() + self.retry_max;
         loop {
             let error = match self.ask(now_ms).await {
                 Ok(token) => return Ok(token),
-                Err((error, true)) => return Err(error),
-                Err((error, false)) => error,
+                Err(RequestError::Final(error)) => return Err(error),
+                Err(RequestError::Retriable(error)) => error,
             };
             self.dependency.unavailable(&format!("{}: {error}", self.endpoint.url));
-            if Instant::now() + backoff.delay() > end {
+            if Instant::now() + backoff.delay() > deadline {
                 return Err(error);
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 
-    /// Sends one token request. An error says whether it is final.
-    async fn ask(&self, now_ms: Millis) -> Result<String, (String, bool)> {
+    /// Sends one token request, unless the endpoint has refused these credentials lately.
+    async fn ask(&self, now_ms: Millis) -> Result<String, RequestError> {
         let mut headers = vec![
             ("Accept", "application/json"),
             ("Cache-Control", "no-cache"),
             ("Content-Type", "application/x-www-form-urlencoded"),
         ];
         headers.extend(self.form.authorization.as_deref().map(|proof| ("Authorization", proof)));
-        let body = self.form.body(now_ms).map_err(|error| (error, true))?;
+
+        let body = self.form.body(now_ms).map_err(RequestError::Final)?;
         let credential = self.form.fingerprint(&self.endpoint.url, &body);
-        self.dependency.admit(credential).map_err(|error| (error, true))?;
+        self.dependency.admit(credential).map_err(RequestError::Final)?;
+
         let request = Request { headers: &headers, body: Some(body.as_bytes()) };
         let response =
-            self.endpoint.send(&request, self.timeouts).await.map_err(|error| (error, false))?;
+            self.endpoint.send(&request, self.timeouts).await.map_err(RequestError::Retriable)?;
         let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         if ![200, 201].contains(&response.status) {
-            let text = |names: [&str; 2]| {
-                names.iter().find_map(|name| answer.get(name)?.as_str()).unwrap_or_default()
-            };
-            let error = text(["error", "errorCode"]);
-            let detail = text(["error_description", "errorSummary"]);
-            let error = format!("status {} {error:?} {detail:?}", response.status);
-            let is_refusal = is_refusal(response.status, text(["error", "errorCode"]));
-            let is_final = FINAL.contains(&response.status)
-                && !TEMPORARY.contains(&text(["error", "errorCode"]));
-            if is_refusal {
-                self.dependency.refused(credential, PAUSE, &error)
-            } else {
-                self.dependency.unavailable(&error)
-            }
-            return Err((error, is_final));
+            return Err(self.note_error(response.status, &answer, credential));
         }
         self.dependency.accepted();
-        let mut tokens =
-            ["access_token", "id_token"].into_iter().filter_map(|name| answer.get(name)?.as_str());
-        let token = tokens.find(|token| !token.trim().is_empty()).ok_or("the answer has no token");
-        token
-            .map_err(str::to_owned)
-            .and_then(|token| checked(token.trim()))
-            .map_err(|error| (error, true))
+
+        let token = ["access_token", "id_token"]
+            .into_iter()
+            .filter_map(|name| answer.get(name)?.as_str())
+            .find(|token| !token.trim().is_empty())
+            .ok_or_else(|| RequestError::Final("the answer has no token".to_owned()))?;
+        check_token(token.trim()).map_err(RequestError::Final)
     }
+
+    /// Tells the dependency about an error response of the endpoint, and decides whether the request
+    /// is retried.
+    fn note_error(&self, status: u16, answer: &Value, credential: Fingerprint) -> RequestError {
+        let text = |names: [&str; 2]| {
+            names.iter().find_map(|name| answer.get(name)?.as_str()).unwrap_or_default()
+        };
+        let code = text(["error", "errorCode"]);
+        let detail = text(["error_description", "errorSummary"]);
+        let error = format!("status {status} {code:?} {detail:?}");
+
+        if is_refusal(status, code) {
+            self.dependency.refused(credential, PAUSE, &error);
+        } else {
+            self.dependency.unavailable(&error);
+        }
+
+        if FINAL.contains(&status) && !TEMPORARY.contains(&code) {
+            RequestError::Final(error)
+        } else {
+            RequestError::Retriable(error)
+        }
+    }
+}
+
+/// The failure of one token request.
+enum RequestError {
+    /// Sending the same request again would not help.
+    Final(String),
+    Retriable(String),
 }
 
 /// Whether the endpoint itself refuses a request. The error page of a proxy has no `error`.
@@ -402,7 +438,7 @@ pub(super) fn is_refusal(status: u16, error: &str) -> bool {
 }
 
 /// Checks that a token can be sent and has a readable expiration time.
-fn checked(token: &str) -> Result<String, String> {
+fn check_token(token: &str) -> Result<String, String> {
     let has_end = Jwt::parse(token)?.time_ms("exp")?.is_some();
     if has_end && is_token(token) {
         Ok(token.to_owned())
@@ -429,20 +465,20 @@ mod tests {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("there is a free port");
         let url = format!("http://{}", silent.local_addr().expect("it is bound"));
         let url = Url::parse(&url).expect("it is an address");
-        let held = Held { token: "old".to_owned(), renew_at_ms: 10, expires_at_ms: 100 };
+        let cached = CachedToken { token: "old".to_owned(), renew_at_ms: 10, expires_at_ms: 100 };
         let credentials = Arc::new(Credentials {
             endpoint: http::Endpoint::new(url, &BTreeMap::new()).expect("it needs nothing"),
             dependency: Dependency::on("oauth-tokens"),
             form: Form {
                 authorization: None,
-                start: String::new(),
+                form_start: String::new(),
                 assertions: None,
-                end: String::new(),
+                form_end: String::new(),
             },
             timeouts: [http::TIMEOUT; 2],
             backoff: Backoff::new(10_000, 10_000),
             retry_max: http::TIMEOUT,
-            last: Mutex::new(Some(held)),
+            last: Mutex::new(Some(cached)),
             turn: Arc::default(),
         });
         for now_ms in [50, 51] {

@@ -24,11 +24,12 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// not have.
 const CURRENT_FOR: Duration = Duration::from_secs(1);
 
+/// The cache of one issuer's keys for one listener.
 pub(super) struct Fetched {
     endpoint: Endpoint,
     dependency: Arc<Dependency>,
     refresh: Duration,
-    known: Mutex<Known>,
+    cached: Mutex<CachedKeys>,
     /// Whether a token has arrived that the known keys could not verify.
     is_wanted: AtomicBool,
     /// Locked while a background request for the issuer's keys is under way.
@@ -38,7 +39,7 @@ pub(super) struct Fetched {
 }
 
 #[derive(Default)]
-struct Known {
+struct CachedKeys {
     keys: Arc<Keys>,
     /// The start time of the request that fetched the current keys.
     since: Option<Instant>,
@@ -60,14 +61,15 @@ impl KeyWait {
         let ask = async {
             let mut asked = fetched.asked.lock().await;
             // One request for the keys serves all logins that arrived before it started.
-            if asked.is_some_and(|at| at > arrived) {
+            if asked.is_some_and(|time| time > arrived) {
                 return;
             }
-            sleep_until(asked.map_or(arrived, |at| at + PAUSE)).await;
+
+            sleep_until(asked.map_or(arrived, |time| time + PAUSE)).await;
             *asked = Some(Instant::now());
-            fetched.known.lock().confirmed = None;
+            fetched.cached.lock().confirmed = None;
             if fetched.fetch().await {
-                fetched.known.lock().confirmed = Some(Instant::now());
+                fetched.cached.lock().confirmed = Some(Instant::now());
             }
         };
         // Ignores a timeout: the token check then finds that the keys are not current.
@@ -78,33 +80,36 @@ impl KeyWait {
 impl Fetched {
     /// A key cache for `endpoint`. It starts with the keys of another listener with the same URL, if any.
     pub(super) fn shared(endpoint: Endpoint, refresh: Duration) -> Arc<Self> {
-        static ALL: Mutex<Vec<Weak<Fetched>>> = Mutex::new(Vec::new());
-        let mut all = ALL.lock();
-        all.retain(|one| one.strong_count() > 0);
-        let other =
-            all.iter().filter_map(Weak::upgrade).find(|one| one.endpoint.url == endpoint.url);
+        static CACHES: Mutex<Vec<Weak<Fetched>>> = Mutex::new(Vec::new());
+        let mut caches = CACHES.lock();
+        caches.retain(|cache| cache.strong_count() > 0);
+        let other = caches
+            .iter()
+            .filter_map(Weak::upgrade)
+            .find(|cache| cache.endpoint.url == endpoint.url);
+
         let inherited_since = other.as_ref().and_then(|other| other.received_at());
         let keys = other.map(|other| other.keys()).unwrap_or_default();
         let fetched = Arc::new(Self {
             endpoint,
             dependency: Dependency::on("oauth-keys"),
             refresh,
-            known: Mutex::new(Known { keys, inherited_since, ..Known::default() }),
+            cached: Mutex::new(CachedKeys { keys, inherited_since, ..CachedKeys::default() }),
             is_wanted: AtomicBool::new(false),
             refreshing: tokio::sync::Mutex::default(),
             asked: tokio::sync::Mutex::default(),
         });
-        all.push(Arc::downgrade(&fetched));
+        caches.push(Arc::downgrade(&fetched));
         fetched
     }
 
     pub(super) fn keys(&self) -> Arc<Keys> {
-        self.known.lock().keys.clone()
+        self.cached.lock().keys.clone()
     }
 
     /// Whether the issuer has just confirmed the keys.
     pub(super) fn is_current(&self) -> bool {
-        self.known.lock().confirmed.is_some_and(|at| at.elapsed() < CURRENT_FOR)
+        self.cached.lock().confirmed.is_some_and(|time| time.elapsed() < CURRENT_FOR)
     }
 
     /// Whether the issuer has last sent its keys longer ago than `age`.
@@ -113,8 +118,8 @@ impl Fetched {
     }
 
     fn received_at(&self) -> Option<Instant> {
-        let known = self.known.lock();
-        known.since.or(known.inherited_since)
+        let cached = self.cached.lock();
+        cached.since.or(cached.inherited_since)
     }
 
     /// Makes the next [`refresh`](Self::refresh) fetch the keys, with a longer timeout than a login has.
@@ -127,7 +132,7 @@ impl Fetched {
         let Ok(_refreshing) = self.refreshing.try_lock() else { return };
         let is_wanted = self.is_wanted.load(Ordering::Acquire);
         let pause = if is_wanted { REFRESH_MIN } else { self.refresh.max(REFRESH_MIN) };
-        let since = self.known.lock().since;
+        let since = self.cached.lock().since;
         if since.is_none_or(|since| since.elapsed() >= pause) {
             self.fetch().await;
         }
@@ -145,12 +150,13 @@ impl Fetched {
                 return false;
             }
         };
+
         self.dependency.answered();
-        let mut known = self.known.lock();
+        let mut cached = self.cached.lock();
         // A slow response must not overwrite the response to a later request.
-        if known.since <= Some(began) {
-            known.keys = keys;
-            known.since = Some(began);
+        if cached.since <= Some(began) {
+            cached.keys = keys;
+            cached.since = Some(began);
             self.is_wanted.store(false, Ordering::Release);
         }
         true

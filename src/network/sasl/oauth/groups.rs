@@ -5,7 +5,7 @@
 use serde_json::Value;
 
 use super::jwt::Jwt;
-use super::{BadToken, Checked, First, source, strimzi};
+use super::{BadToken, Checked, FirstMessage, source, strimzi};
 use crate::sasl::jaas::Module;
 use crate::sasl::{Identity, Lookup};
 use vltava_protocol::principal::{GROUP_BYTES_MAX, Groups};
@@ -23,33 +23,35 @@ pub(in crate::sasl) struct GroupsClaim {
 }
 
 impl GroupsClaim {
-    /// None if tokens give no groups.
+    /// Reads the place of the groups from Kafka-style settings, or else from Strimzi's options. Returns
+    /// `None` if tokens give no groups.
     pub(in crate::sasl) fn load(
         module: &Module,
         settings: Lookup<'_>,
     ) -> Result<Option<Self>, String> {
         let has_groups = source::is_on(settings, "authorizer.groups.enable");
-        let of_strimzi =
+        let strimzi_option =
             |key| strimzi::option(module, key).filter(|text| has_groups && !text.is_empty());
-        let (key, name) = match (source::setting(settings, KEY), of_strimzi("groups.claim")) {
+        let (key, name) = match (source::setting(settings, KEY), strimzi_option("groups.claim")) {
             (Some(name), _) => (KEY, name),
             (None, Some(name)) => ("oauth.groups.claim", name),
             (None, None) => return Ok(None),
         };
+
         let path = match name.strip_prefix('$') {
-            Some(path) => steps(path),
-            None if name.contains('[') => steps(&format!(".{name}")),
+            Some(path) => parse_path(path),
+            None if name.contains('[') => parse_path(&format!(".{name}")),
             None => Some(name.split('.').map(str::to_owned).collect()),
         };
         let wrong = || format!("{key}={name} is not a path such as $.a.b or $['a.b'].c");
-        let delimiter = of_strimzi("groups.claim.delimiter").unwrap_or_else(|| ",".to_owned());
+        let delimiter = strimzi_option("groups.claim.delimiter").unwrap_or_else(|| ",".to_owned());
         Ok(Some(Self { path: path.ok_or_else(wrong)?, name, delimiter }))
     }
 
     /// Adds the groups to the result of checking the first `message` of a client.
     pub(in crate::sasl) fn add(&self, message: &[u8], checked: Checked) -> Checked {
         let Checked::Valid(identity) = checked else { return checked };
-        let token = First::parse(message).map_or("", |first| first.token);
+        let token = FirstMessage::parse(message).map_or("", |first| first.token);
         match Jwt::parse(token).and_then(|jwt| self.read(&jwt)) {
             Ok(groups) => Checked::Valid(Identity { groups, ..identity }),
             Err(why) => {
@@ -59,35 +61,42 @@ impl GroupsClaim {
         }
     }
 
+    /// Reads the groups from a token's claim, which may be a list or a text with delimiters.
     fn read(&self, jwt: &Jwt<'_>) -> Result<Groups, String> {
         let wrong = || format!("the claim {} is neither a text nor a list of texts", self.name);
         let (first, rest) = self.path.split_first().ok_or_else(wrong)?;
+
         // Entra ID sends one of these in place of more than 200 groups.
         let links = jwt.claim("_claim_names");
-        if [first, &self.name].iter().any(|name| links.is_some_and(|it| it.get(name).is_some()))
+        if [first, &self.name]
+            .iter()
+            .any(|name| links.is_some_and(|links| links.get(name).is_some()))
             || (first == "groups" && jwt.claim("hasgroups") == Some(&Value::Bool(true)))
         {
             return Err(
                 "the token has only a link to them. Have the provider send fewer groups".into()
             );
         }
-        let mut found = jwt.claim(&self.name);
-        if found.is_none() {
-            found = jwt.claim(first);
+
+        let mut claim = jwt.claim(&self.name);
+        if claim.is_none() {
+            claim = jwt.claim(first);
             for step in rest {
-                let Some(value) = found else { break };
-                found = value.as_object().ok_or_else(wrong)?.get(step).filter(|it| !it.is_null());
+                let Some(value) = claim else { break };
+                claim =
+                    value.as_object().ok_or_else(wrong)?.get(step).filter(|inner| !inner.is_null());
             }
         }
-        match found {
+
+        match claim {
             None => Ok(Groups::default()),
             Some(Value::String(text)) => {
                 // Some providers send a single group as a text, and its name may have commas.
-                let whole = Some(text.as_str()).filter(|text| text.len() <= GROUP_BYTES_MAX);
+                let whole = (text.len() <= GROUP_BYTES_MAX).then_some(text.as_str());
                 Groups::new(text.split(&self.delimiter).chain(whole).map(str::trim))
             }
-            Some(Value::Array(all)) if all.iter().all(Value::is_string) => {
-                Groups::new(all.iter().filter_map(Value::as_str))
+            Some(Value::Array(names)) if names.iter().all(Value::is_string) => {
+                Groups::new(names.iter().filter_map(Value::as_str))
             }
             Some(_) => Err(wrong()),
         }
@@ -95,9 +104,9 @@ impl GroupsClaim {
 }
 
 /// The names in a JSON path after its `$`: `.a`, `['a']` or `.['a']`, and perhaps `[*]` at the end.
-fn steps(path: &str) -> Option<Vec<String>> {
+fn parse_path(path: &str) -> Option<Vec<String>> {
     let mut rest = path.strip_suffix("[*]").unwrap_or(path);
-    let mut steps = Vec::new();
+    let mut names = Vec::new();
     while !rest.is_empty() {
         let (step, after) = match rest.strip_prefix('.').unwrap_or(rest).strip_prefix("['") {
             Some(quoted) => quoted.split_once("']")?,
@@ -109,8 +118,8 @@ fn steps(path: &str) -> Option<Vec<String>> {
         if step.is_empty() || step == "*" {
             return None;
         }
-        steps.push(step.to_owned());
+        names.push(step.to_owned());
         rest = after;
     }
-    (!steps.is_empty()).then_some(steps)
+    (!names.is_empty()).then_some(names)
 }

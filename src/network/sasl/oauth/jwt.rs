@@ -31,15 +31,12 @@ impl<'a> Jwt<'a> {
         let (header, claims) = signed.split_once('.').ok_or(MALFORMED)?;
         let signature =
             BASE64.decode(signature).map_err(|_| "the signature of the JWT is not base64")?;
-        let object = |text: &str| match BASE64
-            .decode(text)
-            .ok()
-            .and_then(|json| serde_json::from_slice(&json).ok())
-        {
-            Some(Value::Object(object)) => Ok(object),
-            _ => Err("a part of the JWT is not a base64-encoded JSON object"),
-        };
-        Ok(Self { header: object(header)?, claims: object(claims)?, signed, signature })
+        Ok(Self {
+            header: decode_object(header)?,
+            claims: decode_object(claims)?,
+            signed,
+            signature,
+        })
     }
 
     /// A string field of the token's header.
@@ -63,5 +60,14 @@ impl<'a> Jwt<'a> {
         let seconds = claim.as_f64().ok_or_else(|| format!("the claim {name} is not a number"))?;
         // The cast saturates, so a huge time stays huge.
         Ok(Some((seconds * 1000.0).round() as i64))
+    }
+}
+
+/// Decodes the header or the claims of a token.
+fn decode_object(text: &str) -> Result<Map<String, Value>, &'static str> {
+    let json = BASE64.decode(text).ok().and_then(|json| serde_json::from_slice(&json).ok());
+    match json {
+        Some(Value::Object(object)) => Ok(object),
+        _ => Err("a part of the JWT is not a base64-encoded JSON object"),
     }
 }

@@ -55,7 +55,8 @@ impl Keys {
         Ok(Self(keys.iter().filter_map(Key::parse).collect()))
     }
 
-    /// Whether one of the keys has signed the token.
+    /// Checks that one of the keys has signed the token. If the token names its key, by id or else by
+    /// thumbprint, only matching keys are tried.
     pub(super) fn check(&self, jwt: &Jwt<'_>) -> Result<(), NoProof> {
         let wrong = |why: String| Err(NoProof::Wrong(why));
         if jwt.is_critical() {
@@ -67,30 +68,36 @@ impl Keys {
                 jwt.header("alg").unwrap_or_default()
             ));
         };
+
         let id = jwt.header("kid");
-        let thumbprint = jwt.header("x5t").filter(|_| id.is_none());
+        let thumbprint = if id.is_none() { jwt.header("x5t") } else { None };
         // As in Kafka, the algorithm that a key names is not enforced: some providers name one and sign with another.
         let fits = |key: &&Key| {
             (id.is_none() || key.id.as_deref() == id)
-                && thumbprint.zip(key.thumbprint.as_deref()).is_none_or(|(one, other)| one == other)
+                && thumbprint
+                    .zip(key.thumbprint.as_deref())
+                    .is_none_or(|(wanted, other)| wanted == other)
                 && algorithm.fits(&key.public)
         };
         let mut keys = self.0.iter().filter(fits).take(TRIES_MAX).peekable();
         if keys.peek().is_none() {
             return Err(NoProof::UnknownKey);
         }
-        match keys
-            .any(|key| algorithm.has_signed(&key.public, jwt.signed.as_bytes(), &jwt.signature))
+
+        if keys.any(|key| algorithm.has_signed(&key.public, jwt.signed.as_bytes(), &jwt.signature))
         {
-            true => Ok(()),
-            // A token that names no key may have been signed with a newer one.
-            false if id.is_none() && thumbprint.is_none() => Err(NoProof::UnknownKey),
-            false => wrong("the signature of the JWT is wrong".to_owned()),
+            return Ok(());
         }
+        // A token that names no key may have been signed with a newer one.
+        if id.is_none() && thumbprint.is_none() {
+            return Err(NoProof::UnknownKey);
+        }
+        wrong("the signature of the JWT is wrong".to_owned())
     }
 }
 
 impl Key {
+    /// Reads one JWK. Returns `None` if it is malformed, unsupported, or not meant for signatures.
     fn parse(key: &Value) -> Option<Self> {
         let text = |name: &str| key.get(name).and_then(Value::as_str);
         // Some providers encode key numbers in standard base64 instead of base64url.
@@ -99,6 +106,7 @@ impl Key {
         if text("use").is_some_and(|purpose| purpose != "sig") {
             return None;
         }
+
         let public = match text("kty")? {
             "RSA" => {
                 let [modulus, exponent] =
@@ -113,6 +121,7 @@ impl Key {
                     "P-521" => 66,
                     _ => return None,
                 };
+                // An uncompressed point: the byte 4, and then both coordinates at their full length.
                 let mut point = vec![4];
                 for name in ["x", "y"] {
                     point.extend(tls::padded(significant(&number(name)?), length)?);
@@ -156,8 +165,8 @@ impl Algorithm {
     fn fits(&self, key: &Public) -> bool {
         match (self, key) {
             (Self::Rsa(_), Public::Rsa { .. }) => true,
-            (Self::Curve(curve, _), Public::Curve(of_key, _)) => curve == of_key,
-            (Self::Es512, Public::Curve(of_key, _)) => of_key == "P-521",
+            (Self::Curve(curve, _), Public::Curve(key_curve, _)) => curve == key_curve,
+            (Self::Es512, Public::Curve(key_curve, _)) => key_curve == "P-521",
             _ => false,
         }
     }

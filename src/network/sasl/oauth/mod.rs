@@ -98,8 +98,10 @@ pub(super) enum Checked {
 }
 
 impl Validator {
-    /// Unsigned tokens are accepted only if the settings ask for them: by the handler's name, or by `unsecured…`
-    /// options without a JWKS URL. Kafka accepts them whenever no handler is named.
+    /// Chooses the validator by the listener's settings and the options of its login module.
+    ///
+    /// Unsigned tokens are accepted only if the settings ask for them: by the handler's name, or by
+    /// `unsecured…` options without a JWKS URL. Kafka accepts them whenever no handler is named.
     pub(super) fn load(module: &Module, settings: Lookup<'_>) -> Result<Self, String> {
         let class = settings(Mechanism::OAuthBearer, "sasl.server.callback.handler.class");
         let class = class.as_deref().map(|class| class.strip_prefix(PACKAGE).unwrap_or(class));
@@ -136,12 +138,15 @@ impl Validator {
     /// The wait for newer keys, if the token in a first message needs one.
     pub(super) fn key_wait(&self, message: &[u8]) -> Option<KeyWait> {
         let Self::Signed(validator) = self else { return None };
-        validator.key_wait(First::parse(message)?.token)
+        validator.key_wait(FirstMessage::parse(message)?.token)
     }
 
+    /// Checks the client's first message. An invalid token is [`Checked::Invalid`], of which the client
+    /// is told. An error ends the exchange at once.
     pub(super) fn check(&self, message: &[u8], now_ms: Millis) -> Result<Checked, Refusal> {
-        let wrong = || Refusal::hidden("the first message of OAUTHBEARER is malformed");
-        let first = First::parse(message).ok_or_else(wrong)?;
+        let first = FirstMessage::parse(message)
+            .ok_or_else(|| Refusal::hidden("the first message of OAUTHBEARER is malformed"))?;
+
         let result = match self {
             Self::Unsecured(validator) => validator.check(first.token, now_ms),
             Self::Signed(validator) => validator.check(first.token, now_ms),
@@ -153,24 +158,25 @@ impl Validator {
             }
             Err(bad) => return Ok(Checked::Invalid { json: bad.json(), cause: bad.cause }),
         };
+
         if !first.authorization_id.is_empty() && first.authorization_id != name {
             return Err(Refusal::told(format!(
                 "Authentication failed: the token is for {name}, not for the authorization id {}",
                 first.authorization_id
             )));
         }
-        let identity = Identity { expires_at_ms: Some(expires_at_ms), ..Identity::of_user(&name) };
+        let identity = Identity { expires_at_ms: Some(expires_at_ms), ..Identity::for_user(&name) };
         Ok(Checked::Valid(identity))
     }
 }
 
 /// The client's first message: `n,[a=ID],` and then pairs, each between two separators.
-struct First<'a> {
+struct FirstMessage<'a> {
     authorization_id: &'a str,
     token: &'a str,
 }
 
-impl<'a> First<'a> {
+impl<'a> FirstMessage<'a> {
     fn parse(message: &'a [u8]) -> Option<Self> {
         let text = std::str::from_utf8(message).ok()?;
         let (header, pairs) = text.strip_prefix("n,")?.split_once(SEPARATOR)?;
@@ -178,14 +184,20 @@ impl<'a> First<'a> {
             "" => "",
             id => id.strip_prefix("a=").filter(|id| !id.is_empty() && !id.contains(','))?,
         };
+
         let mut token = None;
         for pair in pairs.strip_suffix("\u{1}\u{1}")?.split(SEPARATOR) {
             let (key, value) = pair.split_once('=')?;
-            is_extension(key, value).then_some(())?;
+            if !is_extension(key, value) {
+                return None;
+            }
             if key == "auth" {
                 let (scheme, value) = value.split_once(' ')?;
-                scheme.eq_ignore_ascii_case("bearer").then_some(())?;
-                token = Some(value.trim_start_matches(' ')).filter(|token| is_token(token));
+                if !scheme.eq_ignore_ascii_case("bearer") {
+                    return None;
+                }
+                let value = value.trim_start_matches(' ');
+                token = is_token(value).then_some(value);
             }
         }
         Some(Self { authorization_id, token: token? })

@@ -44,6 +44,7 @@ enum Source {
 }
 
 impl Validator {
+    /// Reads the settings of a listener. A file of keys is read at once, but nothing is fetched yet.
     pub(super) fn load(module: &Module, settings: Lookup<'_>) -> Result<Self, String> {
         super::check_validator(settings)?;
         let keys = match Address::load(settings, KEYS_URL)? {
@@ -55,6 +56,7 @@ impl Validator {
                 Source::Http(Fetched::shared(endpoint, Duration::from_millis(refresh_ms)))
             }
         };
+
         warn_of_unverified(settings);
         let audiences = setting(settings, "sasl.oauthbearer.expected.audience").unwrap_or_default();
         let audiences = list_items(&audiences);
@@ -86,22 +88,9 @@ impl Validator {
         };
         keys.check(&jwt).map_err(|error| match error {
             NoProof::Wrong(why) => BadToken::from(why),
-            NoProof::UnknownKey => {
-                let why = format!(
-                    "no key fits the JWT, whose key is {:?}",
-                    jwt.header("kid").unwrap_or_default()
-                );
-                match &self.keys {
-                    Source::Http(fetched) if !fetched.is_current() => {
-                        fetched.want();
-                        BadToken::temporary(format!(
-                            "{why}, and the issuer's current keys are not known"
-                        ))
-                    }
-                    _ => why.into(),
-                }
-            }
+            NoProof::UnknownKey => self.refuse_unknown_key(&jwt),
         })?;
+
         if let Some(rules) = &self.rules {
             if matches!(&self.keys, Source::Http(fetched) if fetched.is_older_than(rules.key_life))
             {
@@ -109,19 +98,41 @@ impl Validator {
             }
             return Ok(rules.check(&jwt, now_ms)?);
         }
+
         let expires = self.check_times(&jwt, now_ms)?;
         self.check_parties(&jwt)?;
         check_scopes(jwt.claim(&self.scope_claim))?;
-        let subject = jwt.claim(&self.subject_claim).and_then(Value::as_str).map(str::trim);
-        let subject = subject.filter(|subject| !subject.is_empty());
-        let missing = || format!("the claim {} is not a valid name", self.subject_claim);
-        Ok((subject.ok_or_else(missing)?.to_owned(), expires))
+        let subject = jwt
+            .claim(&self.subject_claim)
+            .and_then(Value::as_str)
+            .map(str::trim)
+            .filter(|subject| !subject.is_empty())
+            .ok_or_else(|| format!("the claim {} is not a valid name", self.subject_claim))?;
+        Ok((subject.to_owned(), expires))
     }
 
+    /// Returns the error for a token that no key fits. It is temporary if the issuer may have newer
+    /// keys, and then those are fetched soon.
+    fn refuse_unknown_key(&self, jwt: &Jwt<'_>) -> BadToken {
+        let why = format!(
+            "no key fits the JWT, whose key is {:?}",
+            jwt.header("kid").unwrap_or_default()
+        );
+        match &self.keys {
+            Source::Http(fetched) if !fetched.is_current() => {
+                fetched.want();
+                BadToken::temporary(format!("{why}, and the issuer's current keys are not known"))
+            }
+            _ => why.into(),
+        }
+    }
+
+    /// Checks that the token is valid now, and returns its expiration time.
     fn check_times(&self, jwt: &Jwt<'_>, now_ms: Millis) -> Result<Millis, String> {
         let expires = jwt.time_ms("exp")?.ok_or("the claim exp is missing")?;
         let issued = jwt.time_ms("iat")?.ok_or("the claim iat is missing")?;
         let begins = jwt.time_ms("nbf")?.unwrap_or(issued);
+
         if now_ms.saturating_sub(self.skew_ms) >= expires {
             return Err("the token has expired".to_owned());
         }
@@ -151,10 +162,11 @@ impl Validator {
         if self.audiences.is_empty() && (self.allows_any_audience || jwt.claim("aud").is_none()) {
             return Ok(());
         }
+
         let audiences: Vec<&str> = match jwt.claim("aud") {
             None => Vec::new(),
-            Some(Value::String(one)) => vec![one],
-            Some(Value::Array(all)) => all.iter().filter_map(Value::as_str).collect(),
+            Some(Value::String(audience)) => vec![audience],
+            Some(Value::Array(list)) => list.iter().filter_map(Value::as_str).collect(),
             Some(_) => return Err("the claim aud is not a string".to_owned()),
         };
         if audiences.iter().any(|audience| self.audiences.iter().any(|ours| ours == audience)) {

@@ -20,7 +20,8 @@ pub(super) enum Address {
 /// An OAUTHBEARER setting; none if it is blank.
 pub(super) fn setting(settings: Lookup<'_>, key: &str) -> Option<String> {
     let value = settings(Mechanism::OAuthBearer, key)?;
-    Some(value.trim().to_owned()).filter(|value| !value.is_empty())
+    let value = value.trim();
+    (!value.is_empty()).then(|| value.to_owned())
 }
 
 /// A boolean setting. With a listener prefix it is not normalised, so it may be in capitals.
@@ -37,9 +38,11 @@ pub(super) fn number(settings: Lookup<'_>, key: &str, default: u64) -> Result<u6
 }
 
 impl Address {
+    /// Reads the URL in the setting `key`, which must be in the list of allowed URLs.
     pub(super) fn load(settings: Lookup<'_>, key: &str) -> Result<Self, String> {
         let text = setting(settings, key)
             .ok_or_else(|| format!("The OAuth configuration option {key} value is required"))?;
+
         let wrong = |why: &str| format!("{key} has the URL {text}, which {why}");
         let (protocol, rest) =
             text.split_once(':').ok_or_else(|| wrong("is missing the protocol"))?;
@@ -51,6 +54,7 @@ impl Address {
                 return Err(wrong(&why));
             }
         };
+
         if !allowed_urls(settings).contains(&text) {
             return Err(format!(
                 "{key} has the URL {text}, which is not allowed. Add it to {ALLOWED_URLS}"
@@ -101,6 +105,7 @@ pub(super) struct Watched<T> {
     last: Mutex<Option<(Stamp, Arc<T>)>>,
 }
 
+/// A file's modification time and size, for detecting changes.
 type Stamp = (Option<SystemTime>, u64);
 
 impl<T> Watched<T> {
@@ -114,14 +119,16 @@ impl<T> Watched<T> {
         Ok(watched)
     }
 
+    /// Returns the file's value, and reads the file again first if it has changed.
     pub(super) fn get(&self) -> Result<Arc<T>, String> {
         let failed = |why: String| format!("{}: {why}", self.path.display());
-        let data = std::fs::metadata(&self.path).map_err(|error| failed(error.to_string()))?;
-        let stamp = (data.modified().ok(), data.len());
+        let metadata = std::fs::metadata(&self.path).map_err(|error| failed(error.to_string()))?;
+        let stamp = (metadata.modified().ok(), metadata.len());
         let mut last = self.last.lock();
         if let Some((_, value)) = last.as_ref().filter(|(read, _)| *read == stamp) {
             return Ok(value.clone());
         }
+
         let text =
             std::fs::read_to_string(&self.path).map_err(|error| failed(error.to_string()))?;
         let value = Arc::new((self.read)(text.trim()).map_err(failed)?);

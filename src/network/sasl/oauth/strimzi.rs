@@ -1,7 +1,8 @@
 //! The options of Strimzi's OAuth plug-in (`oauth.…` in the login module), and its rules for the claims of a token.
 //!
-//! An option is either followed, or cannot keep anybody out, or stops the listener with its name. As in the plug-in, a
-//! Java system property or a variable (`OAUTH_CLIENT_ID`) comes before the login module.
+//! An option is either followed, or ignored because it keeps nobody out, or else it stops the
+//! listener with an error that names it. As in the plug-in, a Java system property or a variable
+//! (`OAUTH_CLIENT_ID`) takes precedence over the login module.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -107,17 +108,19 @@ impl Options<'_> {
         Ok(Duration::from_secs(seconds.into()))
     }
 
+    /// Fails for an option that is not supported, and might have kept somebody out.
     fn check_all_are_known(&self) -> Result<(), String> {
-        let is_known =
-            |key: &&str| FOLLOWED.iter().chain(&TLS).chain(&NEEDLESS).any(|it| it == key);
-        let mut given = self.0.options.keys().filter_map(|name| name.strip_prefix("oauth."));
-        let mut refused = REFUSED.into_iter().filter(|key| self.text(key).is_some());
-        let unknown = refused.next().or(given.find(|key| !is_known(key)));
-        if let Some(key) = unknown {
+        let refused = REFUSED.into_iter().find(|key| self.text(key).is_some());
+        let unknown =
+            self.0.options.keys().filter_map(|name| name.strip_prefix("oauth.")).find(|key| {
+                !FOLLOWED.contains(key) && !TLS.contains(key) && !NEEDLESS.contains(key)
+            });
+        if let Some(key) = refused.or(unknown) {
             return Err(format!(
                 "oauth.{key} is not supported, and without it the listener could accept tokens that Kafka refuses"
             ));
         }
+
         if self.flag("access.token.is.jwt", true)? && !self.flag("tokens.not.jwt", false)? {
             Ok(())
         } else {
@@ -131,9 +134,12 @@ impl Options<'_> {
         let claim = self.text(&format!("{key}.claim")).filter(|claim| !claim.trim().is_empty());
         let prefix = self.text(&format!("{key}.prefix"));
         let Some(claim) = claim else {
-            return prefix
-                .map_or(Ok(None), |_| Err(format!("oauth.{key}.prefix needs oauth.{key}.claim")));
+            if prefix.is_some() {
+                return Err(format!("oauth.{key}.prefix needs oauth.{key}.claim"));
+            }
+            return Ok(None);
         };
+
         let path = path_of(claim.trim()).ok_or_else(|| {
             format!("oauth.{key}.claim must be a name, or a path such as ['user'].['name']")
         })?;
@@ -150,7 +156,10 @@ fn path_of(claim: &str) -> Option<Vec<String>> {
     let mut rest = claim;
     while !rest.is_empty() {
         let (name, after) = rest.strip_prefix("['")?.split_once("']")?;
-        path.push(Some(name.to_owned()).filter(|name| !name.contains(['\'', '\\']))?);
+        if name.contains(['\'', '\\']) {
+            return None;
+        }
+        path.push(name.to_owned());
         rest = after.strip_prefix('.').unwrap_or(after);
     }
     Some(path)
@@ -163,7 +172,8 @@ struct Name {
 }
 
 impl Name {
-    fn of(&self, jwt: &Jwt<'_>) -> Option<String> {
+    /// Reads the user's name from a token, and adds the prefix.
+    fn read(&self, jwt: &Jwt<'_>) -> Option<String> {
         let (first, inner) = self.path.split_first()?;
         let name = match inner.iter().try_fold(jwt.claim(first)?, |value, name| value.get(name))? {
             Value::String(name) => name.clone(),
@@ -199,6 +209,8 @@ pub(super) fn load(module: &Module) -> Result<signed::Validator, String> {
             "oauth.jwks.expiry.seconds must be more than oauth.jwks.refresh.seconds".to_owned()
         );
     }
+
+    // Translate the options to Kafka's settings for the keys.
     let settings = BTreeMap::from([
         (KEYS_URL, url.clone()),
         (ALLOWED_URLS, url),
@@ -207,6 +219,7 @@ pub(super) fn load(module: &Module) -> Result<signed::Validator, String> {
         ("sasl.oauthbearer.allow.unverified.audience", "true".to_owned()),
         ("sasl.oauthbearer.allow.unverified.issuer", "true".to_owned()),
     ]);
+
     let tls = TLS.into_iter().filter_map(|key| Some((key.to_owned(), options.text(key)?)));
     let module = Module { class: module.class.clone(), options: tls.collect_map() };
     let validator = signed::Validator::load(&module, &|_, key| settings.get(key).cloned())?;
@@ -214,13 +227,13 @@ pub(super) fn load(module: &Module) -> Result<signed::Validator, String> {
 }
 
 impl Rules {
+    /// Reads the rules from the options, with the plug-in's defaults.
     fn load(options: &Options<'_>) -> Result<Self, String> {
         let issuer = options.text("valid.issuer.uri");
         if issuer.is_none() && options.flag("check.issuer", true)? {
             return Err("set oauth.valid.issuer.uri, or oauth.check.issuer=false".to_owned());
         }
-        let client =
-            || options.text("client.id").ok_or("oauth.check.audience needs oauth.client.id");
+
         let names = match (options.name("username")?, options.name("fallback.username")?) {
             (None, None) => vec![Name { path: vec!["sub".to_owned()], prefix: String::new() }],
             (None, Some(_)) => {
@@ -228,10 +241,16 @@ impl Rules {
             }
             (Some(first), fallback) => [first].into_iter().chain(fallback).collect(),
         };
+
         let skips_type = options.flag("validation.skip.type.check", false)?;
+        let audience = if options.flag("check.audience", false)? {
+            Some(options.text("client.id").ok_or("oauth.check.audience needs oauth.client.id")?)
+        } else {
+            None
+        };
         Ok(Self {
             issuer,
-            audience: options.flag("check.audience", false)?.then(client).transpose()?,
+            audience,
             checks_type: options.flag("check.access.token.type", !skips_type)?,
             names,
             key_life: options.seconds("jwks.expiry.seconds", 360)?,
@@ -247,10 +266,12 @@ impl Rules {
         if jwt.time_ms("nbf")?.is_some_and(|begins| now_ms.saturating_add(SKEW_MS) < begins) {
             return Err("the token is not valid yet".to_owned());
         }
+
         let issuer = jwt.claim("iss").and_then(Value::as_str);
         if self.issuer.as_deref().is_some_and(|expected| issuer != Some(expected)) {
             return Err(format!("the issuer of the token is {:?}", issuer.unwrap_or_default()));
         }
+
         let kind = jwt.claim("typ").or(jwt.claim("token_type")).and_then(Value::as_str);
         if self.checks_type && kind != Some("Bearer") {
             let kind = kind.unwrap_or_default();
@@ -258,15 +279,19 @@ impl Rules {
                 "the type of the token is {kind:?}: see oauth.check.access.token.type"
             ));
         }
+
         let is_for = |expected: &str| match jwt.claim("aud") {
-            Some(Value::String(all)) => all.split(' ').any(|one| one == expected),
-            Some(Value::Array(all)) => all.iter().any(|one| one == expected),
+            Some(Value::String(audiences)) => {
+                audiences.split(' ').any(|audience| audience == expected)
+            }
+            Some(Value::Array(audiences)) => audiences.iter().any(|audience| audience == expected),
             _ => false,
         };
         if !self.audience.as_deref().is_none_or(is_for) {
             return Err("the audience of the token lacks oauth.client.id".to_owned());
         }
-        let name = self.names.iter().find_map(|name| name.of(jwt));
+
+        let name = self.names.iter().find_map(|name| name.read(jwt));
         Ok((name.ok_or("the token has no user name: see oauth.username.claim")?, expires))
     }
 }

@@ -27,6 +27,7 @@ pub(in crate::sasl) struct Validator {
 }
 
 impl Validator {
+    /// Reads the options `unsecuredValidator…` of a listener's login module.
     pub(super) fn load(options: &Options) -> Result<Self, String> {
         let option = |name: &str| option(options, &format!("unsecuredValidator{name}"));
         let required_scope: Vec<String> = option("RequiredScope")
@@ -38,6 +39,7 @@ impl Validator {
         if let Some(wrong) = required_scope.iter().find(|scope| !scope.chars().all(is_scope)) {
             return Err(format!("Invalid scope value: {wrong}"));
         }
+
         let skew_ms = option("AllowableClockSkewMs")
             .map_or(Ok(0), |text| text.parse::<i32>().map_err(|_| text))
             .map_err(|text| {
@@ -62,11 +64,13 @@ impl Validator {
                 "This listener takes only unsigned tokens, with the algorithm 'none'".into()
             );
         }
+
         let principal =
             jwt.claim(&self.principal_claim).and_then(Value::as_str).unwrap_or_default();
         if principal.trim().is_empty() {
             return Err(format!("No principal name in JWT claim: {}", self.principal_claim).into());
         }
+
         let expires = jwt.time_ms("exp")?.ok_or("No expiration time in JWT")?;
         if now_ms.saturating_sub(self.skew_ms) >= expires {
             return Err("the token has expired".into());
@@ -79,6 +83,7 @@ impl Validator {
                 return Err("the token expires before it was issued".into());
             }
         }
+
         let scope = scopes(jwt.claim(&self.scope_claim));
         if let Some(missing) =
             self.required_scope.iter().find(|required| !scope.contains(&required.as_str()))
@@ -112,6 +117,7 @@ pub(super) fn token(options: &Options, now_ms: Millis) -> Result<String, String>
             "The JAAS entry has no claims from which a client could make a token".to_owned()
         );
     }
+
     let seconds = option("LifetimeSeconds").unwrap_or("3600");
     let seconds: i32 = seconds
         .parse()
@@ -120,6 +126,8 @@ pub(super) fn token(options: &Options, now_ms: Millis) -> Result<String, String>
     let mut claims = Map::new();
     claims.insert("exp".to_owned(), (now + f64::from(seconds)).into());
     claims.insert("iat".to_owned(), now.into());
+
+    // Options such as `unsecuredLoginStringClaim_sub` add claims.
     for (option, value) in options {
         let Some((kind, name)) =
             option.strip_prefix("unsecuredLogin").and_then(|option| option.split_once('_'))
@@ -135,16 +143,7 @@ pub(super) fn token(options: &Options, now_ms: Millis) -> Result<String, String>
                     .map_err(|_| format!("the claim {name} is not a number"))?;
                 number.into()
             }
-            // The first character of a list claim's value is the separator of its elements.
-            "ListClaim" => {
-                let mut letters = value.chars();
-                let separator = letters.next();
-                let elements = separator
-                    .map(|separator| letters.as_str().split(separator))
-                    .into_iter()
-                    .flatten();
-                elements.map(Value::from).collect()
-            }
+            "ListClaim" => list_claim(value),
             _ => continue,
         };
         if ["exp", "iat"].contains(&name) {
@@ -152,6 +151,7 @@ pub(super) fn token(options: &Options, now_ms: Millis) -> Result<String, String>
         }
         claims.insert(name.to_owned(), value);
     }
+
     let principal = option("PrincipalClaimName").unwrap_or("sub");
     let name = claims.get(principal).and_then(Value::as_str).unwrap_or_default();
     if name.trim().is_empty() {
@@ -159,4 +159,13 @@ pub(super) fn token(options: &Options, now_ms: Millis) -> Result<String, String>
     }
     let claims = Value::Object(claims).to_string();
     Ok(format!("{}.{}.", BASE64.encode("{\"alg\":\"none\"}"), BASE64.encode(claims)))
+}
+
+/// Parses the value of a list claim. Its first character is the separator of its elements.
+fn list_claim(text: &str) -> Value {
+    let mut letters = text.chars();
+    match letters.next() {
+        Some(separator) => letters.as_str().split(separator).map(Value::from).collect(),
+        None => Value::Array(Vec::new()),
+    }
 }

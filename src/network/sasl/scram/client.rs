@@ -57,6 +57,7 @@ pub(in crate::sasl) struct Exchange {
 }
 
 impl Exchange {
+    /// Begins an exchange as `user`, who is the id of a delegation token if `is_token`.
     pub(in crate::sasl) fn new(
         mechanism: Mechanism,
         user: &str,
@@ -65,6 +66,7 @@ impl Exchange {
     ) -> Result<Self, String> {
         let user = user.replace('=', "=3D").replace(',', "=2C");
         let extensions = if is_token { format!("{TOKEN_AUTH}=true") } else { String::new() };
+
         let no_nonce = |_| "no random numbers for a nonce".to_owned();
         macro_rules! begin {
             ($hash:ident) => {
@@ -88,7 +90,8 @@ impl Exchange {
         message
     }
 
-    /// Answers the server's first message, and checks its second one.
+    /// Answers the server's first message, or checks the signature in its second one. Returns `None`
+    /// when the exchange is complete.
     pub(in crate::sasl) fn step(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String> {
         if let Some(error) = field(challenge, "e=") {
             let mechanism = self.mechanism.name();
@@ -96,16 +99,19 @@ impl Exchange {
                 "Sasl authentication using {mechanism} failed with error: {error}"
             ));
         }
+
         if self.has_answered {
             let wrong = |_| "Invalid server signature in server final message".to_owned();
             return self.scram.success(challenge).map(|()| None).map_err(wrong);
         }
+
         let nonce = self.nonce.as_deref().unwrap_or_default();
         if nonce.is_empty()
             || !field(challenge, "r=").is_some_and(|theirs| theirs.starts_with(nonce))
         {
             return Err("The server's nonce does not continue the client's".to_owned());
         }
+
         let least = self.mechanism.min_iterations();
         let iterations = field(challenge, "i=").and_then(|text| text.parse::<i32>().ok());
         if !iterations.is_some_and(|iterations| (least..=ITERATIONS_MAX).contains(&iterations)) {
@@ -114,6 +120,7 @@ impl Exchange {
                 "Requested iterations are not within {least} and {ITERATIONS_MAX} for {mechanism}"
             ));
         }
+
         self.has_answered = true;
         self.scram.response(challenge).map(Some).map_err(|error| error.to_string())
     }

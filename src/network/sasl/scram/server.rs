@@ -31,7 +31,7 @@ pub(in crate::sasl) struct Keys {
 }
 
 /// The client's first message.
-struct First<'a> {
+struct FirstMessage<'a> {
     authorization_id: String,
     user: String,
     nonce: &'a str,
@@ -41,7 +41,7 @@ struct First<'a> {
 }
 
 /// The state between the client's two messages.
-pub(in crate::sasl) struct Begun {
+pub(in crate::sasl) struct PendingLogin {
     /// The hash of both nonces.
     nonce: Vec<u8>,
     /// The running client and server signatures over the messages so far.
@@ -57,21 +57,23 @@ impl Keys {
     }
 
     /// The credential of a delegation token: its password is the token's secret in base64. It uses the salt of the fake
-    /// credential `nobody`, so that salts do not reveal which tokens exist.
-    fn of_token(
+    /// credential `fake`, so that salts do not reveal which tokens exist.
+    fn token_credential(
         &self,
         mechanism: Mechanism,
         token_id: &str,
-        nobody: &ScramCredential,
+        fake: &ScramCredential,
     ) -> Option<ScramCredential> {
         let key = (mechanism, token_id.to_owned());
         if let Some(credential) = self.tokens.lock().get(&key) {
             return Some(credential.clone());
         }
+
         let password = STANDARD.encode(secret_of_token(self.token_key.as_ref()?, token_id));
-        let iterations = nobody.iterations;
-        let salted = mechanism.salted_password(&password, &nobody.salt, iterations.unsigned_abs());
-        let credential = mechanism.credential(&nobody.salt, &salted, iterations);
+        let iterations = fake.iterations;
+        let salted = mechanism.salted_password(&password, &fake.salt, iterations.unsigned_abs());
+        let credential = mechanism.credential(&fake.salt, &salted, iterations);
+
         let mut tokens = self.tokens.lock();
         if tokens.len() >= TOKENS_MAX {
             tokens.clear();
@@ -80,25 +82,27 @@ impl Keys {
         Some(credential)
     }
 
-    /// A fake credential that no password matches. It is derived from the name and an existing credential, so that it
-    /// is the same on all brokers and looks real.
-    fn of_nobody(
+    /// Makes a fake credential for `name`, which no password matches. It is derived from the name and
+    /// from `model`, an existing credential, so that it is the same on all brokers and looks real.
+    fn fake_credential(
         &self,
         mechanism: Mechanism,
         name: &str,
-        like: Option<ScramCredential>,
+        model: Option<ScramCredential>,
     ) -> ScramCredential {
-        let like = like.unwrap_or_else(|| ScramCredential {
+        let model = model.unwrap_or_else(|| ScramCredential {
             salt: vec![b'a'; 25].into(),
             server_key: self.unknown.to_vec().into(),
             iterations: mechanism.min_iterations(),
             ..Default::default()
         });
-        let is_text = like.salt.iter().all(u8::is_ascii_alphanumeric);
+
+        let is_text = model.salt.iter().all(u8::is_ascii_alphanumeric);
         // Derive a separate key: signatures by the server key are what authenticates the server to clients.
-        let key = mechanism.hmac(&like.server_key, b"salts of unknown users");
+        let key = mechanism.hmac(&model.server_key, b"salts of unknown users");
         let random = mechanism.hmac(&key, name.as_bytes());
-        let salt = random.iter().cycle().take(like.salt.len()).map(|byte| {
+
+        let salt = random.iter().cycle().take(model.salt.len()).map(|byte| {
             if is_text {
                 b"0123456789abcdefghijklmnopqrstuvwxyz"[usize::from(*byte) % 36]
             } else {
@@ -109,34 +113,34 @@ impl Keys {
             salt: salt.collect(),
             stored_key: random.clone().into(),
             server_key: random.into(),
-            iterations: like.iterations,
+            iterations: model.iterations,
         }
     }
 
-    /// The credential that a user or a token logs in with, and the identity or why there is none.
+    /// Returns the credential to continue the exchange with, and the identity that a right proof gives.
+    /// For an unknown user or token these are a fake credential and the reason for the log.
     fn find(
         &self,
         mechanism: Mechanism,
-        first: &First<'_>,
+        first: &FirstMessage<'_>,
         users: &dyn Users,
         now_ms: Millis,
     ) -> (ScramCredential, Result<Identity, String>) {
         let user = &first.user;
         // Computed for every user, so that timing does not reveal which users exist.
-        let nobody = self.of_nobody(mechanism, user, users.any_scram(mechanism.into()));
+        let fake = self.fake_credential(mechanism, user, users.any_scram(mechanism.into()));
         if !first.is_token {
             return match users.scram(mechanism.into(), user) {
-                Some(credential) => (credential, Ok(Identity::of_user(user))),
-                None => {
-                    (nobody, Err(format!("{user:?} has no credential for {}", mechanism.name())))
-                }
+                Some(credential) => (credential, Ok(Identity::for_user(user))),
+                None => (fake, Err(format!("{user:?} has no credential for {}", mechanism.name()))),
             };
         }
+
         let token = users.token(user).filter(|token| now_ms < token.expires_at_ms);
         let credential =
-            token.and_then(|token| Some((self.of_token(mechanism, user, &nobody)?, token)));
+            token.and_then(|token| Some((self.token_credential(mechanism, user, &fake)?, token)));
         let Some((credential, token)) = credential else {
-            return (nobody, Err(format!("no valid delegation token {user:?}")));
+            return (fake, Err(format!("no valid delegation token {user:?}")));
         };
         let identity = Identity {
             principal: token.owner,
@@ -147,39 +151,43 @@ impl Keys {
         (credential, Ok(identity))
     }
 
-    /// Answers the client's first message with a salt.
+    /// Answers the client's first message with the nonce, the salt and the number of iterations. Also
+    /// returns the state that checking the client's proof needs.
     pub(in crate::sasl) fn first(
         &self,
         mechanism: Mechanism,
         message: &[u8],
         users: &dyn Users,
         now_ms: Millis,
-    ) -> Result<(Begun, Vec<u8>), Refusal> {
-        let wrong = || Refusal::hidden("the first message of SCRAM is malformed");
-        let first = First::parse(message).ok_or_else(wrong)?;
+    ) -> Result<(PendingLogin, Vec<u8>), Refusal> {
+        let first = FirstMessage::parse(message)
+            .ok_or_else(|| Refusal::hidden("the first message of SCRAM is malformed"))?;
         if !first.authorization_id.is_empty() && first.authorization_id != first.user {
             return Err(Refusal::told(OTHER_AUTHORIZATION_ID));
         }
+
         let (credential, outcome) = self.find(mechanism, &first, users, now_ms);
         let own_nonce = URL_SAFE_NO_PAD.encode(vltava_protocol::random::entropy());
         let nonce = format!("{}{own_nonce}", first.nonce);
         let salt = STANDARD.encode(&credential.salt);
         let answer = format!("r={nonce},s={salt},i={}", credential.iterations);
+
         let signatures = [&credential.stored_key, &credential.server_key].map(|key| {
             let mut signature =
                 hmac::Context::with_key(&hmac::Key::new(mechanism.algorithm(), key));
-            [first.bare, ",", &answer, ","]
-                .iter()
-                .for_each(|part| signature.update(part.as_bytes()));
+            for part in [first.bare, ",", &answer, ","] {
+                signature.update(part.as_bytes());
+            }
             signature
         });
+
         let stored_key = credential.stored_key.to_vec();
         let nonce = mechanism.hash(nonce.as_bytes());
-        Ok((Begun { nonce, signatures, stored_key, outcome }, answer.into_bytes()))
+        Ok((PendingLogin { nonce, signatures, stored_key, outcome }, answer.into_bytes()))
     }
 }
 
-impl Begun {
+impl PendingLogin {
     /// Whether the login will fail regardless of the client's proof.
     #[cfg(test)]
     pub(in crate::sasl) const fn is_refused(&self) -> bool {
@@ -192,11 +200,12 @@ impl Begun {
         mechanism: Mechanism,
         message: &[u8],
     ) -> Result<(Identity, Vec<u8>), Refusal> {
-        let wrong = || Refusal::hidden("the last message of SCRAM is malformed");
-        let (signed, nonce, proof) = parse_last(message).ok_or_else(wrong)?;
+        let (signed, nonce, proof) = parse_last(message)
+            .ok_or_else(|| Refusal::hidden("the last message of SCRAM is malformed"))?;
         if mechanism.hash(nonce.as_bytes()) != self.nonce {
             return Err(Refusal::hidden("the last message of SCRAM has a wrong nonce"));
         }
+
         let [client, server] = self.signatures.map(|mut signature| {
             signature.update(signed.as_bytes());
             signature.sign().as_ref().to_vec()
@@ -204,9 +213,12 @@ impl Begun {
         if proof.len() != client.len() {
             return Err(Refusal::hidden("the proof of SCRAM has a wrong length"));
         }
+
+        // The proof is the client's key XOR its signature, and the stored key is the hash of that key.
         let client_key: Vec<u8> =
             proof.iter().zip(&client).map(|(proof, signature)| proof ^ signature).collect();
         let is_right = bool::from(mechanism.hash(&client_key).ct_eq(&self.stored_key));
+
         let identity = self.outcome.map_err(Refusal::hidden)?;
         if !is_right {
             let who = &identity.principal;
@@ -216,7 +228,7 @@ impl Begun {
     }
 }
 
-impl<'a> First<'a> {
+impl<'a> FirstMessage<'a> {
     /// Reads `n,[a=ID],n=USER,r=NONCE[,KEY=VALUE...]`. `m=` announces a mandatory extension; none is supported.
     fn parse(message: &'a [u8]) -> Option<Self> {
         let text = std::str::from_utf8(message).ok()?;
@@ -244,7 +256,9 @@ fn parse_last(message: &[u8]) -> Option<(&str, &str, Vec<u8>)> {
     let mut parts = signed.split(',');
     STANDARD.decode(parts.next()?.strip_prefix("c=")?).ok()?;
     let nonce = parts.next()?.strip_prefix("r=").filter(|nonce| is_nonce(nonce))?;
-    parts.all(|part| extension(part).is_some()).then_some(())?;
+    if !parts.all(|part| extension(part).is_some()) {
+        return None;
+    }
     Some((signed, nonce, STANDARD.decode(proof).ok()?))
 }
 

@@ -102,7 +102,7 @@ fn webpki_judges_only_https_with_the_authorities_of_the_system() {
     assert!(!is_ours(Client::for_https(&|_| None)));
 
     let webpki =
-        crate::tls::verifier::of_browsers(&certificates("house.pem")).expect("an authority");
+        crate::tls::verifier::browser_verifier(&certificates("house.pem")).expect("an authority");
     let now = UnixTime::since_unix_epoch(Duration::from_millis(now().unsigned_abs()));
     let accepts = |host: &str| {
         let chain = certificates("node.pem");

@@ -53,29 +53,37 @@ impl Reader {
     /// Ready when there are bytes to read, or the stream has ended.
     pub(crate) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
-            let at = {
+            let arrival = {
                 let mut state = self.host.network.0.lock();
-                let is_up = state.is_up(self.host.ip, self.host.incarnation);
-                let is_cut = |from, to| state.link(from, to).is_cut;
-                let pipe = state.pipes.get(&self.pipe).filter(|_| is_up);
-                let is_cut = pipe.is_some_and(|pipe| is_cut(pipe.from, pipe.to));
-                let Some(pipe) = state.pipes.get_mut(&self.pipe).filter(|_| is_up) else {
+                if !state.is_up(self.host.ip, self.host.incarnation) {
+                    return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+                }
+                let is_cut = state
+                    .pipes
+                    .get(&self.pipe)
+                    .is_some_and(|pipe| state.link(pipe.from, pipe.to).is_cut);
+                let Some(pipe) = state.pipes.get_mut(&self.pipe) else {
                     return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
                 };
                 if pipe.is_reset && !is_cut {
                     return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
                 }
+
                 // Register even if a timer is set: the connection may end before the next piece arrives.
                 pipe.await_bytes(cx);
-                match pipe.next_at().filter(|_| !is_cut) {
-                    Some(at) if at <= Instant::now() => return Poll::Ready(Ok(())),
-                    Some(at) => at,
+                if is_cut {
+                    return Poll::Pending;
+                }
+                match pipe.next_at() {
+                    Some(arrival) if arrival <= Instant::now() => return Poll::Ready(Ok(())),
+                    Some(arrival) => arrival,
                     None => return Poll::Pending,
                 }
             };
-            let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(at)));
-            if timer.deadline() != at {
-                timer.as_mut().reset(at);
+
+            let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(arrival)));
+            if timer.deadline() != arrival {
+                timer.as_mut().reset(arrival);
             }
             ready!(timer.as_mut().poll(cx));
             self.timer = None;
@@ -117,18 +125,22 @@ impl AsyncWrite for Writer {
     ) -> Poll<io::Result<usize>> {
         let mut state = self.host.network.0.lock();
         let broken = || Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
-        let is_up = state.is_up(self.host.ip, self.host.incarnation);
-        let Some(pipe) = state.pipes.get(&self.pipe).filter(|_| is_up) else { return broken() };
+        if !state.is_up(self.host.ip, self.host.incarnation) {
+            return broken();
+        }
+        let Some(pipe) = state.pipes.get(&self.pipe) else { return broken() };
         let from = pipe.from;
         let to = pipe.to;
+
         // A reset or a close is noticed only over links that work.
         let hears = !state.link(from, to).is_cut && !state.link(to, from).is_cut;
         if hears && (pipe.is_reset || !pipe.has_reader) {
             return broken();
         }
-        let at = state.arrival(from, to);
+
+        let arrival = state.arrival(from, to);
         let Some(pipe) = state.pipes.get_mut(&self.pipe) else { return broken() };
-        match pipe.send(bytes, at) {
+        match pipe.send(bytes, arrival) {
             0 if !bytes.is_empty() => {
                 pipe.await_room(cx);
                 Poll::Pending
@@ -148,17 +160,18 @@ impl AsyncWrite for Writer {
 }
 
 impl Writer {
-    /// Ends the stream. A host whose incarnation has ended sends nothing.
+    /// Ends the stream. `has_writer` says whether this writer still exists afterwards. A host whose
+    /// incarnation has ended sends nothing.
     fn finish(&self, has_writer: bool) {
         let mut state = self.host.network.0.lock();
         let is_up = state.is_up(self.host.ip, self.host.incarnation);
         let ends = state.pipes.get(&self.pipe).map(|pipe| (pipe.from, pipe.to));
         let Some((from, to)) = ends else { return };
-        let at = state.arrival(from, to);
+        let arrival = state.arrival(from, to);
         if let Some(pipe) = state.pipes.get_mut(&self.pipe) {
             pipe.has_writer = has_writer;
             if is_up {
-                pipe.finish(at);
+                pipe.finish(arrival);
             }
         }
         state.forget_unused(self.pipe);

@@ -71,7 +71,7 @@ struct State {
 }
 
 impl State {
-    fn count(&mut self) -> u64 {
+    fn next_number(&mut self) -> u64 {
         self.next += 1;
         self.next
     }
@@ -89,28 +89,32 @@ impl State {
 
     /// The time at which bytes that are sent now arrive at `to`.
     fn arrival(&mut self, from: IpAddr, to: IpAddr) -> Instant {
-        let most = self.link(from, to).delay_max_ms;
-        let delay = if most == 0 { 0 } else { self.random.next_u64() % (most + 1) };
+        let delay_max_ms = self.link(from, to).delay_max_ms;
+        let delay = if delay_max_ms == 0 { 0 } else { self.random.next_u64() % (delay_max_ms + 1) };
         Instant::now() + Duration::from_millis(delay)
     }
 
-    /// Ends a host's incarnation. Peers notice only if the machine keeps running. Returns the unaccepted connections,
-    /// which the caller must drop after unlocking, because dropping them takes the lock.
+    /// Ends a host's incarnation. Its peers notice only if `peers_hear`, that is if the machine keeps
+    /// running. Returns the unaccepted connections, which the caller must drop after unlocking,
+    /// because dropping them takes the lock.
     #[must_use]
     fn end(&mut self, ip: IpAddr, peers_hear: bool) -> Vec<Backlog> {
-        let at = Instant::now();
-        let gone: Vec<_> = self.listeners.keys().filter(|at| at.ip() == ip).copied().collect();
-        let gone = gone.iter().filter_map(|at| self.listeners.remove(at)).collect();
+        let now = Instant::now();
+        let addresses: Vec<_> =
+            self.listeners.keys().filter(|address| address.ip() == ip).copied().collect();
+        let unaccepted =
+            addresses.iter().filter_map(|address| self.listeners.remove(address)).collect();
+
         for pipe in self.pipes.values_mut().filter(|pipe| pipe.touches(ip)) {
             match (peers_hear, pipe.from == ip) {
-                (true, true) => pipe.finish(at),
+                (true, true) => pipe.finish(now),
                 (true, false) => pipe.has_reader = false,
                 (false, true) => pipe.lose(),
                 (false, false) => {}
             }
             pipe.wake();
         }
-        gone
+        unaccepted
     }
 
     fn forget_unused(&mut self, pipe: u64) {
@@ -146,34 +150,34 @@ impl Network {
     /// Starts a new incarnation of the host `ip`, without the connections of earlier ones.
     pub fn host(&self, ip: IpAddr) -> Host {
         let mut state = self.0.lock();
-        let gone = state.end(ip, false);
+        let unaccepted = state.end(ip, false);
         for pipe in state.pipes.values_mut().filter(|pipe| pipe.touches(ip)) {
             pipe.is_reset = true;
             pipe.wake();
         }
-        let incarnation = state.count();
+        let incarnation = state.next_number();
         state.hosts.insert(ip, Presence::Up(incarnation));
         drop(state);
-        drop(gone);
+        drop(unaccepted);
         Host { network: self.clone(), ip, incarnation }
     }
 
     /// Kills the process on a host. The system closes its connections.
     pub fn kill(&self, ip: IpAddr) {
         let mut state = self.0.lock();
-        let gone = state.end(ip, true);
+        let unaccepted = state.end(ip, true);
         state.hosts.insert(ip, Presence::Idle);
         drop(state);
-        drop(gone);
+        drop(unaccepted);
     }
 
     /// Powers a host off. Its peers notice nothing until it restarts.
     pub fn switch_off(&self, ip: IpAddr) {
         let mut state = self.0.lock();
-        let gone = state.end(ip, false);
+        let unaccepted = state.end(ip, false);
         state.hosts.remove(&ip);
         drop(state);
-        drop(gone);
+        drop(unaccepted);
     }
 
     /// Sets the simulated conditions (cut, delay) for traffic from host `from` to host `to`.
@@ -208,10 +212,11 @@ impl Host {
     pub fn listen(&self, port: u16) -> io::Result<Listener> {
         let mut state = self.network.0.lock();
         let port = match port {
-            0 => 10_000 + (state.count() % 50_000) as u16,
+            0 => 10_000 + (state.next_number() % 50_000) as u16,
             port => port,
         };
         let address = SocketAddr::new(self.ip, port);
+
         if !state.is_up(self.ip, self.incarnation) {
             return Err(io::ErrorKind::NetworkDown.into());
         }
@@ -234,22 +239,23 @@ impl Host {
                     && !is_cut(to.ip(), self.ip);
                 is_open.then(|| state.arrival(self.ip, to.ip()))
             };
+
             match arrival {
-                Some(at) if at <= Instant::now() => break,
-                Some(at) => {
-                    tokio::time::sleep_until(at).await;
+                Some(time) if time <= Instant::now() => break,
+                Some(time) => {
+                    tokio::time::sleep_until(time).await;
                     break;
                 }
                 None => tokio::time::sleep(CONNECT_RETRY).await,
             }
         }
-        self.meet(to)
+        self.establish(to)
     }
 
     /// Establishes a simulated connection to `to`, at the moment when the connect request arrives there.
-    fn meet(&self, to: SocketAddr) -> io::Result<Stream> {
+    fn establish(&self, to: SocketAddr) -> io::Result<Stream> {
         let mut state = self.network.0.lock();
-        let Some(Presence::Up(there)) = state.hosts.get(&to.ip()).copied() else {
+        let Some(Presence::Up(incarnation)) = state.hosts.get(&to.ip()).copied() else {
             return Err(refused());
         };
         if !state.is_up(self.ip, self.incarnation) {
@@ -258,16 +264,20 @@ impl Host {
         if state.listeners.get(&to).is_none_or(|backlog| backlog.waiting.len() >= BACKLOG) {
             return Err(refused());
         }
-        let request = state.count();
-        let response = state.count();
+
+        let request = state.next_number();
+        let response = state.next_number();
         state.pipes.insert(request, Pipe::new(self.ip, to.ip()));
         state.pipes.insert(response, Pipe::new(to.ip(), self.ip));
-        let theirs = Self { network: self.network.clone(), ip: to.ip(), incarnation: there };
+
+        let theirs = Self { network: self.network.clone(), ip: to.ip(), incarnation };
         let peer = SocketAddr::new(self.ip, 10_000 + (request % 50_000) as u16);
         let accepted = Stream::new(&theirs, request, response);
         if let Some(backlog) = state.listeners.get_mut(&to) {
             backlog.waiting.push_back((accepted, peer));
-            backlog.acceptor.take().into_iter().for_each(Waker::wake);
+            if let Some(acceptor) = backlog.acceptor.take() {
+                acceptor.wake();
+            }
         }
         drop(state);
         Ok(Stream::new(self, response, request))
@@ -313,10 +323,10 @@ impl Drop for Listener {
     fn drop(&mut self) {
         let mut state = self.host.network.0.lock();
         let is_ours = state.is_up(self.host.ip, self.host.incarnation);
-        let gone = is_ours.then(|| state.listeners.remove(&self.address));
+        let unaccepted = is_ours.then(|| state.listeners.remove(&self.address));
         drop(state);
         // Drops the unaccepted streams only after unlocking: dropping one takes the network's lock.
-        drop(gone);
+        drop(unaccepted);
     }
 }
 

@@ -52,11 +52,15 @@ impl Pipe {
     }
 
     fn wake_reader(&mut self) {
-        self.reader.take().into_iter().for_each(Waker::wake);
+        if let Some(reader) = self.reader.take() {
+            reader.wake();
+        }
     }
 
     pub(super) fn wake_writer(&mut self) {
-        self.writer.take().into_iter().for_each(Waker::wake);
+        if let Some(writer) = self.writer.take() {
+            writer.wake();
+        }
     }
 
     pub(super) fn await_bytes(&mut self, cx: &Context<'_>) {
@@ -69,37 +73,38 @@ impl Pipe {
 
     /// The arrival time of the next chunk of bytes in flight.
     pub(super) fn next_at(&self) -> Option<Instant> {
-        self.pieces.front().map(|(at, _)| *at)
+        self.pieces.front().map(|(arrival, _)| *arrival)
     }
 
-    /// Sends as much of `bytes` as there is room for. Nothing overtakes what was sent before.
-    pub(super) fn send(&mut self, bytes: &[u8], at: Instant) -> usize {
+    /// Sends as much of `bytes` as there is room for, to arrive at `arrival`, and returns how much that
+    /// is. Nothing overtakes what was sent before.
+    pub(super) fn send(&mut self, bytes: &[u8], arrival: Instant) -> usize {
         let sent = bytes.len().min(WINDOW_BYTES - self.buffered);
         if sent > 0 {
             self.buffered += sent;
-            self.push(Bytes::copy_from_slice(&bytes[..sent]), at);
+            self.push(Bytes::copy_from_slice(&bytes[..sent]), arrival);
         }
         sent
     }
 
     /// Ends the stream after the bytes already sent.
-    pub(super) fn finish(&mut self, at: Instant) {
+    pub(super) fn finish(&mut self, arrival: Instant) {
         if self.pieces.back().is_none_or(|(_, last)| !last.is_empty()) {
-            self.push(Bytes::new(), at);
+            self.push(Bytes::new(), arrival);
         }
     }
 
-    fn push(&mut self, bytes: Bytes, at: Instant) {
-        let at = self.pieces.back().map_or(at, |(last, _)| at.max(*last));
-        self.pieces.push_back((at, bytes));
+    fn push(&mut self, bytes: Bytes, arrival: Instant) {
+        let arrival = self.pieces.back().map_or(arrival, |(last, _)| arrival.max(*last));
+        self.pieces.push_back((arrival, bytes));
         self.wake_reader();
     }
 
     /// Moves bytes that have arrived into `room`. At the end of the stream there are none.
     pub(super) fn receive(&mut self, room: &mut ReadBuf<'_>, now: Instant) {
         while room.remaining() > 0
-            && let Some((at, bytes)) = self.pieces.front_mut()
-            && *at <= now
+            && let Some((arrival, bytes)) = self.pieces.front_mut()
+            && *arrival <= now
             && !bytes.is_empty()
         {
             let count = room.remaining().min(bytes.len());

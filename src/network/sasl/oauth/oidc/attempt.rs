@@ -65,7 +65,8 @@ mod tests {
     #[test]
     fn an_attempt_needs_its_secret_its_state_its_process_and_its_time() {
         let attempts = Attempts::new();
-        let (one, other) = (attempts.begin(0), attempts.begin(0));
+        let one = attempts.begin(0);
+        let other = attempts.begin(0);
         let verifier = |secret: &str, state: &str, now_ms| {
             attempts.resume(secret, state, now_ms).map(|attempt| attempt.verifier)
         };

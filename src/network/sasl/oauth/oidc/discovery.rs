@@ -49,25 +49,31 @@ impl Endpoints {
         }
     }
 
+    /// Reads the endpoints from a discovery document, which must be that of the configured issuer.
     fn read(document: Value, settings: &Settings) -> Result<Self, String> {
         let issuer = document["issuer"].as_str().unwrap_or_default().to_owned();
         if issuer.trim_end_matches('/') != settings.issuer {
             return Err(format!("the issuer is {issuer:?}, not that of console.oidc.issuer.url"));
         }
+
         // Browsers are sent to some of these, so no other protocol may pass.
+        let allows_http = !settings.discovery.url.is_https();
         let address = |name: &str| {
             let text = document[name].as_str().ok_or_else(|| format!("{name} is missing"))?;
-            let url = Url::parse(text).filter(|_| !text.contains('#'));
-            let url = url.filter(|url| url.is_https() || !settings.discovery.url.is_https());
-            url.map(|url| (text.to_owned(), url))
-                .ok_or_else(|| format!("{name} is not an https URL"))
+            match Url::parse(text) {
+                Some(url) if !text.contains('#') && (url.is_https() || allows_http) => {
+                    Ok((text.to_owned(), url))
+                }
+                _ => Err(format!("{name} is not an https URL")),
+            }
         };
         let endpoint = |name: &str| {
             let (_, url) = address(name)?;
             Endpoint::new(url, &settings.tls).map(Endpoint::for_logins)
         };
+
         let methods = document["token_endpoint_auth_methods_supported"].as_array();
-        let has = |method: &str| methods.into_iter().flatten().any(|one| one == method);
+        let has = |method: &str| methods.into_iter().flatten().any(|supported| supported == method);
         Ok(Self {
             issuer,
             authorization: address("authorization_endpoint")?.0,

@@ -15,6 +15,8 @@ pub(super) struct Expected<'a> {
     pub(super) nonce: &'a str,
 }
 
+/// Checks that one of `keys` has signed the ID token, that it has the `expected` issuer, client and
+/// nonce, and that it has not expired.
 pub(super) fn check(
     token: Option<&str>,
     keys: &Keys,
@@ -26,18 +28,28 @@ pub(super) fn check(
         NoProof::UnknownKey => "none of the provider's keys has signed it".to_owned(),
         NoProof::Wrong(why) => why,
     })?;
+
     let text = |name: &str| jwt.claim(name).and_then(Value::as_str);
     let is_for_client = match jwt.claim("aud") {
-        Some(Value::Array(all)) => all.iter().any(|one| one == expected.client_id),
+        Some(Value::Array(audiences)) => {
+            audiences.iter().any(|audience| audience == expected.client_id)
+        }
         _ => text("aud") == Some(expected.client_id),
     };
     let expires_ms = jwt.time_ms("exp")?;
+
     let checks = [
         (text("iss") == Some(expected.issuer), "it has another issuer"),
         (is_for_client, "it is for another client"),
         (text("azp").is_none_or(|party| party == expected.client_id), "it is for another client"),
         (text("nonce") == Some(expected.nonce), "it has the nonce of another login"),
-        (expires_ms.is_some_and(|at| now_ms - SKEW_MS < at), "it has expired: compare the clocks"),
+        (
+            expires_ms.is_some_and(|end_ms| now_ms - SKEW_MS < end_ms),
+            "it has expired: compare the clocks",
+        ),
     ];
-    checks.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, why)| Err(why.to_owned()))
+    match checks.into_iter().find(|(holds, _)| !holds) {
+        Some((_, why)) => Err(why.to_owned()),
+        None => Ok(()),
+    }
 }

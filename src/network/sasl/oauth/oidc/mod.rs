@@ -40,7 +40,7 @@ const DISCOVERY_KEPT: Duration = Duration::from_secs(2);
 /// The most characters of a provider's error that are passed on.
 const ERROR_CHARS_MAX: usize = 300;
 /// The errors that are about this program's registration, and not about a user.
-const OF_CLIENT: [&str; 2] = ["invalid_client", "unauthorized_client"];
+const CLIENT_ERRORS: [&str; 2] = ["invalid_client", "unauthorized_client"];
 
 /// The reason why there are no tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ pub struct Provider {
     dependency: Arc<Dependency>,
     attempts: Attempts,
     /// The latest endpoints. They stay when the provider is away.
-    known: parking_lot::Mutex<Option<Arc<Endpoints>>>,
+    latest_endpoints: parking_lot::Mutex<Option<Arc<Endpoints>>>,
     /// The end and the result of the last discovery. Locked while one is under way.
     discovered: Mutex<Option<(Instant, Result<(), String>)>>,
 }
@@ -81,7 +81,7 @@ impl Provider {
             settings,
             dependency: Dependency::on("oidc"),
             attempts: Attempts::new(),
-            known: parking_lot::Mutex::default(),
+            latest_endpoints: parking_lot::Mutex::default(),
             discovered: Mutex::default(),
         }))
     }
@@ -112,7 +112,8 @@ impl Provider {
         Ok((url, attempt.secret))
     }
 
-    /// Trades the code of a returning browser for tokens. `secret` is that of [`begin_login`](Self::begin_login).
+    /// Trades the `code` of a returning browser for tokens, and checks their ID token. `state` comes
+    /// back with the code, and `secret` is that of [`begin_login`](Self::begin_login).
     pub async fn finish_login(
         &self,
         (code, state, secret): (&str, &str, &str),
@@ -121,12 +122,14 @@ impl Provider {
     ) -> Result<Tokens, NoTokens> {
         let attempt = self.attempts.resume(secret, state, monotonic_ms);
         let (attempt, endpoints) = attempt.zip(self.endpoints()).ok_or(NoTokens::UnknownAttempt)?;
+
         let fields = [
             ("grant_type", "authorization_code"),
             ("redirect_uri", self.settings.redirect_url.as_str()),
         ];
         let secrets = [("code", code), ("code_verifier", attempt.verifier.as_str())];
         let answer = self.post(&endpoints, &endpoints.token, &fields, &secrets).await?;
+
         let keys = discovery::get(&endpoints.keys)
             .await
             .and_then(|text| Keys::parse(&text))
@@ -139,7 +142,7 @@ impl Provider {
         };
         id_token::check(answer["id_token"].as_str(), &keys, &expected, now_ms)
             .map_err(|why| NoTokens::Refused(format!("the ID token is not valid: {why}")))?;
-        Tokens::of(&answer)
+        Tokens::from_answer(&answer)
     }
 
     /// Gets new tokens. The provider may accept `refresh_token` only once, so the call must not be cancelled.
@@ -156,7 +159,7 @@ impl Provider {
             }
             answer => answer,
         };
-        Tokens::of(&answer?)
+        Tokens::from_answer(&answer?)
     }
 
     /// Makes a refresh token useless (RFC 7009), if the provider offers that.
@@ -176,28 +179,34 @@ impl Provider {
     }
 
     fn endpoints(&self) -> Option<Arc<Endpoints>> {
-        self.known.lock().clone()
+        self.latest_endpoints.lock().clone()
     }
 
     /// The current endpoints. Fails while the provider is away, so that no browser is sent to a dead page.
     async fn discover(&self) -> Result<Arc<Endpoints>, String> {
         let mut discovered = self.discovered.lock().await;
-        let outcome = match discovered.take_if(|(at, _)| at.elapsed() < DISCOVERY_KEPT) {
+        let outcome = match discovered.take_if(|(time, _)| time.elapsed() < DISCOVERY_KEPT) {
             Some(recent) => recent,
             None => {
-                let found = Endpoints::discover(&self.settings, self.endpoints()).await;
-                match &found {
+                let result = Endpoints::discover(&self.settings, self.endpoints()).await;
+                match &result {
                     Ok(_) => self.dependency.answered(),
                     Err(why) => self.dependency.unavailable(why),
                 }
-                (Instant::now(), found.map(|found| *self.known.lock() = Some(found)))
+                (
+                    Instant::now(),
+                    result.map(|endpoints| *self.latest_endpoints.lock() = Some(endpoints)),
+                )
             }
         };
         discovered.insert(outcome).1.clone()?;
         Ok(self.endpoints().expect("a discovery that succeeds stores its endpoints"))
     }
 
-    /// Posts a form as this client. If the provider refuses the client itself, that ends nobody's session.
+    /// Posts a form with `fields` and `secrets` as this client, and tells the dependency the outcome.
+    ///
+    /// If the provider refuses the client itself, the error is `Unavailable`, so that nobody's session
+    /// ends.
     async fn post(
         &self,
         endpoints: &Endpoints,
@@ -210,19 +219,24 @@ impl Provider {
             Some(secret) => Some(secret.value(&self.dependency).await),
             None => None,
         };
-        // With the kind of grant: a visitor's odd code, which some providers blame on the client, stops no refresh.
-        let way = format!(
+
+        // The fingerprint includes the first field, the kind of grant. So a visitor's odd code, which
+        // some providers blame on the client, stops no refresh.
+        let route = format!(
             "{} {client_id} {} {:?}",
             to.url,
             endpoints.takes_secret_in_form,
             fields.first()
         );
-        let credential = Fingerprint::of(&[&way, secret.as_deref().unwrap_or_default()]);
+        let credential = Fingerprint::of(&[&route, secret.as_deref().unwrap_or_default()]);
         self.dependency.admit(credential).map_err(NoTokens::Unavailable)?;
-        let outcome = self.send((endpoints, secret.as_deref()), to, fields, secrets).await;
+
+        let outcome = self.send(endpoints, secret.as_deref(), to, fields, secrets).await;
         match &outcome {
             Ok(_) => self.dependency.accepted(),
-            Err(NoTokens::Refused(why)) if OF_CLIENT.iter().any(|error| why.starts_with(error)) => {
+            Err(NoTokens::Refused(why))
+                if CLIENT_ERRORS.iter().any(|error| why.starts_with(error)) =>
+            {
                 let why =
                     format!("the provider refuses console.oidc.client.id or its secret: {why}");
                 self.dependency.refused(credential, PAUSE, &why);
@@ -234,10 +248,12 @@ impl Provider {
         outcome
     }
 
+    /// Sends a form to the endpoint `to`, with the client's `secret` where the provider expects it.
     /// The values of `secrets` are hidden in errors, where some providers repeat them.
     async fn send(
         &self,
-        (endpoints, secret): (&Endpoints, Option<&str>),
+        endpoints: &Endpoints,
+        secret: Option<&str>,
         to: &Endpoint,
         fields: &[(&str, &str)],
         secrets: &[(&str, &str)],
@@ -255,6 +271,7 @@ impl Provider {
                 basic = Some(format!("Basic {}", STANDARD.encode(pair)));
             }
         }
+
         let mut headers = vec![
             ("Accept", "application/json"),
             ("Content-Type", "application/x-www-form-urlencoded"),
@@ -266,17 +283,18 @@ impl Provider {
             .send(&request, [http::TIMEOUT; 2])
             .await
             .map_err(|why| NoTokens::Unavailable(format!("{}: {why}", to.url)))?;
+
         let hidden: Vec<&str> = secrets.iter().map(|(_, value)| *value).chain(secret).collect();
-        judge(response.status, &response.body, &hidden)
+        parse_response(response.status, &response.body, &hidden)
     }
 }
 
 impl Tokens {
-    fn of(answer: &Value) -> Result<Self, NoTokens> {
+    fn from_answer(answer: &Value) -> Result<Self, NoTokens> {
         let text = |name: &str| answer[name].as_str().filter(|text| !text.is_empty());
-        let access = text("access_token").filter(|token| is_token(token));
-        let missing = || NoTokens::Unavailable("the answer has no access token".to_owned());
-        let access = access.ok_or_else(missing)?;
+        let access = text("access_token")
+            .filter(|token| is_token(token))
+            .ok_or_else(|| NoTokens::Unavailable("the answer has no access token".to_owned()))?;
         Ok(Self {
             access: access.to_owned(),
             expires_at_ms: Jwt::parse(access).and_then(|jwt| jwt.time_ms("exp")).ok().flatten(),
@@ -285,8 +303,9 @@ impl Tokens {
     }
 }
 
-/// The body of a successful response. Only an error of OAuth is a refusal: a proxy's error page is not.
-fn judge(status: u16, body: &[u8], hidden: &[&str]) -> Result<Value, NoTokens> {
+/// Returns the JSON of a successful response, or else its error without the texts in `hidden`. Only an
+/// error of OAuth is a refusal: a proxy's error page is not.
+fn parse_response(status: u16, body: &[u8], hidden: &[&str]) -> Result<Value, NoTokens> {
     let answer: Value = serde_json::from_slice(body).unwrap_or_default();
     if (200..300).contains(&status) {
         return Ok(answer);
@@ -294,12 +313,14 @@ fn judge(status: u16, body: &[u8], hidden: &[&str]) -> Result<Value, NoTokens> {
     let Some(error) = answer["error"].as_str() else {
         return Err(NoTokens::Unavailable(format!("status {status}")));
     };
+
     let mut why = format!("{error} {}", answer["error_description"].as_str().unwrap_or_default());
     for secret in hidden.iter().filter(|secret| !secret.is_empty()) {
         why = why.replace(secret, "[hidden]");
     }
     let why: String =
         why.trim().chars().filter(|letter| !letter.is_control()).take(ERROR_CHARS_MAX).collect();
+
     if is_refusal(status, error) {
         Err(NoTokens::Refused(why))
     } else {

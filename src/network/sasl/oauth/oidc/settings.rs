@@ -40,6 +40,7 @@ pub(super) struct Settings {
 }
 
 impl Settings {
+    /// Reads and checks the settings. Returns `None` if single sign-on is not configured at all.
     pub(super) fn load(config: &Config) -> Result<Option<Self>, String> {
         let issuer = config.console_oidc_issuer_url();
         let client_id = config.console_oidc_client_id();
@@ -52,6 +53,7 @@ impl Settings {
         if let Some((key, _)) = needed.iter().find(|(_, value)| value.is_empty()) {
             return Err(format!("single sign-on needs {key}"));
         }
+
         // Providers' own pages often show the address of the document, not that of the issuer.
         let issuer = issuer.trim_end_matches(DOCUMENT).trim_end_matches('/');
         let document = plain_url(ISSUER, &format!("{issuer}{DOCUMENT}"))?;
@@ -64,10 +66,13 @@ impl Settings {
                  https://kafka.example.com/"
             ));
         }
+
         let tls = tls(config);
         let discovery = Endpoint::new(document, &tls)
             .map_err(|why| format!("cannot set up TLS for {ISSUER}: {why}"))?;
-        let others = config.console_oidc_scopes().iter().flat_map(|one| one.split_whitespace());
+
+        let others =
+            config.console_oidc_scopes().iter().flat_map(|scopes| scopes.split_whitespace());
         let scopes = ["openid"].into_iter().chain(others.filter(|scope| *scope != "openid"));
         let parameters = config.console_oidc_authorization_parameters().iter();
         let secret = config.console_oidc_client_secret().filter(|secret| !secret.is_empty());
@@ -85,11 +90,15 @@ impl Settings {
     }
 }
 
-/// The message omits the value, which may have a password in it.
+/// Parses the URL in the setting `key`, which may have no query and no fragment. The error omits the
+/// value, which may have a password in it.
 fn plain_url(key: &str, text: &str) -> Result<Url, String> {
-    Url::parse(text).filter(|_| !text.contains(['?', '#'])).ok_or_else(|| {
-        format!("{key} must begin with https:// or http://, and have no user, query or fragment")
-    })
+    match Url::parse(text) {
+        Some(url) if !text.contains(['?', '#']) => Ok(url),
+        _ => Err(format!(
+            "{key} must begin with https:// or http://, and have no user, query or fragment"
+        )),
+    }
 }
 
 /// Whether requests to a URL leave this machine in clear text.
@@ -105,8 +114,11 @@ fn tls(config: &Config) -> BTreeMap<String, String> {
         ("ssl.truststore.password", config.console_oidc_truststore_password().unwrap_or_default()),
         ("ssl.truststore.type", config.console_oidc_truststore_type()),
     ];
-    let set = store.into_iter().filter(|(_, value)| !value.is_empty());
-    set.map(|(key, value)| (key.to_owned(), value.to_owned())).collect_map()
+    store
+        .into_iter()
+        .filter(|(_, value)| !value.is_empty())
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect_map()
 }
 
 fn parameter(pair: &str) -> Result<(String, String), String> {
