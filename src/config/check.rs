@@ -42,11 +42,14 @@ fn demand(holds: bool, otherwise: impl Into<String>) -> Checked {
     if holds { Ok(()) } else { Err(otherwise.into()) }
 }
 
+/// Checks the group protocols, and that the intervals and timeouts of each kind of group are within
+/// their bounds.
 fn check_groups(config: &Config) -> Checked {
     if !config.group_coordinator_rebalance_protocols().iter().any(|protocol| protocol == "classic")
     {
         return Err("Disabling the 'classic' protocol is not supported.".to_string());
     }
+
     for (kind, relations) in [("consumer", CONSUMER), ("share", SHARE), ("streams", STREAMS)] {
         for &(left, relation, right) in [INTERVALS, relations, ASSIGNMENT].concat().iter() {
             let left = format!("group.{kind}.{left}");
@@ -116,6 +119,7 @@ const SHARE: Relations = &[
     ("heartbeat.interval.ms", Below, "session.timeout.ms"),
 ];
 
+/// Checks the settings for logs: rolling, retention, cordoned directories and the cleaner.
 fn check_logs(config: &Config) -> Checked {
     require(config.log_roll_ms_value().is_none_or(|ms| ms >= 1), "log.roll.ms must be at least 1")?;
     require(
@@ -126,6 +130,7 @@ fn check_logs(config: &Config) -> Checked {
         config.log_retention_ms() != 0,
         "log.retention.ms must be at least 1, or -1 for no limit",
     )?;
+
     let directories = config.log_dirs_list().unwrap_or(config.log_dir_list());
     let cordoned = config.cordoned_log_dirs();
     let has_all = cordoned.iter().any(|directory| directory == "*");
@@ -134,7 +139,8 @@ fn check_logs(config: &Config) -> Checked {
         "cordoned.log.dirs is either * alone or a list of directories",
     )?;
     // The path may be copied from DescribeLogDirs, which spells it in its own way.
-    let is_known = |path: &String| directories.iter().any(|own| crate::paths::is_same(own, path));
+    let is_known =
+        |path: &String| directories.iter().any(|directory| crate::paths::is_same(directory, path));
     let strays: Vec<&str> = cordoned
         .iter()
         .filter(|directory| !has_all && !is_known(directory))
@@ -147,6 +153,7 @@ fn check_logs(config: &Config) -> Checked {
             strays.join(", ")
         ),
     )?;
+
     // `log.cleaner.threads` allows 0 by its range, but Kafka then fails with a division by zero.
     require(config.log_cleaner_threads() >= 1, "Log cleaner threads should be at least 1")?;
     require(
@@ -154,6 +161,7 @@ fn check_logs(config: &Config) -> Checked {
             > 1024 * 1024,
         "log.cleaner.dedupe.buffer.size leaves a cleaner thread less than 1 MB.",
     )?;
+
     let codec = config.offsets_topic_compression_codec();
     demand((0..=4).contains(&codec), format!("Unknown compression type id: {codec}"))
 }
@@ -183,11 +191,12 @@ fn check_inter_broker(config: &Config) -> Checked {
     }
 }
 
+/// Checks that the node can find the quorum, and that its listeners suit its roles.
 fn check_roles(config: &Config) -> Checked {
-    let broker = config.is_broker();
-    let controller = config.is_controller();
+    let is_broker = config.is_broker();
+    let is_controller = config.is_controller();
     require(
-        controller || !config.controller_quorum_auto_join_enable(),
+        is_controller || !config.controller_quorum_auto_join_enable(),
         "controller.quorum.auto.join.enable is for controllers, and this node is not one.",
     )?;
     demand(
@@ -201,13 +210,14 @@ fn check_roles(config: &Config) -> Checked {
         "controller.quorum.auto.format.enable needs a dynamic quorum: name the controllers in \
          controller.quorum.bootstrap.servers instead of controller.quorum.voters.",
     )?;
+
     check_voters(config)?;
-    if !controller {
+    if !is_controller {
         require(
             config.controller_listeners().next().is_none(),
             "This node is only a broker, so listeners cannot have a name from controller.listener.names",
         )?;
-    } else if !broker {
+    } else if !is_broker {
         require(
             config.broker_listeners().next().is_none(),
             "This node is only a controller, so each of its listeners must be in controller.listener.names",
@@ -216,6 +226,7 @@ fn check_roles(config: &Config) -> Checked {
     check_controller_listeners(config)
 }
 
+/// Checks that a static list of voters has this node exactly if it is a controller.
 fn check_voters(config: &Config) -> Checked {
     let voters = config.controller_quorum_voters();
     if voters.is_empty() {
@@ -231,6 +242,8 @@ fn check_voters(config: &Config) -> Checked {
     require(!is_voter, format!("Node {id} is only a broker, but is listed in {set}"))
 }
 
+/// Checks that a controller listens on each controller listener, and that a broker knows their
+/// security protocols.
 fn check_controller_listeners(config: &Config) -> Checked {
     if !config.is_controller() {
         // A broker has no controller listener itself, but must know its security protocol to connect to one.
@@ -244,6 +257,7 @@ fn check_controller_listeners(config: &Config) -> Checked {
             )),
         };
     }
+
     require(
         config.controller_listeners().next().is_some(),
         "This node is a controller, but none of its listeners is in controller.listener.names",
@@ -257,18 +271,20 @@ fn check_controller_listeners(config: &Config) -> Checked {
     )
 }
 
+/// Checks that clients and other brokers can use the listeners that this node advertises.
 fn check_advertised(config: &Config) -> Checked {
-    let written = config.advertised_listeners_list().is_some();
-    let meta_address = "advertised.listeners has 0.0.0.0, to which no client can connect. Give this node's name or \
+    let is_explicit = config.advertised_listeners_list().is_some();
+    let unreachable = "advertised.listeners has 0.0.0.0, to which no client can connect. Give this node's name or \
          address.";
     // 0.0.0.0 in an explicit `advertised.listeners` is refused for every role; if derived from `listeners`, only if it
     // would be advertised to clients.
-    if written {
+    if is_explicit {
         require(
             config.advertised_listeners().iter().all(|listener| listener.host != "0.0.0.0"),
-            meta_address,
+            unreachable,
         )?;
     }
+
     if !config.is_broker() {
         return Ok(());
     }
@@ -278,8 +294,9 @@ fn check_advertised(config: &Config) -> Checked {
     )?;
     require(
         config.advertised_broker_listeners().all(|listener| listener.host != "0.0.0.0"),
-        meta_address,
+        unreachable,
     )?;
+
     let advertised: Vec<&str> =
         config.advertised_broker_listeners().map(|listener| listener.name.as_str()).collect();
     require(
@@ -289,6 +306,7 @@ fn check_advertised(config: &Config) -> Checked {
             advertised.join(",")
         ),
     )?;
+
     let listeners: Vec<&str> =
         config.listeners().iter().map(|listener| listener.name.as_str()).collect();
     require(
@@ -301,6 +319,7 @@ fn check_advertised(config: &Config) -> Checked {
     )
 }
 
+/// Checks the limits on connections and on queued requests.
 fn check_connections(config: &Config) -> Checked {
     let text = config.max_connections_per_ip_overrides_text();
     for entry in crate::value::parse_list(text) {
@@ -313,6 +332,7 @@ fn check_connections(config: &Config) -> Checked {
         let limit = limit.trim();
         demand(limit.parse::<i32>().is_ok(), format!("For input string: \"{limit}\""))?;
     }
+
     require(
         config.max_connections_per_ip() != 0 || !text.is_empty(),
         "max.connections.per.ip=0 refuses everybody, unless max.connections.per.ip.overrides makes exceptions.",
@@ -326,11 +346,11 @@ fn check_connections(config: &Config) -> Checked {
 
 fn check_early_start(config: &Config) -> Checked {
     for name in config.early_start_listeners().unwrap_or_default() {
-        let known =
+        let is_listener =
             config.listeners().iter().any(|listener| listener.name.eq_ignore_ascii_case(name))
                 || config.is_controller_listener(name);
         demand(
-            known,
+            is_listener,
             format!("early.start.listeners names {name}, which is not a listener of this node"),
         )?;
     }
@@ -339,17 +359,22 @@ fn check_early_start(config: &Config) -> Checked {
 
 /// Warnings for settings that work, but are probably a mistake.
 pub(super) fn dubious(config: &Config) -> Vec<String> {
-    let mut warnings: Vec<String> = secured::idle(config).chain(idle::idle(config)).collect();
-    warnings.extend(refused_by_kafka(config).into_iter().chain(small_buffers(config)));
-    warnings.extend(idle::unreadable_of_listeners(config).chain(idle::of_proxy_protocol(config)));
+    let mut warnings: Vec<String> =
+        secured::warnings(config).chain(idle::no_effect_warnings(config)).collect();
+    warnings.extend(refused_by_kafka(config));
+    warnings.extend(small_buffers(config));
+    warnings.extend(idle::invalid_listener_values(config));
+    warnings.extend(idle::proxy_protocol_warnings(config));
+
     if !config.has_authorizer() && config.super_users().next().is_some() {
         warnings.push("super.users has no effect without authorizer.class.name".to_string());
     }
+
     if config.is_controller()
         && config.sasl_mechanism_controller_protocol().starts_with("SCRAM")
         && config
             .security_protocol(&config.controller_listener_name())
-            .is_some_and(|it| it.has_sasl())
+            .is_some_and(|protocol| protocol.has_sasl())
     {
         warnings.push(
             "sasl.mechanism.controller.protocol: once all controllers have stopped, none can log in to another by \
@@ -357,6 +382,7 @@ pub(super) fn dubious(config: &Config) -> Vec<String> {
                 .to_string(),
         );
     }
+
     let is_one_of_several = config.is_controller() && config.controller_quorum_voters().len() > 1;
     if config.has_authorizer()
         && !config.has_opa()
@@ -369,6 +395,7 @@ pub(super) fn dubious(config: &Config) -> Vec<String> {
                 .to_string(),
         );
     }
+
     let selector = config.replica_selector_class().filter(|class| !class.is_empty());
     if let Some(class) = selector
         && !config.has_rack_aware_selector()
@@ -376,11 +403,13 @@ pub(super) fn dubious(config: &Config) -> Vec<String> {
         // An unknown replica selector class is only a warning: the node works without it.
         warnings.push(format!("replica.selector.class has no effect: there is no class {class}"));
     }
+
     if !config.is_controller() && config.controller_listener_names().len() > 1 {
         warnings.push(
             "controller.listener.names has several entries: a broker uses the first".to_string(),
         );
     }
+
     if i64::from(config.broker_heartbeat_interval_ms()) * 2
         > i64::from(config.broker_session_timeout_ms())
     {
@@ -406,6 +435,7 @@ fn small_buffers(config: &Config) -> impl Iterator<Item = String> {
             && config.originals().contains_key(*key)
             && (0..ENOUGH_BYTES).contains(bytes)
     };
+
     buffers.into_iter().filter(is_small).map(|(key, bytes)| {
         format!(
             "{key}={bytes} limits a connection with a round trip of 10 ms to about {} MB/s: remove the line, and the \
@@ -427,6 +457,7 @@ pub fn refused_by_kafka(config: &Config) -> Vec<String> {
                 .to_string(),
         );
     }
+
     let name = config.inter_broker_listener_name_text();
     if !config.is_broker() && name.is_some_and(|name| config.is_controller_listener(name)) {
         warnings.push(

@@ -106,11 +106,11 @@ pub struct Entry {
 /// Every setting of this broker, including unknown keys that are set.
 pub fn describe_broker(config: &Config) -> Vec<Entry> {
     let overlay = config.overlay_in_force();
-    let known = BROKER.iter().filter(|key| !key.is_internal()).map(|key| key.name);
+    let public = BROKER.iter().filter(|key| !key.is_internal()).map(|key| key.name);
     let set = [config.originals(), &overlay.default, &overlay.broker]
         .into_iter()
         .flat_map(BTreeMap::keys);
-    let names: BTreeSet<&str> = known.chain(set.map(String::as_str)).collect();
+    let names: BTreeSet<&str> = public.chain(set.map(String::as_str)).collect();
     names
         .into_iter()
         .filter(|name| *name != FROM_VAULT)
@@ -134,24 +134,29 @@ pub fn describe_broker_default(config: &Config) -> Vec<Entry> {
         .collect()
 }
 
+/// Describes the broker's setting `name`, which may be an unknown key.
 fn broker_entry(config: &Config, name: &str) -> Entry {
     let key = keys::find_setting(name);
     let is_rule = topic_rules::is_rule(name) || tenants::prefix_in(name).is_some();
     let kind = broker_kind(name);
+
     let names = keys::broker_synonyms(name, true);
-    let is_from_vault =
-        from_vault(config.originals()).iter().any(|one| one == name || names.contains(one));
+    let is_from_vault = from_vault(config.originals())
+        .iter()
+        .any(|secret| secret == name || names.contains(secret));
     let sensitive = is_sensitive(kind) || is_from_vault;
     let synonyms = synonyms(config, name, &names, sensitive);
+
+    let read_only = match key {
+        Some(key) => key.mode == UpdateMode::ReadOnly,
+        None => !is_rule && keys::find(QUOTA, name).is_none(),
+    };
     Entry {
         name: name.to_string(),
-        value: config.get(name).filter(|_| !sensitive),
+        value: if sensitive { None } else { config.get(name) },
         source: synonyms.first().map_or(ConfigSource::Default, |synonym| synonym.source),
         sensitive,
-        read_only: key.map_or_else(
-            || !is_rule && keys::find(QUOTA, name).is_none(),
-            |key| key.mode == UpdateMode::ReadOnly,
-        ),
+        read_only,
         synonyms,
         kind,
         documentation: key.map(|key| key.documentation),
@@ -175,11 +180,12 @@ fn is_sensitive(kind: Option<Kind>) -> bool {
     matches!(kind, None | Some(Kind::Password))
 }
 
-/// All values that are set under any of `names` on any level. Those before the first one under `name` itself are
-/// dropped.
+/// Lists the values that are set under any of `names`, from the strongest level down to the defaults.
+/// As in Kafka, the list begins with the first value under `name` itself. The values of a `sensitive`
+/// setting are left out.
 fn synonyms(config: &Config, name: &str, names: &[String], sensitive: bool) -> Vec<Synonym> {
     let overlay = config.overlay_in_force();
-    let mut found = Vec::new();
+    let mut values = Vec::new();
     for (settings, source) in [
         (&overlay.broker, ConfigSource::DynamicBroker),
         (&overlay.default, ConfigSource::DynamicDefaultBroker),
@@ -187,81 +193,91 @@ fn synonyms(config: &Config, name: &str, names: &[String], sensitive: bool) -> V
     ] {
         for name in names {
             if let Some(text) = settings.get(name) {
-                found.push(Synonym { name: name.clone(), value: Some(text.clone()), source });
+                values.push(Synonym { name: name.clone(), value: Some(text.clone()), source });
             }
         }
     }
     for name in names {
         if let Some(Fallback::Value(text)) = keys::find_setting(name).map(|key| key.default) {
             let value = Some(text.to_string());
-            found.push(Synonym { name: name.clone(), value, source: ConfigSource::Default });
+            values.push(Synonym { name: name.clone(), value, source: ConfigSource::Default });
         }
     }
-    let mut found: Vec<Synonym> =
-        found.into_iter().skip_while(|synonym| synonym.name != name).collect();
+
+    let mut values: Vec<Synonym> =
+        values.into_iter().skip_while(|synonym| synonym.name != name).collect();
     if sensitive {
-        found.iter_mut().for_each(|synonym| synonym.value = None);
+        for synonym in &mut values {
+            synonym.value = None;
+        }
     }
-    found
+    values
 }
 
 /// Every setting of a topic with these overrides.
 pub fn describe_topic(config: &Config, overrides: &Settings) -> Vec<Entry> {
     let values = log_config::resolve(config, overrides);
-    let describe = |key: &'static Key| {
-        let shown = values.get(key.name).map(Value::to_string);
-        let fallback = match keys::topic_synonyms(key.name) {
-            [] => Vec::new(),
-            all @ [first, ..] => {
+    let mut entries = Vec::new();
+    for key in TOPIC {
+        let is_set = overrides.contains_key(key.name);
+        if key.is_internal() && !is_set {
+            continue;
+        }
+
+        let broker_keys = keys::topic_synonyms(key.name);
+        let fallback = match broker_keys.first() {
+            None => Vec::new(),
+            Some(first) => {
                 let names: Vec<String> =
-                    all.iter().map(|synonym| synonym.name.to_string()).collect();
+                    broker_keys.iter().map(|synonym| synonym.name.to_string()).collect();
                 synonyms(config, first.name, &names, false)
             }
         };
-        own_entry(
-            key,
-            shown,
-            overrides.contains_key(key.name),
-            ConfigSource::DynamicTopic,
-            fallback,
-        )
-    };
-    let shown = |key: &&Key| !key.is_internal() || overrides.contains_key(key.name);
-    TOPIC.iter().filter(shown).map(describe).collect()
+        let shown = values.get(key.name).map(Value::to_string);
+        entries.push(resource_entry(key, shown, is_set, ConfigSource::DynamicTopic, fallback));
+    }
+    entries
 }
 
 /// Every setting of a group with these overrides.
 pub fn describe_group(config: &Config, overrides: &Settings) -> Vec<Entry> {
-    let describe = |key: &'static Key| {
-        let synonym = keys::group_synonym(key.name);
-        let fallback = match synonym {
-            Some(name) => synonyms(config, name, &[name.to_string()], false),
-            None => match key.default {
-                Fallback::Value(text) => vec![Synonym {
-                    name: key.name.to_string(),
-                    value: Some(text.to_string()),
-                    source: ConfigSource::Default,
-                }],
-                _ => Vec::new(),
-            },
-        };
-        let own = own_text(key, overrides);
-        let shown = own
-            .clone()
-            .or_else(|| synonym.and_then(|name| config.get(name)))
-            .or_else(|| default_text(key));
-        own_entry(key, shown, own.is_some(), ConfigSource::Group, fallback)
+    GROUP
+        .iter()
+        .filter(|key| !key.is_internal() || overrides.contains_key(key.name))
+        .map(|key| group_entry(config, overrides, key))
+        .collect()
+}
+
+/// Describes one setting of a group. Its value is the group's own, or else that of the broker's
+/// setting with the same meaning, or else the default.
+fn group_entry(config: &Config, overrides: &Settings, key: &'static Key) -> Entry {
+    let broker_key = keys::group_synonym(key.name);
+    let fallback = match (broker_key, default_text(key)) {
+        (Some(name), _) => synonyms(config, name, &[name.to_string()], false),
+        (None, Some(text)) => {
+            vec![Synonym {
+                name: key.name.to_string(),
+                value: Some(text),
+                source: ConfigSource::Default,
+            }]
+        }
+        (None, None) => Vec::new(),
     };
-    let shown = |key: &&Key| !key.is_internal() || overrides.contains_key(key.name);
-    GROUP.iter().filter(shown).map(describe).collect()
+
+    let overridden = override_text(key, overrides);
+    let is_set = overridden.is_some();
+    let shown = overridden
+        .or_else(|| broker_key.and_then(|name| config.get(name)))
+        .or_else(|| default_text(key));
+    resource_entry(key, shown, is_set, ConfigSource::Group, fallback)
 }
 
 /// Every setting of a client metrics subscription with these overrides.
 pub fn describe_client_metrics(overrides: &Settings) -> Vec<Entry> {
     let describe = |key: &'static Key| {
-        let own = own_text(key, overrides);
-        let shown = own.clone().or_else(|| default_text(key));
-        own_entry(key, shown, own.is_some(), ConfigSource::ClientMetrics, Vec::new())
+        let overridden = override_text(key, overrides);
+        let shown = overridden.clone().or_else(|| default_text(key));
+        resource_entry(key, shown, overridden.is_some(), ConfigSource::ClientMetrics, Vec::new())
     };
     CLIENT_METRICS.iter().map(describe).collect()
 }
@@ -281,7 +297,8 @@ pub fn describe_loggers(levels: &Settings) -> Vec<Entry> {
     levels.iter().map(describe).collect()
 }
 
-fn own_text(key: &Key, overrides: &Settings) -> Option<String> {
+/// The value that `overrides` has for `key`, in its normal form if it is valid.
+fn override_text(key: &Key, overrides: &Settings) -> Option<String> {
     let text = overrides.get(key.name)?;
     Some(value::parse(key, text).map_or_else(|_| text.clone(), |value| value.to_string()))
 }
@@ -293,8 +310,9 @@ fn default_text(key: &Key) -> Option<String> {
     }
 }
 
-/// Describes one key of a resource. The resource's own value takes precedence over the fallbacks.
-fn own_entry(
+/// Describes one key of a topic, group or subscription. `shown` is the value in force. If the resource
+/// `is_set` itself, that value is listed with `source` before the `fallback` values.
+fn resource_entry(
     key: &'static Key,
     shown: Option<String>,
     is_set: bool,

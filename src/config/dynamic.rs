@@ -73,13 +73,13 @@ impl Operation {
             Self::Delete => return None,
             Self::Append => {
                 for entry in list_entries(operand) {
-                    if !entries.iter().any(|known| known == entry) {
+                    if !entries.iter().any(|present| present == entry) {
                         entries.push(entry.to_string());
                     }
                 }
             }
             Self::Subtract => {
-                entries.retain(|known| !list_entries(operand).any(|entry| entry == known))
+                entries.retain(|present| !list_entries(operand).any(|entry| entry == present))
             }
         }
         Some(entries.join(","))
@@ -94,8 +94,9 @@ fn invalid_request(why: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, why)
 }
 
-/// The stored settings of a broker (`per_broker`), or of all brokers, without those that another release has written
-/// and this one refuses. These have no effect, and do not keep the others from changing.
+/// Filters the stored settings of one broker (`per_broker`) or of all brokers. Drops those that another
+/// release has written and this one refuses: they have no effect, and must not keep the others from
+/// changing.
 pub fn still_valid(mut stored: Settings, per_broker: bool) -> Settings {
     stored.retain(|name, text| {
         let alone = Settings::from([(name.clone(), text.clone())]);
@@ -104,24 +105,29 @@ pub fn still_valid(mut stored: Settings, per_broker: bool) -> Settings {
     stored
 }
 
-/// Checks the rules that involve only one setting.
+/// Lists the names in `settings` that `matches` accepts, for an error. Returns `None` if there are none.
+fn list_names(settings: &Settings, matches: impl Fn(&str) -> bool) -> Option<String> {
+    let names: Vec<&str> =
+        settings.keys().map(String::as_str).filter(|name| matches(name)).collect();
+    (!names.is_empty()).then(|| names.join(", "))
+}
+
+/// Checks the rules that involve only one setting. `per_broker` says that the settings are for one
+/// broker, and are not defaults of the cluster.
 fn check_each(settings: &Settings, per_broker: bool) -> Result<(), ApiError> {
-    let names = |wanted: &dyn Fn(&str) -> bool| -> Option<String> {
-        let names: Vec<&str> =
-            settings.keys().map(String::as_str).filter(|name| wanted(name)).collect();
-        (!names.is_empty()).then(|| names.join(", "))
-    };
     let mode = |name: &str| keys::find_setting(name).map(|key| key.mode);
+
     // Each rule is checked for all names at once, in Kafka's order; the first broken one is reported for all names that
     // break it.
-    if let Some(names) = names(&|name| mode(name) == Some(UpdateMode::ReadOnly)) {
+    if let Some(names) = list_names(settings, |name| mode(name) == Some(UpdateMode::ReadOnly)) {
         return Err(invalid_request(format!("Cannot update these configs dynamically: [{names}]")));
     }
-    if let Some(names) = names(&is_listeners_own) {
+    if let Some(names) = list_names(settings, needs_listener_prefix) {
         return Err(invalid_request(format!(
             "At run time these settings change for one listener only; put listener.name.NAME. before them: [{names}]"
         )));
     }
+
     for (name, text) in settings {
         topic_rules::validate(name, text, per_broker).map_err(invalid_request)?;
         tenants::validate(name, text, per_broker).map_err(invalid_request)?;
@@ -131,22 +137,20 @@ fn check_each(settings: &Settings, per_broker: bool) -> Result<(), ApiError> {
             value::parse(key, text).map_err(invalid_request)?;
         }
     }
-    let for_one =
+
+    let is_per_broker =
         |name: &str| mode(keys::listener_key(name).unwrap_or(name)) == Some(UpdateMode::PerBroker);
-    if let Some(names) = names(&for_one)
-        && !per_broker
-    {
+    if !per_broker && let Some(names) = list_names(settings, is_per_broker) {
         return Err(invalid_request(format!(
             "These settings belong to one broker, and cannot be defaults of the cluster: [{names}]"
         )));
     }
+
     // Healer settings are cluster-wide, as the healer runs on any active controller. Only its rate is per broker.
-    let for_all = |name: &str| {
+    let is_cluster_wide = |name: &str| {
         name.starts_with("healer.") && name != "healer.bytes.per.second" && mode(name).is_some()
     };
-    if let Some(names) = names(&for_all)
-        && per_broker
-    {
+    if per_broker && let Some(names) = list_names(settings, is_cluster_wide) {
         return Err(invalid_request(format!(
             "Cannot update these configs for one broker, use --entity-default: [{names}]"
         )));
@@ -154,14 +158,15 @@ fn check_each(settings: &Settings, per_broker: bool) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Checks the dynamic settings that this broker (`per_broker`), or all brokers, would have. Returns the configuration
-/// with them.
+/// Checks the dynamic settings that this broker (`per_broker`) or all brokers would have after a
+/// change. Returns the configuration with these settings.
 pub fn validate_broker(
     config: &Config,
     settings: &Settings,
     per_broker: bool,
 ) -> Result<Config, ApiError> {
     check_each(settings, per_broker)?;
+
     // The whole configuration after the change, since some rules join changed and unchanged settings.
     let mut overlay: Overlay = config.overlay_given().clone();
     if per_broker {
@@ -170,6 +175,7 @@ pub fn validate_broker(
         overlay.default.clone_from(settings);
     }
     let changed = config.try_with_overlay(overlay).map_err(invalid_request)?;
+
     check_plugins(config, &changed)
         .and_then(|()| check_reconfiguration(config, &changed))
         .and_then(|()| check_listeners(config, settings))
@@ -187,7 +193,7 @@ const EXCEPTION: &str = "org.apache.kafka.common.config.ConfigException";
 const WHAT: &str = "Invalid dynamic configuration";
 
 /// Whether a key of TLS key material may only be set with a listener's prefix.
-fn is_listeners_own(name: &str) -> bool {
+fn needs_listener_prefix(name: &str) -> bool {
     name.starts_with("ssl.keystore.")
         || name.starts_with("ssl.truststore.")
         || name == "ssl.key.password"
@@ -212,8 +218,9 @@ fn check_plugins(before: &Config, after: &Config) -> Result<(), String> {
 /// Checks each per-listener `num.network.threads` against the broker-wide value.
 fn check_listeners(before: &Config, settings: &Settings) -> Result<(), String> {
     const THREADS: &str = "num.network.threads";
-    let own = settings.iter().filter(|(name, _)| keys::listener_key(name) == Some(THREADS));
-    for (_, text) in own {
+    let of_listeners =
+        settings.iter().filter(|(name, _)| keys::listener_key(name) == Some(THREADS));
+    for (_, text) in of_listeners {
         let new = text.trim().parse().unwrap_or_default();
         let old = before.value(THREADS).and_then(|value| value.as_i64()).unwrap_or(0);
         check_threads(THREADS, old, new)?;
@@ -221,6 +228,7 @@ fn check_listeners(before: &Config, settings: &Settings) -> Result<(), String> {
     Ok(())
 }
 
+/// Checks that a change at most doubles or halves a number of threads.
 fn check_threads(name: &str, old: i64, new: i64) -> Result<(), String> {
     let failed = format!("Dynamic thread count update validation failed for {name}={new}");
     if new < old / 2 {
@@ -240,6 +248,7 @@ fn check_advertised(before: &Config, after: &Config) -> Result<(), String> {
     if advertised.iter().all(|name| listeners.contains(name)) {
         return Ok(());
     }
+
     let set = |names: &[String]| {
         let names = names.iter().map(|name| format!("ListenerName({name})"));
         format!("'Set({})'", names.collect::<Vec<_>>().join(", "))
@@ -251,13 +260,13 @@ fn check_advertised(before: &Config, after: &Config) -> Result<(), String> {
 
 /// A listener that is open keeps its protocol: else its clients would have to change at the same moment.
 fn check_protocols(before: &Config, after: &Config) -> Result<(), String> {
-    let is_other = |new: &&Listener| {
+    let changed = after.listeners().iter().find(|new| {
         before
             .listeners()
             .iter()
             .any(|old| old.name == new.name && old.security_protocol != new.security_protocol)
-    };
-    match after.listeners().iter().find(is_other) {
+    });
+    match changed {
         None => Ok(()),
         Some(listener) => Err(format!(
             "The listener {} cannot change its security protocol while it runs",
@@ -266,7 +275,8 @@ fn check_protocols(before: &Config, after: &Config) -> Result<(), String> {
     }
 }
 
-/// One change may at most double or halve the number of threads.
+/// Refuses the changes that Kafka's running components refuse, such as more than doubling or halving
+/// a number of threads, or removing an advertised listener.
 fn check_reconfiguration(before: &Config, after: &Config) -> Result<(), String> {
     const THREADS: [&str; 9] = [
         "background.threads",
@@ -285,6 +295,7 @@ fn check_reconfiguration(before: &Config, after: &Config) -> Result<(), String> 
     for name in THREADS {
         check_threads(name, number(before, name), number(after, name))?;
     }
+
     // The log cleaner's threads may also at most double or halve.
     let old = before.log_cleaner_threads();
     let new = after.log_cleaner_threads();
@@ -294,6 +305,7 @@ fn check_reconfiguration(before: &Config, after: &Config) -> Result<(), String> 
     if i64::from(new) > i64::from(old) * 2 {
         return Err(format!("One change can at most double log.cleaner.threads, which is {old}"));
     }
+
     if after.max_connections() <= 0 {
         return Err(format!("Invalid max.connections {}", after.max_connections()));
     }
@@ -316,7 +328,8 @@ fn check_reconfiguration(before: &Config, after: &Config) -> Result<(), String> 
 
 /// Checks the settings that a topic would have. `config` has the broker's values for those that the topic does not set.
 pub fn validate_topic(config: &Config, settings: &Settings) -> Result<(), ApiError> {
-    LogConfig::new(config, settings).map(|_| ()).map_err(invalid_config)
+    LogConfig::new(config, settings).map_err(invalid_config)?;
+    Ok(())
 }
 
 /// Like [`validate_topic`], for an existing topic whose settings were `before`.
@@ -340,10 +353,13 @@ pub fn validate_group(config: &Config, settings: &Settings) -> Result<(), ApiErr
             value::parse(key, text).map_err(invalid_config)?;
         }
     }
+
+    // The bounds of `consumer.x` are the broker's `group.consumer.min.x` and `group.consumer.max.x`.
     let bound = |name: &str, which: &str| {
         let (kind, rest) = name.split_once('.')?;
         config.value(&format!("group.{kind}.{which}.{rest}"))?.as_i64()
     };
+
     for (name, text) in settings {
         // Only numbers have bounds.
         let Ok(number) = text.trim().parse::<i64>() else { continue };
@@ -364,6 +380,7 @@ pub fn validate_group(config: &Config, settings: &Settings) -> Result<(), ApiErr
         };
         return Err(invalid_config(format!("{name} must be {allowed}")));
     }
+
     check_assignor(config, settings)?;
     check_group_heartbeats(config, settings)?;
     // A topic whose name starts with `__` could not be written to.
@@ -380,14 +397,14 @@ fn check_assignor(config: &Config, settings: &Settings) -> Result<(), ApiError> 
     let Some(name) = settings.get("streams.assignor.name").map(|name| name.trim()) else {
         return Ok(());
     };
-    let known = config.get("group.streams.assignors").unwrap_or_default();
-    let known: Vec<&str> = list_items(&known).collect();
-    if known.contains(&name) {
+    let assignors = config.get("group.streams.assignors").unwrap_or_default();
+    let assignors: Vec<&str> = list_items(&assignors).collect();
+    if assignors.contains(&name) {
         return Ok(());
     }
-    let known = known.join(", ");
+    let assignors = assignors.join(", ");
     Err(invalid_config(format!(
-        "streams.assignor.name '{name}' is not a registered task assignor. Registered assignors are: [{known}]."
+        "streams.assignor.name '{name}' is not a registered task assignor. Registered assignors are: [{assignors}]."
     )))
 }
 
@@ -395,10 +412,10 @@ fn check_assignor(config: &Config, settings: &Settings) -> Result<(), ApiError> 
 fn check_group_heartbeats(config: &Config, settings: &Settings) -> Result<(), ApiError> {
     for kind in ["consumer", "share", "streams"] {
         let number = |name: &str| {
-            let own = settings
+            let overridden = settings
                 .get(&format!("{kind}.{name}"))
                 .and_then(|text| text.trim().parse::<i64>().ok());
-            own.or_else(|| {
+            overridden.or_else(|| {
                 config.value(&format!("group.{kind}.{name}")).and_then(|value| value.as_i64())
             })
         };
@@ -433,6 +450,7 @@ pub fn validate_client_metrics(settings: &Settings) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// Checks the setting `match` of a subscription: a list of `ATTRIBUTE=PATTERN`.
 fn check_client_match(text: &str) -> Result<(), ApiError> {
     const ATTRIBUTES: [&str; 6] = [
         "client_id",
@@ -453,21 +471,22 @@ fn check_client_match(text: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Checks one operation on a logger. `known` has the names of all loggers.
+/// Checks one operation on a logger. The keys of `loggers` are the names of all loggers.
 pub fn validate_logger(
-    known: &Settings,
+    loggers: &Settings,
     logger: &str,
     operation: Operation,
     level: Option<&str>,
 ) -> Result<(), ApiError> {
     const LEVELS: [&str; 6] = ["DEBUG", "ERROR", "FATAL", "INFO", "TRACE", "WARN"];
     let exists = || {
-        if known.contains_key(logger) {
+        if loggers.contains_key(logger) {
             Ok(())
         } else {
             Err(invalid_config(format!("Logger {logger} does not exist!")))
         }
     };
+
     match operation {
         Operation::Set => {
             exists()?;

@@ -25,21 +25,24 @@ const OWN_PREFIX: &str = "VLTAVA_";
 /// themselves.
 pub const JAAS_FILE: &str = "java.security.auth.login.config";
 
-/// The settings that the environment adds to those of the file or replaces there, with remarks on each of them.
+/// Returns the settings that the environment adds to those of the file or replaces there, with the
+/// lines that tell the operator about them. The module's table says which of the two wins.
 pub(super) fn settings(
     variables: &BTreeMap<String, String>,
     file: &BTreeMap<String, String>,
     in_container: bool,
 ) -> (BTreeMap<String, String>, Remarks) {
     let mut settings = BTreeMap::new();
-    let [mut added, mut replaced, mut ignored] = [const { Vec::<String>::new() }; 3];
+    let mut added = Vec::new();
+    let mut replaced = Vec::new();
+    let mut ignored = Vec::new();
     for (name, (variable, value)) in named_settings(variables) {
         let in_file = same_setting(&name).into_iter().find(|name| file.contains_key(name));
-        let is_said_otherwise = in_file.as_ref().and_then(|name| file.get(name)) != Some(value);
+        let differs_from_file = in_file.as_ref().and_then(|name| file.get(name)) != Some(value);
         let line = format!("{name} ({variable})");
         match in_file {
             None => added.push(line),
-            Some(_) if !is_said_otherwise => continue,
+            Some(_) if !differs_from_file => continue,
             Some(_) if in_container || variable.starts_with(OWN_PREFIX) => replaced.push(line),
             Some(_) => {
                 ignored.push(line);
@@ -48,6 +51,7 @@ pub(super) fn settings(
         }
         settings.insert(name, value.clone());
     }
+
     let mut remarks = Remarks { warnings: misspelt(variables), notes: Vec::new() };
     let mut warn = |what: &str, lines: Vec<String>| {
         if !lines.is_empty() {
@@ -93,9 +97,9 @@ fn named_settings(variables: &BTreeMap<String, String>) -> BTreeMap<String, (&St
 fn same_setting(name: &str) -> Vec<String> {
     const PAIRS: [(&str, &str); 2] = [("log.dir", "log.dirs"), ("node.id", "broker.id")];
     let mut names = keys::broker_synonyms(name, false);
-    for (one, other) in PAIRS {
-        if name == one || name == other {
-            names = vec![one.to_string(), other.to_string()];
+    for (first, second) in PAIRS {
+        if name == first || name == second {
+            names = vec![first.to_string(), second.to_string()];
         }
     }
     // Put `name` before its synonyms: a variable is compared with the file's value under the same name first.
@@ -121,17 +125,23 @@ fn is_setting(name: &str) -> bool {
         || (keys::removed(name).is_some() && name != "port")
 }
 
-/// A line for each variable that is no setting, but nearly has the name of one.
+/// Returns a warning for each variable that is no setting, but nearly has the name of one.
 fn misspelt(variables: &BTreeMap<String, String>) -> Vec<String> {
-    let line = |variable: &String| {
-        let prefix = PREFIXES.into_iter().rev().find(|prefix| variable.starts_with(prefix))?;
-        let name = setting_name(&variable[prefix.len()..]);
-        // At most one letter in five may differ: KAFKA_BROKER_URL is not a misspelt KAFKA_BROKER_ID.
-        let near = crate::check::nearest(&name, name.len() / 5).filter(|_| !is_setting(&name))?;
-        let meant = near.replace('_', "__").replace('-', "___").replace('.', "_").to_uppercase();
-        Some(format!("{variable} names no setting: did you mean {prefix}{meant}?"))
-    };
-    variables.keys().filter_map(line).collect()
+    variables.keys().filter_map(|variable| suggest_spelling(variable)).collect()
+}
+
+/// Returns the warning for `variable`, if it is probably the misspelt name of a setting.
+fn suggest_spelling(variable: &str) -> Option<String> {
+    let prefix = PREFIXES.into_iter().rev().find(|prefix| variable.starts_with(prefix))?;
+    let name = setting_name(&variable[prefix.len()..]);
+    if is_setting(&name) {
+        return None;
+    }
+
+    // At most one letter in five may differ: KAFKA_BROKER_URL is not a misspelt KAFKA_BROKER_ID.
+    let nearest = crate::check::nearest(&name, name.len() / 5)?;
+    let meant = nearest.replace('_', "__").replace('-', "___").replace('.', "_").to_uppercase();
+    Some(format!("{variable} names no setting: did you mean {prefix}{meant}?"))
 }
 
 #[cfg(test)]

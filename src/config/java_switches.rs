@@ -55,7 +55,7 @@ const READ: [&str; 14] = [
 ];
 
 /// The properties with those prefixes that are not needed, because Vltava behaves that way already.
-const MET: [&str; 4] = [
+const NEEDLESS: [&str; 4] = [
     // Vltava prefers IPv4 anyway.
     "java.net.preferIPv4Stack",
     // Random numbers come from the system.
@@ -80,7 +80,7 @@ pub enum SwitchEffect {
 pub fn switch_effect(name: &str) -> SwitchEffect {
     if READ.contains(&name) {
         SwitchEffect::Read
-    } else if FAMILIES.iter().any(|family| name.starts_with(family)) && !MET.contains(&name) {
+    } else if FAMILIES.iter().any(|family| name.starts_with(family)) && !NEEDLESS.contains(&name) {
         SwitchEffect::Ignored
     } else {
         SwitchEffect::Needless
@@ -95,7 +95,7 @@ pub fn java_switch(name: &str) -> Option<String> {
 
 fn value_in<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     // If a property is given twice, Java uses the last value.
-    switches(text).rev().find(|(known, _)| *known == name).map(|(_, value)| value)
+    switches(text).rev().find(|(switch, _)| *switch == name).map(|(_, value)| value)
 }
 
 fn switches(text: &str) -> impl DoubleEndedIterator<Item = (&str, &str)> {
@@ -108,15 +108,21 @@ fn switches(text: &str) -> impl DoubleEndedIterator<Item = (&str, &str)> {
 /// A warning for each variable with system properties that do nothing here. It omits their values, which may be
 /// passwords.
 pub(super) fn ignored(variables: &BTreeMap<String, String>) -> Vec<String> {
-    let is_ignored = |name: &&str| switch_effect(name) == SwitchEffect::Ignored;
-    let warning = |variable: &str| {
-        let names = switches(variables.get(variable)?).map(|(name, _)| name);
-        let names = Vec::from_iter(names.filter(is_ignored).collect::<BTreeSet<_>>()).join(", ");
-        (!names.is_empty()).then(|| {
-            format!("these Java system properties in {variable} have no effect here: {names}")
-        })
-    };
-    VARIABLES.into_iter().filter_map(warning).collect()
+    let mut warnings = Vec::new();
+    for variable in VARIABLES {
+        let Some(text) = variables.get(variable) else { continue };
+        let names: BTreeSet<_> = switches(text)
+            .map(|(name, _)| name)
+            .filter(|name| switch_effect(name) == SwitchEffect::Ignored)
+            .collect();
+        if !names.is_empty() {
+            let names = Vec::from_iter(names).join(", ");
+            warnings.push(format!(
+                "these Java system properties in {variable} have no effect here: {names}"
+            ));
+        }
+    }
+    warnings
 }
 
 #[cfg(test)]

@@ -141,8 +141,8 @@ fn parse_listener(
     entry: &str,
     protocols: &BTreeMap<String, SecurityProtocol>,
 ) -> Result<Listener, String> {
-    let unable = || format!("Unable to parse {entry} to a broker endpoint");
-    let Address { protocol, host, port } = Address::of_listener(entry).ok_or_else(unable)?;
+    let Address { protocol, host, port } = Address::of_listener(entry)
+        .ok_or_else(|| format!("Unable to parse {entry} to a broker endpoint"))?;
     let name = protocol.to_uppercase();
     if name.is_empty() {
         return Err("A listener's name is empty".to_owned());
@@ -153,17 +153,20 @@ fn parse_listener(
     Ok(Listener { name, host: host.to_string(), port, security_protocol })
 }
 
+/// Checks that the listeners have different names, and different ports if `distinct_ports`. `entries`
+/// are their texts, for the errors.
 fn check_distinct(
     listeners: &[Listener],
     entries: &[String],
     distinct_ports: bool,
 ) -> Result<(), String> {
     let listed = entries.join(", ");
-    for (at, listener) in listeners.iter().enumerate() {
-        let others = &listeners[..at];
+    for (index, listener) in listeners.iter().enumerate() {
+        let others = &listeners[..index];
         if others.iter().any(|other| other.name == listener.name) {
             return Err(format!("Two listeners have the same name: [{listed}]"));
         }
+
         // Port 0 stands for any free port, a different one for each listener.
         if !distinct_ports || listener.port == 0 {
             continue;
@@ -204,7 +207,8 @@ fn server(text: &str) -> Option<(&str, u16)> {
     (!host.is_empty()).then_some((host, port))
 }
 
-/// Checks that the scheme of an HTTP listener's address, if given, matches the protocol that it serves.
+/// Checks that the scheme in `text`, the address of the HTTP listener `key`, matches the listener's
+/// `security_protocol`. That is `None` for a listener that never has TLS. The scheme is optional.
 pub(super) fn check_http(
     key: &str,
     text: &str,
@@ -217,6 +221,7 @@ pub(super) fn check_http(
         "HTTPS" | "SSL" => "SSL",
         _ => return Err(value::invalid(key, text, "The protocol must be http or https")),
     };
+
     let why = match security_protocol {
         Some(spoken) if spoken != wanted => {
             format!("{named}:// needs {}={wanted}", key.replace(".listener", ".security.protocol"))
@@ -244,6 +249,7 @@ pub(super) fn parse_voters(entries: &[String]) -> Result<Vec<Voter>, String> {
         if host == "0.0.0.0" {
             return Err(format!("Host string ({host}) is not routeable"));
         }
+
         voters.retain(|voter| voter.id != id);
         voters.push(Voter { id, host: host.to_string(), port });
     }
@@ -252,11 +258,13 @@ pub(super) fn parse_voters(entries: &[String]) -> Result<Vec<Voter>, String> {
 
 /// The `host:port` entries of the list called `name`.
 pub(super) fn parse_servers(name: &str, entries: &[String]) -> Result<Vec<(String, u16)>, String> {
-    let parse = |entry: &String| match server(entry) {
-        Some((host, port)) => Ok((host.to_string(), port)),
-        None => Err(format!("The entry {entry} of {name} is not an address. Write HOST:PORT.")),
-    };
-    entries.iter().map(parse).collect()
+    entries
+        .iter()
+        .map(|entry| match server(entry) {
+            Some((host, port)) => Ok((host.to_string(), port)),
+            None => Err(format!("The entry {entry} of {name} is not an address. Write HOST:PORT.")),
+        })
+        .collect()
 }
 
 #[cfg(test)]

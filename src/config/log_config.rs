@@ -129,10 +129,11 @@ pub struct LogConfig {
 }
 
 impl LogConfig {
-    /// The settings of a topic with these overrides on this broker.
+    /// Resolves and checks the settings of a topic with these overrides on this broker.
     pub fn new(broker: &Config, overrides: &BTreeMap<String, String>) -> Result<Self, String> {
         validate_topic_values(overrides)?;
         let config = Self::from_values(&resolve(broker, overrides))?;
+
         let min = config.min_compaction_lag_ms;
         let max = config.max_compaction_lag_ms;
         if min > max {
@@ -155,19 +156,22 @@ impl LogConfig {
     /// override that affects retention is replaced by "keep everything": the default might delete records that the
     /// topic was meant to keep.
     pub fn lenient(broker: &Config, overrides: &BTreeMap<String, String>) -> Self {
-        let usable = |(name, text): (&String, &String)| {
-            let text = match value::parse(keys::find(TOPIC, name)?, text) {
-                Ok(_) => text.clone(),
-                Err(_) => keeping_all(name)?,
-            };
-            Some((name.clone(), text))
-        };
+        let mut usable = BTreeMap::new();
+        for (name, text) in overrides {
+            let Some(key) = keys::find(TOPIC, name) else { continue };
+            if value::parse(key, text).is_ok() {
+                usable.insert(name.clone(), text.clone());
+            } else if let Some(safe) = keeping_all(name) {
+                usable.insert(name.clone(), safe);
+            }
+        }
+
         let is_emptied = overrides.get("encryption.key").is_some_and(|name| name.trim().is_empty());
-        let overrides = overrides.iter().filter_map(usable).collect_map();
-        let config = Self::from_values(&resolve(broker, &overrides)).unwrap_or_default();
+        let config = Self::from_values(&resolve(broker, &usable)).unwrap_or_default();
         Self { encryption_off: config.encryption_off || is_emptied, ..config }
     }
 
+    /// Builds the settings from the resolved value of each key. Fails if a value has the wrong type.
     fn from_values(values: &BTreeMap<&'static str, Value>) -> Result<Self, String> {
         let read = Reader(values);
         let cleanup = read.list("cleanup.policy");
@@ -263,7 +267,7 @@ fn keeping_all(name: &str) -> Option<String> {
 /// The master key that a setting names, if any. `none` means no key, because Kafka's tools cannot override the broker's
 /// value with an empty one.
 pub fn master_key(text: &str) -> Option<&str> {
-    Some(text).filter(|name| !matches!(*name, "" | "none"))
+    if matches!(text, "" | "none") { None } else { Some(text) }
 }
 
 /// Reads a topic's resolved values by name. Their types are those in the table of topic keys.
@@ -308,17 +312,19 @@ impl Reader<'_> {
     fn schemas(&self, side: &str) -> Option<NameStrategy> {
         let is_on = self.boolean(&format!("confluent.{side}.schema.validation"))
             || self.boolean(&format!("redpanda.{side}.schema.id.validation"));
-        let strategy = |vendor: &str| match self
-            .text(&format!("{vendor}.{side}.subject.name.strategy"))
-            .rsplit('.')
-            .next()
-        {
-            Some("RecordNameStrategy") => Some(NameStrategy::Record),
-            Some("TopicRecordNameStrategy") => Some(NameStrategy::TopicRecord),
-            _ => None,
-        };
-        let chosen = || strategy("confluent").or_else(|| strategy("redpanda"));
-        is_on.then(|| chosen().unwrap_or(NameStrategy::Topic))
+        if !is_on {
+            return None;
+        }
+
+        for vendor in ["confluent", "redpanda"] {
+            let class = self.text(&format!("{vendor}.{side}.subject.name.strategy"));
+            match class.rsplit('.').next() {
+                Some("RecordNameStrategy") => return Some(NameStrategy::Record),
+                Some("TopicRecordNameStrategy") => return Some(NameStrategy::TopicRecord),
+                _ => {}
+            }
+        }
+        Some(NameStrategy::Topic)
     }
 
     fn compression(&self) -> Result<Compression, String> {
@@ -340,13 +346,13 @@ pub(super) fn resolve(
 ) -> BTreeMap<&'static str, Value> {
     let mut values = BTreeMap::new();
     for key in TOPIC {
-        let own = overrides.get(key.name).and_then(|text| value::parse(key, text).ok());
+        let overridden = overrides.get(key.name).and_then(|text| value::parse(key, text).ok());
         let default = || match key.default {
             Fallback::Value(text) => value::parse(key, text).ok(),
             _ => None,
         };
         if let Some(value) =
-            own.or_else(|| from_broker(broker, topic_synonyms(key.name))).or_else(default)
+            overridden.or_else(|| from_broker(broker, topic_synonyms(key.name))).or_else(default)
         {
             values.insert(key.name, value);
         }
@@ -354,17 +360,18 @@ pub(super) fn resolve(
     values
 }
 
-/// The first synonym with a value. All negative retention times mean for ever.
+/// Returns the value of the first of a topic key's `synonyms` that the broker has, in the unit of the
+/// topic's key. All negative retention times mean for ever, and become -1.
 fn from_broker(broker: &Config, synonyms: &[TopicSynonym]) -> Option<Value> {
-    let of = |synonym: &TopicSynonym| {
+    let value = synonyms.iter().find_map(|synonym| {
         let value = broker.value(synonym.name)?;
         Some(match (synonym.unit, value.as_i64()) {
             (Unit::Minutes, Some(minutes)) => Value::Long(minutes.saturating_mul(60_000)),
             (Unit::Hours, Some(hours)) => Value::Long(hours.saturating_mul(3_600_000)),
             _ => value.clone(),
         })
-    };
-    let value = synonyms.iter().find_map(of)?;
+    })?;
+
     match value {
         Value::Long(ms)
             if ms < -1 && synonyms.iter().any(|synonym| synonym.name == "log.retention.ms") =>
@@ -385,6 +392,7 @@ pub fn validate_topic_values(overrides: &BTreeMap<String, String>) -> Result<(),
         let stop = if meant.is_empty() { "" } else { "." };
         return Err(format!("Unknown topic config name: {unknown}{stop}{meant}"));
     }
+
     for (name, text) in overrides {
         if let Some(key) = keys::find(TOPIC, name) {
             value::parse(key, text)?;

@@ -43,17 +43,19 @@ pub fn path_in_java(path: &Path) -> Option<PathBuf> {
 fn logical_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines: Vec<(usize, String)> = Vec::new();
     let mut continues = false;
-    for (at, line) in text.replace("\r\n", "\n").split(['\n', '\r']).enumerate() {
+    for (index, line) in text.replace("\r\n", "\n").split(['\n', '\r']).enumerate() {
         let line = line.trim_start_matches(is_space);
         if !continues && (line.is_empty() || line.starts_with(['#', '!'])) {
             continue;
         }
+
+        // Two backslashes are an escaped backslash, so only an odd number continues the line.
         let backslashes = line.bytes().rev().take_while(|&byte| byte == b'\\').count();
         let ends = backslashes % 2 == 0;
         let line = if ends { line } else { &line[..line.len() - 1] };
-        match lines.last_mut().filter(|_| continues) {
-            Some((_, before)) => before.push_str(line),
-            None => lines.push((at + 1, line.to_string())),
+        match lines.last_mut() {
+            Some((_, before)) if continues => before.push_str(line),
+            _ => lines.push((index + 1, line.to_string())),
         }
         continues = !ends;
     }
@@ -66,25 +68,29 @@ fn is_space(letter: char) -> bool {
 
 /// Splits a logical line into name and value. The name ends at the first unescaped `=`, `:` or space.
 fn parse_line(line: &str) -> Result<(String, String), String> {
-    let mut escaped = false;
-    let end = line
-        .char_indices()
-        .find(|&(_, letter)| {
-            let ends = !escaped && (is_space(letter) || letter == '=' || letter == ':');
-            escaped = letter == '\\' && !escaped;
-            ends
-        })
-        .map_or(line.len(), |(at, _)| at);
+    let mut is_escaped = false;
+    let mut end = line.len();
+    for (index, letter) in line.char_indices() {
+        if !is_escaped && (is_space(letter) || letter == '=' || letter == ':') {
+            end = index;
+            break;
+        }
+        is_escaped = letter == '\\' && !is_escaped;
+    }
+
     let (name, rest) = line.split_at(end);
     let rest = rest.trim_start_matches(is_space);
     let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_start_matches(is_space);
     Ok((unescape(name)?, unescape(rest)?))
 }
 
+/// Replaces the escape sequences in a name or a value. `\uXXXX` is a unit of UTF-16, so two of them may
+/// form one character.
 fn unescape(text: &str) -> Result<String, String> {
     if !text.contains('\\') {
         return Ok(text.to_string());
     }
+
     let mut units: Vec<u16> = Vec::with_capacity(text.len());
     let mut letters = text.chars();
     while let Some(letter) = letters.next() {
@@ -96,8 +102,10 @@ fn unescape(text: &str) -> Result<String, String> {
                 Some('f') => '\u{c}',
                 Some('u') => {
                     let digits: String = letters.by_ref().take(4).collect();
-                    let unit = u16::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 4);
-                    units.push(unit.ok_or("malformed \\uxxxx encoding")?);
+                    match u16::from_str_radix(&digits, 16) {
+                        Ok(unit) if digits.len() == 4 => units.push(unit),
+                        _ => return Err("malformed \\uxxxx encoding".to_owned()),
+                    }
                     continue;
                 }
                 Some(other) => other,

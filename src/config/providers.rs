@@ -51,16 +51,18 @@ pub(crate) fn from_vault(settings: &Settings) -> Vec<String> {
     settings.get(FROM_VAULT).map(|list| parse_list(list)).unwrap_or_default()
 }
 
-/// A message about these settings, without the values that come from Vault.
-pub(crate) fn without_secrets(settings: &Settings, message: String) -> String {
-    from_vault(settings).iter().fold(message, |message, name| {
-        let value = settings.get(name).map_or("", |value| value.trim());
+/// Returns `message` with each value that has come from Vault replaced by `[hidden]`.
+pub(crate) fn without_secrets(settings: &Settings, mut message: String) -> String {
+    for name in from_vault(settings) {
+        let value = settings.get(&name).map_or("", |value| value.trim());
         // A message may quote one element of a list. Shorter texts would match in its own words.
-        let parts = std::iter::once(value.to_owned())
-            .chain(parse_list(value))
-            .filter(|part| part.len() > 3);
-        parts.fold(message, |message, part| message.replace(&part, "[hidden]"))
-    })
+        for part in std::iter::once(value.to_owned()).chain(parse_list(value)) {
+            if part.len() > 3 {
+                message = message.replace(&part, "[hidden]");
+            }
+        }
+    }
+    message
 }
 
 /// Sets the function by which this process reads Secrets and ConfigMaps. This crate opens no socket itself.
@@ -111,6 +113,7 @@ pub(crate) fn resolve_some(
         secrets: asks_vault.then(BTreeMap::new),
         from_vault: Vec::new(),
     };
+
     let mut warnings = Vec::new();
     // The login to Vault comes first: it may be in a file or a variable.
     let mut in_order: Vec<_> = settings.iter_mut().collect();
@@ -120,31 +123,11 @@ pub(crate) fn resolve_some(
         if !value.contains("${") || name.starts_with("config.providers") {
             continue;
         }
-        let mut problem = None;
-        let resolved = reference.replace_all(value, |found: &Captures<'_>| {
-            let part = |at: usize| found.get(at).map_or("", |part| part.as_str());
-            match providers.get(name, part(1), part(2), part(3)) {
-                Ok(Some(text)) => text,
-                Ok(None) => part(0).to_string(),
-                Err(why) => {
-                    problem.get_or_insert(BrokenReference {
-                        setting: name.clone(),
-                        provider: providers.kind(part(1)).unwrap_or_default(),
-                        key: part(3).to_owned(),
-                        why: format!("{}: {why}", part(0)),
-                    });
-                    String::new()
-                }
-            }
-        });
-        let resolved = resolved.into_owned();
-        if let Some(problem) = problem {
-            return Err(problem);
-        }
-        *value = resolved;
+        *value = providers.replace_references(&reference, name, value)?;
         if name.starts_with(vault::PREFIX) {
             providers.settings.insert(name.clone(), value.clone());
         }
+
         // A rack or an address in a file is no secret. An unknown setting may be one.
         let is_secret = matches!(keys::broker_kind(name), None | Some(Kind::Password));
         for file in std::mem::take(&mut providers.open_files) {
@@ -154,6 +137,7 @@ pub(crate) fn resolve_some(
             }
         }
     }
+
     if !providers.from_vault.is_empty() {
         settings.insert(FROM_VAULT.to_owned(), providers.from_vault.join(","));
     }
@@ -162,8 +146,8 @@ pub(crate) fn resolve_some(
 
 /// Whether topics or groups take their default from this setting.
 fn is_inherited(name: &str) -> bool {
-    let mut of_topics = keys::TOPIC.iter().flat_map(|key| keys::topic_synonyms(key.name));
-    of_topics.any(|synonym| synonym.name == name)
+    let mut synonyms = keys::TOPIC.iter().flat_map(|key| keys::topic_synonyms(key.name));
+    synonyms.any(|synonym| synonym.name == name)
         || keys::GROUP.iter().any(|key| keys::group_synonym(key.name) == Some(name))
 }
 
@@ -182,6 +166,38 @@ struct Providers<'a> {
 }
 
 impl Providers<'_> {
+    /// Returns `value`, of the setting `name`, with each match of `reference` replaced. The error is
+    /// about the first reference that cannot be resolved.
+    fn replace_references(
+        &mut self,
+        reference: &Regex,
+        name: &str,
+        value: &str,
+    ) -> Result<String, BrokenReference> {
+        let mut problem = None;
+        let resolved = reference.replace_all(value, |captures: &Captures<'_>| {
+            let [whole, provider, path, key] =
+                [0, 1, 2, 3].map(|group| captures.get(group).map_or("", |part| part.as_str()));
+            match self.get(name, provider, path, key) {
+                Ok(Some(text)) => text,
+                Ok(None) => whole.to_string(),
+                Err(why) => {
+                    problem.get_or_insert(BrokenReference {
+                        setting: name.to_owned(),
+                        provider: self.kind(provider).unwrap_or_default(),
+                        key: key.to_owned(),
+                        why: format!("{whole}: {why}"),
+                    });
+                    String::new()
+                }
+            }
+        });
+        match problem {
+            Some(problem) => Err(problem),
+            None => Ok(resolved.into_owned()),
+        }
+    }
+
     /// The value of a reference in the setting `name`; none if it belongs to no provider and stays as it is.
     fn get(
         &mut self,
@@ -193,8 +209,10 @@ impl Providers<'_> {
         let Some(kind) = self.kind(provider)? else { return Ok(None) };
         match kind {
             "env" => self.variable(provider, key).map(Some),
-            "vault" => self.of_vault(name, path, key),
-            "secrets" | "configmaps" => self.of_object(provider, kind, path, key).map(Some),
+            "vault" => self.read_from_vault(name, path, key),
+            "secrets" | "configmaps" => {
+                self.read_from_kubernetes(provider, kind, path, key).map(Some)
+            }
             "dir" => {
                 let file = Path::new(path).join(key);
                 // A key may not be a path, which could leave the allowed directory.
@@ -206,16 +224,19 @@ impl Providers<'_> {
             }
             _ => {
                 let bytes = self.read(provider, Path::new(path))?;
-                let found =
-                    parse_properties(&bytes)?.into_iter().rev().find(|(name, _)| name == key);
-                found
+                // The last of equal names wins.
+                parse_properties(&bytes)?
+                    .into_iter()
+                    .rev()
+                    .find(|(name, _)| name == key)
                     .map(|(_, value)| Some(value))
                     .ok_or_else(|| format!("there is no {key} in that file"))
             }
         }
     }
 
-    /// The kind of a provider: by its name, or by its class if `config.providers` names it.
+    /// Returns the kind of a provider: by its name, or by its class if `config.providers` names it.
+    /// Returns `None` if there is no such provider.
     fn kind(&self, provider: &str) -> Result<Option<&'static str>, String> {
         let named =
             self.settings.get("config.providers").map(|list| parse_list(list)).unwrap_or_default();
@@ -229,6 +250,7 @@ impl Providers<'_> {
         if !named.iter().any(|name| name == provider) {
             return Ok(None);
         }
+
         let class = class.map(String::as_str).unwrap_or_default();
         match class.rsplit('.').next().unwrap_or_default() {
             "FileConfigProvider" => Ok(Some("file")),
@@ -245,7 +267,13 @@ impl Providers<'_> {
         }
     }
 
-    fn of_vault(&mut self, name: &str, path: &str, key: &str) -> Result<Option<String>, String> {
+    /// Resolves `${vault:PATH:KEY}` in the setting `name`. Returns `None` if Vault is not to be asked.
+    fn read_from_vault(
+        &mut self,
+        name: &str,
+        path: &str,
+        key: &str,
+    ) -> Result<Option<String>, String> {
         if name.starts_with(vault::PREFIX) {
             return Err("the settings for Vault cannot come from Vault".to_owned());
         }
@@ -258,11 +286,12 @@ impl Providers<'_> {
                 "clients see this setting as a default, so it cannot be a secret".to_owned()
             );
         }
+
         let values = match secrets.entry(path.to_owned()) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(place) => {
+            Entry::Occupied(cached) => cached.into_mut(),
+            Entry::Vacant(slot) => {
                 let read = READ_SECRET.get().ok_or("this program cannot ask Vault")?;
-                place.insert(read(&self.settings, path)?)
+                slot.insert(read(&self.settings, path)?)
             }
         };
         let value = values.get(key).ok_or_else(|| format!("that secret of Vault has no {key}"))?;
@@ -270,8 +299,8 @@ impl Providers<'_> {
         Ok(Some(value.clone()))
     }
 
-    /// The values of an object whose keys match `pattern`, in the order of the keys.
-    fn of_object(
+    /// Joins those values of a Secret or a ConfigMap whose keys match `pattern`, in the order of the keys.
+    fn read_from_kubernetes(
         &mut self,
         provider: &str,
         resource: &'static str,
@@ -283,24 +312,26 @@ impl Providers<'_> {
         }
         let separator =
             self.parameter(provider, "separator").map_or("\n", String::as_str).to_owned();
+
         let values = match self.objects.entry((resource, path.to_owned())) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(place) => {
+            Entry::Occupied(cached) => cached.into_mut(),
+            Entry::Vacant(slot) => {
                 let read = READ_OBJECT.get().ok_or("this program cannot ask Kubernetes")?;
-                place.insert(read(self.variables, resource, path)?)
+                slot.insert(read(self.variables, resource, path)?)
             }
         };
+
         let glob = glob(pattern)?;
-        let found: Vec<_> = values
+        let matches: Vec<_> = values
             .iter()
             .filter(|(key, _)| glob.is_match(key))
             .map(|(_, bytes)| String::from_utf8_lossy(bytes))
             .collect();
         // An empty list of authorities would mean the public ones.
-        if found.is_empty() {
+        if matches.is_empty() {
             return Err(format!("{path} has no key {pattern}"));
         }
-        Ok(found.join(&separator))
+        Ok(matches.join(&separator))
     }
 
     fn parameter(&self, provider: &str, name: &str) -> Option<&String> {
@@ -318,6 +349,8 @@ impl Providers<'_> {
         self.variables.get(name).cloned().ok_or_else(|| "there is no such variable".to_string())
     }
 
+    /// Reads a file that must lie within the provider's `allowed.paths`, also after following links.
+    /// Notes whether everyone may read it.
     fn read(&mut self, provider: &str, file: &Path) -> Result<Vec<u8>, String> {
         let real = fs::canonicalize(file).map_err(|error| error.to_string())?;
         if let Some(allowed) = self.parameter(provider, "allowed.paths") {
@@ -327,6 +360,7 @@ impl Providers<'_> {
                 return Err("it lies outside the allowed.paths".to_string());
             }
         }
+
         let mode = fs::metadata(&real).map_err(|error| error.to_string())?.permissions().mode();
         if mode & 0o004 != 0 {
             self.open_files.push(file.display().to_string());

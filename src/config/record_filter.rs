@@ -59,15 +59,20 @@ fn pattern(text: &str) -> Vec<PatternPart> {
     parts
 }
 
-/// Whether the whole text fits the pattern. Only the last `%` is ever tried again.
+/// Whether the whole text fits the pattern of `LIKE`.
+///
+/// After a mismatch, the last `%` takes one more character, and matching goes on from there. Earlier
+/// ones are never tried again.
 fn is_like(mut text: &str, mut pattern: &[PatternPart]) -> bool {
+    // The pattern after the last `%`, and the text from which it is being matched.
     let mut retry = None;
     loop {
         let mut rest = text.chars();
         match (pattern, rest.next()) {
             ([], None) | ([PatternPart::AnyText], _) => return true,
             ([PatternPart::AnyText, after @ ..], _) => {
-                (pattern, retry) = (after, Some((after, text)))
+                pattern = after;
+                retry = Some((after, text));
             }
             ([part, after @ ..], Some(next))
                 if [PatternPart::AnyCharacter, PatternPart::Character(next)].contains(part) =>
@@ -135,8 +140,8 @@ impl RecordFilter {
         if tokens.len() == 1 {
             return Ok(None);
         }
-        let mut parser = Parser { tokens, at: 0, depth: 0 };
-        let filter = parser.any()?;
+        let mut parser = Parser { tokens, position: 0, depth: 0 };
+        let filter = parser.disjunction()?;
         match parser.next() {
             (_, Token::End) => Ok(Some(filter)),
             (place, _) => Err(FilterSyntaxError { place, why: "expected AND, OR or the end" }),
@@ -146,9 +151,9 @@ impl RecordFilter {
     /// Whether a record meets the condition. `header` finds the value of a header: none if the record lacks it.
     pub fn matches(&self, header: &dyn Fn(&str) -> Option<Vec<u8>>) -> bool {
         match self {
-            Self::And(one, other) => one.matches(header) && other.matches(header),
-            Self::Or(one, other) => one.matches(header) || other.matches(header),
-            Self::Not(other) => !other.matches(header),
+            Self::And(left, right) => left.matches(header) && right.matches(header),
+            Self::Or(left, right) => left.matches(header) || right.matches(header),
+            Self::Not(inner) => !inner.matches(header),
             Self::Has(name) => header(name).is_some(),
             Self::Compare(name, comparison, literal) => {
                 header(name).is_some_and(|value| comparison.holds(&value, literal))
@@ -164,6 +169,7 @@ impl RecordFilter {
 }
 
 impl Comparison {
+    /// Compares a header's `value` with `literal`. A value that is no number differs from every number.
     fn holds(self, value: &[u8], literal: &Literal) -> bool {
         let order = match literal {
             Literal::Text(text) => Some(value.cmp(text.as_bytes())),
@@ -202,15 +208,14 @@ enum Token {
 fn tokens(text: &str) -> Result<Vec<(usize, Token)>, FilterSyntaxError> {
     let characters: Vec<char> = text.chars().collect();
     let mut tokens = Vec::new();
-    let mut at = 0;
-    while let Some(first) = characters.get(at).copied() {
-        let begin = at;
-        let second = characters.get(at + 1).copied();
+    let mut position = 0;
+    while let Some(first) = characters.get(position).copied() {
+        let second = characters.get(position + 1).copied();
         let two = |comparison| (Token::Comparison(comparison), 2);
         let one = |token| (token, 1);
         let (token, length) = match (first, second) {
             (space, _) if space.is_whitespace() => {
-                at += 1;
+                position += 1;
                 continue;
             }
             ('(', _) => one(Token::Open),
@@ -222,11 +227,11 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>, FilterSyntaxError> {
             ('<', _) => one(Token::Comparison(Comparison::Less)),
             ('>', _) => one(Token::Comparison(Comparison::Greater)),
             ('=', _) => one(Token::Comparison(Comparison::Equal)),
-            ('\'' | '"', _) => quoted(&characters, at)?,
-            _ => word(&characters, at)?,
+            ('\'' | '"', _) => quoted(&characters, position)?,
+            _ => word(&characters, position)?,
         };
-        tokens.push((begin + 1, token));
-        at += length;
+        tokens.push((position + 1, token));
+        position += length;
     }
     tokens.push((characters.len() + 1, Token::End));
     Ok(tokens)
@@ -236,19 +241,20 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>, FilterSyntaxError> {
 fn quoted(characters: &[char], begin: usize) -> Result<(Token, usize), FilterSyntaxError> {
     let quote = characters[begin];
     let mut text = String::new();
-    let mut at = begin + 1;
-    while let Some(next) = characters.get(at).copied() {
-        if next == quote && characters.get(at + 1) != Some(&quote) {
+    let mut position = begin + 1;
+    while let Some(next) = characters.get(position).copied() {
+        if next == quote && characters.get(position + 1) != Some(&quote) {
             let token =
                 if quote == '"' { Token::Name(text) } else { Token::Value(Literal::Text(text)) };
-            return Ok((token, at + 1 - begin));
+            return Ok((token, position + 1 - begin));
         }
         text.push(next);
-        at += if next == quote { 2 } else { 1 };
+        position += if next == quote { 2 } else { 1 };
     }
     Err(FilterSyntaxError { place: begin + 1, why: "the quote is not closed" })
 }
 
+/// Parses a word or a number, and returns it with its length in the source.
 fn word(characters: &[char], begin: usize) -> Result<(Token, usize), FilterSyntaxError> {
     let is_part = |next: &&char| next.is_alphanumeric() || matches!(next, '.' | '-' | '_' | '+');
     let text: String = characters[begin..].iter().take_while(is_part).collect();
@@ -256,64 +262,74 @@ fn word(characters: &[char], begin: usize) -> Result<(Token, usize), FilterSynta
     if length == 0 {
         return Err(FilterSyntaxError { place: begin + 1, why: "an unexpected character" });
     }
-    let number = text.parse::<f64>().ok().filter(|_| text.contains(|c: char| c.is_ascii_digit()));
-    let token = number.map_or(Token::Word(text), |number| Token::Value(Literal::Number(number)));
+
+    // Words such as `inf` and `nan` are names, although Rust would parse them as numbers.
+    let token = match text.parse::<f64>() {
+        Ok(number) if text.contains(|c: char| c.is_ascii_digit()) => {
+            Token::Value(Literal::Number(number))
+        }
+        _ => Token::Word(text),
+    };
     Ok((token, length))
 }
 
+/// A recursive-descent parser. `OR` binds less tightly than `AND`, and that less than `NOT`.
 struct Parser {
     tokens: Vec<(usize, Token)>,
-    at: usize,
+    position: usize,
     depth: usize,
 }
 
 impl Parser {
     /// Consumes the next token. The end token is never consumed.
     fn next(&mut self) -> (usize, Token) {
-        let token = self.tokens[self.at].clone();
-        self.at = (self.at + 1).min(self.tokens.len() - 1);
+        let token = self.tokens[self.position].clone();
+        self.position = (self.position + 1).min(self.tokens.len() - 1);
         token
     }
 
     /// Takes the next token if it is this word.
-    fn takes(&mut self, word: &str) -> bool {
-        let is_next =
-            matches!(&self.tokens[self.at].1, Token::Word(next) if next.eq_ignore_ascii_case(word));
-        self.at += usize::from(is_next);
+    fn take_word(&mut self, word: &str) -> bool {
+        let is_next = matches!(&self.tokens[self.position].1, Token::Word(next) if next.eq_ignore_ascii_case(word));
+        self.position += usize::from(is_next);
         is_next
     }
 
-    fn any(&mut self) -> Result<RecordFilter, FilterSyntaxError> {
-        let mut filter = self.all()?;
-        while self.takes("OR") {
-            filter = RecordFilter::Or(filter.into(), self.all()?.into());
+    /// Parses conditions that are joined by `OR`.
+    fn disjunction(&mut self) -> Result<RecordFilter, FilterSyntaxError> {
+        let mut filter = self.conjunction()?;
+        while self.take_word("OR") {
+            filter = RecordFilter::Or(filter.into(), self.conjunction()?.into());
         }
         Ok(filter)
     }
 
-    fn all(&mut self) -> Result<RecordFilter, FilterSyntaxError> {
-        let mut filter = self.one()?;
-        while self.takes("AND") {
-            filter = RecordFilter::And(filter.into(), self.one()?.into());
+    /// Parses conditions that are joined by `AND`.
+    fn conjunction(&mut self) -> Result<RecordFilter, FilterSyntaxError> {
+        let mut filter = self.operand()?;
+        while self.take_word("AND") {
+            filter = RecordFilter::And(filter.into(), self.operand()?.into());
         }
         Ok(filter)
     }
 
-    fn one(&mut self) -> Result<RecordFilter, FilterSyntaxError> {
+    /// Parses a negation, a filter in parentheses, or the condition on one header.
+    fn operand(&mut self) -> Result<RecordFilter, FilterSyntaxError> {
         if self.depth == DEPTH_MAX {
             return Err(FilterSyntaxError {
-                place: self.tokens[self.at].0,
+                place: self.tokens[self.position].0,
                 why: "nested too deeply",
             });
         }
+
         self.depth += 1;
-        let filter = if self.takes("NOT") {
-            RecordFilter::Not(self.one()?.into())
+        let filter = if self.take_word("NOT") {
+            RecordFilter::Not(self.operand()?.into())
         } else {
             match self.next() {
                 (_, Token::Open) => {
-                    let filter = self.any()?;
-                    self.closed()?;
+                    let filter = self.disjunction()?;
+                    self.expect_close()?;
                     filter
                 }
                 (_, Token::Word(name) | Token::Name(name)) => self.condition(name)?,
@@ -326,13 +342,17 @@ impl Parser {
         Ok(filter)
     }
 
+    /// Parses what follows the header `name`: `[NOT] IN`, `[NOT] LIKE`, a comparison, or nothing.
     fn condition(&mut self, name: String) -> Result<RecordFilter, FilterSyntaxError> {
-        let is_negated = self.takes("NOT");
-        let negate = |it: RecordFilter| if is_negated { RecordFilter::Not(it.into()) } else { it };
-        if self.takes("IN") {
+        let is_negated = self.take_word("NOT");
+        let negate = |filter: RecordFilter| {
+            if is_negated { RecordFilter::Not(filter.into()) } else { filter }
+        };
+
+        if self.take_word("IN") {
             return self.list(name).map(negate);
         }
-        if self.takes("LIKE") {
+        if self.take_word("LIKE") {
             return match self.next() {
                 (_, Token::Value(Literal::Text(text))) => {
                     Ok(negate(RecordFilter::Like(name, pattern(&text))))
@@ -343,27 +363,29 @@ impl Parser {
             };
         }
         if is_negated {
-            let place = self.tokens[self.at].0;
+            let place = self.tokens[self.position].0;
             return Err(FilterSyntaxError { place, why: "IN or LIKE is missing after NOT" });
         }
-        if let Token::Comparison(comparison) = self.tokens[self.at].1 {
-            self.at += 1;
+
+        if let Token::Comparison(comparison) = self.tokens[self.position].1 {
+            self.position += 1;
             return Ok(RecordFilter::Compare(name, comparison, self.value()?));
         }
         Ok(RecordFilter::Has(name))
     }
 
+    /// Parses the values in parentheses after `IN`.
     fn list(&mut self, name: String) -> Result<RecordFilter, FilterSyntaxError> {
         let (place, token) = self.next();
         if token != Token::Open {
             return Err(FilterSyntaxError { place, why: "( is missing after IN" });
         }
         let mut values = vec![self.value()?];
-        while self.tokens[self.at].1 == Token::Comma {
-            self.at += 1;
+        while self.tokens[self.position].1 == Token::Comma {
+            self.position += 1;
             values.push(self.value()?);
         }
-        self.closed()?;
+        self.expect_close()?;
         Ok(RecordFilter::In(name, values))
     }
 
@@ -377,7 +399,7 @@ impl Parser {
         }
     }
 
-    fn closed(&mut self) -> Result<(), FilterSyntaxError> {
+    fn expect_close(&mut self) -> Result<(), FilterSyntaxError> {
         match self.next() {
             (_, Token::Close) => Ok(()),
             (place, _) => Err(FilterSyntaxError { place, why: ") is missing" }),

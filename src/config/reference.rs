@@ -21,34 +21,39 @@ These keys are read if `authorizer.class.name` is set.
 /// The page, in Markdown.
 pub fn page() -> String {
     let mut page = INTRODUCTION.to_owned();
-    let named = |key: &Key| effect(key.name);
+    let effect_of_key = |key: &Key| effect(key.name);
     let section = |title: &str, text: &str| format!("\n## {title}\n\n{text}\n\n");
+
     page.push_str(&section("Nodes", "The keys of `server.properties`, as in Kafka 4.4.0."));
-    table(&mut page, BROKER, true, named, |_| None);
+    table(&mut page, BROKER, true, effect_of_key, |_| None);
     page.push_str(&section("Vltava's own", "These keys of `server.properties` are not Kafka's."));
-    table(&mut page, OWN, true, named, |_| None);
+    table(&mut page, OWN, true, effect_of_key, |_| None);
     page.push_str(AUTHORIZER);
+
     page.push_str(&section(
         "Rates of replication",
         "A broker has these only while it runs: `vltava configs --alter --entity-type brokers`.",
     ));
-    table(&mut page, QUOTA, true, named, |_| None);
+    table(&mut page, QUOTA, true, effect_of_key, |_| None);
+
     page.push_str(&section(
         "Topics",
         "A topic without a value of its own has that of the node's key in the last column.",
     ));
-    let of_topic = |key: &Key| topic_synonyms(key.name).first().map(|synonym| synonym.name);
-    table(&mut page, TOPIC, false, named, of_topic);
+    let topic_fallback = |key: &Key| topic_synonyms(key.name).first().map(|synonym| synonym.name);
+    table(&mut page, TOPIC, false, effect_of_key, topic_fallback);
+
     page.push_str(&section(
         "Groups",
         "A group without a value of its own has that of the node's key in the last column.",
     ));
     table(&mut page, GROUP, false, |key| group_effect(key.name), |key| group_synonym(key.name));
+
     page.push_str(&section(
         "Client metrics",
         "Subscriptions to the metrics of clients (KIP-714), if `client.telemetry.series.max` is above 0.",
     ));
-    table(&mut page, CLIENT_METRICS, false, named, |_| None);
+    table(&mut page, CLIENT_METRICS, false, effect_of_key, |_| None);
     page
 }
 
@@ -65,6 +70,7 @@ fn table(
         "| key | meaning | type | default | valid values | importance | effect | {last} |\n|{}\n",
         "---|".repeat(8)
     ));
+
     for key in keys {
         let last = match (is_node, key.mode) {
             (false, _) => falls_back(key).map(|name| format!("`{name}`")).unwrap_or_default(),
@@ -101,19 +107,20 @@ fn default(key: &Key) -> String {
 }
 
 fn valid(validator: Validator) -> String {
-    let words =
-        |words: &[&str]| words.iter().map(|it| format!("`{it}`")).collect::<Vec<_>>().join(", ");
+    let words = |words: &[&str]| {
+        words.iter().map(|word| format!("`{word}`")).collect::<Vec<_>>().join(", ")
+    };
     match validator {
         Validator::Any | Validator::List => String::new(),
         Validator::AtLeast(low) => format!("at least {low}"),
         Validator::Between(low, high) => format!("{low} to {high}"),
         Validator::BetweenFloats(low, high) => format!("{low} to {high}"),
-        Validator::OneOf(all) => words(all),
-        Validator::OneOfAnyCase(all) => format!("{} in any case", words(all)),
+        Validator::OneOf(allowed) => words(allowed),
+        Validator::OneOfAnyCase(allowed) => format!("{} in any case", words(allowed)),
         Validator::NonEmpty => "not empty".to_owned(),
         Validator::FullList => "at least one entry".to_owned(),
-        Validator::ListOf(all) => format!("any of {}", words(all)),
-        Validator::FullListOf(all) => format!("at least one of {}", words(all)),
+        Validator::ListOf(allowed) => format!("any of {}", words(allowed)),
+        Validator::FullListOf(allowed) => format!("at least one of {}", words(allowed)),
         Validator::GzipLevel => "1 to 9, or -1".to_owned(),
         Validator::OffsetReset => "`latest`, `earliest`, `by_duration:PnDTnHnMn.nS`".to_owned(),
         Validator::Throttled => "`partition:broker` entries, or `*`".to_owned(),

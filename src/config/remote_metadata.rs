@@ -40,6 +40,7 @@ impl MetadataSettings {
             wait_ms: keys.number("consume.wait.ms", 120_000, 0)?,
             warnings: Vec::new(),
         };
+
         let is_kafkas = |key: &str| KAFKAS_OWN.iter().any(|start| key.starts_with(start));
         let unknown = keys.left.keys().filter(|key| !key.strip_prefix(STEM).is_some_and(is_kafkas));
         settings.warnings = unknown.map(|key| format!("unknown setting {prefix}{key}")).collect();
@@ -54,6 +55,7 @@ struct Keys<'a> {
 }
 
 impl Keys<'_> {
+    /// Takes the number `key`, which must be at least `least`.
     fn number<N>(&mut self, key: &str, default: N, least: N) -> Result<N, String>
     where
         N: std::str::FromStr + PartialOrd + std::fmt::Display,

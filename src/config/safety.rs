@@ -22,7 +22,7 @@ const RETENTION_DEFAULT_MS: i64 = 168 * 3_600_000;
 pub const PAUSED: &str = "deletions.paused";
 
 /// The settings that the active controller applies, besides the rules for topics.
-const OF_CONTROLLERS: &[&str] = &[
+const CONTROLLER_SETTINGS: &[&str] = &[
     FACTOR,
     PARTITIONS,
     "auto.leader.rebalance.enable",
@@ -34,7 +34,7 @@ const OF_CONTROLLERS: &[&str] = &[
 ];
 
 /// The settings that each broker applies.
-const OF_BROKERS: &[&str] = &[
+const BROKER_SETTINGS: &[&str] = &[
     MIN_IN_SYNC,
     "auto.create.topics.enable",
     "deletions.paused",
@@ -65,7 +65,8 @@ impl Config {
     /// The replicas of a topic that a feature adds: of the audit log, a streams group or a mirror. A 1 that is left
     /// from a sample file does not overrule the controller.
     pub fn added_replication_factor(&self) -> i16 {
-        Some(self.size_on_demand().1).filter(|factor| *factor > 1).unwrap_or(-1)
+        let (_, factor) = self.size_on_demand();
+        if factor > 1 { factor } else { -1 }
     }
 }
 
@@ -99,18 +100,22 @@ const ALTER: &str = "vltava configs --bootstrap-server HOST:9092 --alter --entit
 
 /// The command that removes a dynamic setting of this node alone; none if it has no such setting.
 pub fn removal_for_node(config: &Config, key: &str) -> Option<String> {
-    let removal = || format!("{ALTER} --entity-name {} --delete-config {key}", config.node_id());
-    config.overlay_in_force().broker.contains_key(key).then(removal)
+    if !config.overlay_in_force().broker.contains_key(key) {
+        return None;
+    }
+    Some(format!("{ALTER} --entity-name {} --delete-config {key}", config.node_id()))
 }
 
-fn is_of_controllers(key: &str) -> bool {
-    is_rule(key) || OF_CONTROLLERS.contains(&key)
+fn is_controller_setting(key: &str) -> bool {
+    is_rule(key) || CONTROLLER_SETTINGS.contains(&key)
 }
 
 /// A value in its usual spelling, on one line.
 fn spelled(key: &str, text: &str) -> String {
     let parsed = keys::find_setting(key).and_then(|key| value::parse(key, text).ok());
-    parsed.map_or_else(|| text.trim().to_owned(), |it| it.to_string()).replace(['\n', '\r'], " ")
+    parsed
+        .map_or_else(|| text.trim().to_owned(), |value| value.to_string())
+        .replace(['\n', '\r'], " ")
 }
 
 fn default_of(key: &str) -> &'static str {
@@ -122,20 +127,21 @@ fn default_of(key: &str) -> &'static str {
 
 /// The safety settings of a node's file that differ from their defaults. Retention is given in milliseconds.
 pub fn in_file(config: &Config) -> Settings {
-    let mut all: Settings = config
+    let mut settings: Settings = config
         .originals()
         .iter()
-        .filter(|(key, _)| is_of_controllers(key) || OF_BROKERS.contains(&key.as_str()))
+        .filter(|(key, _)| is_controller_setting(key) || BROKER_SETTINGS.contains(&key.as_str()))
         .map(|(key, text)| (key.clone(), spelled(key, text)))
         .filter(|(key, text)| text != default_of(key))
         .collect_map();
+
     for (key, unit_ms) in [("log.retention.minutes", 60_000), ("log.retention.hours", 3_600_000)] {
-        if let Some(count) = all.remove(key).and_then(|text| text.parse::<i64>().ok()) {
+        if let Some(count) = settings.remove(key).and_then(|text| text.parse::<i64>().ok()) {
             let ms = count.saturating_mul(unit_ms).max(-1);
-            all.entry("log.retention.ms".to_owned()).or_insert_with(|| ms.to_string());
+            settings.entry("log.retention.ms".to_owned()).or_insert_with(|| ms.to_string());
         }
     }
-    all
+    settings
 }
 
 /// Whether `value` may keep fewer records or copies than `other`. An empty text is a setting that is not set.
@@ -166,7 +172,7 @@ fn remedy(key: &str, value: &str, other: &str) -> String {
         );
     }
     let is_dynamic = keys::find_setting(key).is_none_or(|key| key.mode == UpdateMode::ClusterWide);
-    let role = if is_of_controllers(key) { "controllers" } else { "brokers" };
+    let role = if is_controller_setting(key) { "controllers" } else { "brokers" };
     // No node knows the files of all others.
     if is_dynamic {
         format!("unless other {role} have a safer value, apply it with: {}", command(key, value))
@@ -178,30 +184,36 @@ fn remedy(key: &str, value: &str, other: &str) -> String {
 }
 
 /// Whether this is one of the lines of Kafka's sample files that give internal topics a single replica.
-fn is_of_sample(key: &str, value: &str) -> bool {
+fn is_sample_line(key: &str, value: &str) -> bool {
     value == "1" && (key.ends_with(".replication.factor") || key.ends_with(".min.isr"))
 }
 
-/// The settings of a `file` for which `counts` gives another value, with the name of its holder.
+/// Finds the settings of `file` that another value overrules. `place` names the file in the texts.
+/// `in_force` returns who holds the value that counts for a key, and that value.
 fn overruled<'a>(
     file: &Settings,
     place: &str,
-    counts: impl Fn(&str) -> Option<(&'a str, String)>,
+    in_force: impl Fn(&str) -> Option<(&'a str, String)>,
 ) -> Vec<Ineffective> {
-    let check = |(key, value): (&String, &String)| {
-        let (holder, other) =
-            counts(key).filter(|(_, other)| other != value && !is_of_sample(key, value))?;
+    let mut ineffective = Vec::new();
+    for (key, value) in file {
+        let Some((holder, other)) = in_force(key) else { continue };
+        if other == *value || is_sample_line(key, value) {
+            continue;
+        }
+
         let remedy = remedy(key, value, &other);
         let other = if other.is_empty() { "none" } else { &other };
         let scope =
             if [FACTOR, PARTITIONS].contains(&key.as_str()) { " on CreateTopics" } else { "" };
         let cause = format!("{key}={value} in {place} has no effect{scope}: {holder} has {other}");
-        Some(Ineffective { cause, remedy })
-    };
-    file.iter().filter_map(check).collect()
+        ineffective.push(Ineffective { cause, remedy });
+    }
+    ineffective
 }
 
-fn of_cluster(config: &Config, key: &str) -> Option<(&'static str, String)> {
+/// The dynamic value of `key` for all brokers, with the name of its holder for [`overruled`].
+fn cluster_value(config: &Config, key: &str) -> Option<(&'static str, String)> {
     Some(("the cluster", spelled(key, config.overlay_in_force().default.get(key)?)))
 }
 
@@ -211,11 +223,12 @@ fn value_in(file: &Settings, key: &str) -> String {
 
 /// The settings of this node's file that a setting of the cluster replaces.
 pub fn replaced(config: &Config) -> Vec<Ineffective> {
-    overruled(&in_file(config), "the node's file", |key| of_cluster(config, key))
+    overruled(&in_file(config), "the node's file", |key| cluster_value(config, key))
 }
 
-/// Compares this broker's file with the [`in_file`] of a controller, in both directions. A controller that
-/// `is_broker` too reports on its own file.
+/// Compares this broker's file with `theirs`, the [`in_file`] of the controller `id`, and returns the
+/// settings of either that the other overrules. A controller that `is_broker` too reports on its own
+/// file.
 pub fn beside_controller(
     config: &Config,
     (id, is_broker): (NodeId, bool),
@@ -224,20 +237,24 @@ pub fn beside_controller(
     let ours = in_file(config);
     let controller = format!("controller {id}");
     let deciding = format!("{controller} decides while it is active, and");
-    let mut found = overruled(&ours, "the node's file", |key| {
-        let is_theirs = is_of_controllers(key) && of_cluster(config, key).is_none();
+
+    let mut ineffective = overruled(&ours, "the node's file", |key| {
+        let is_theirs = is_controller_setting(key) && cluster_value(config, key).is_none();
         is_theirs.then(|| (deciding.as_str(), value_in(theirs, key)))
     });
+
     if !is_broker {
-        found.extend(overruled(theirs, &format!("the file of {controller}"), |key| {
-            let here = || OF_BROKERS.contains(&key).then(|| ("this broker", value_in(&ours, key)));
-            of_cluster(config, key).or_else(here)
+        ineffective.extend(overruled(theirs, &format!("the file of {controller}"), |key| {
+            cluster_value(config, key).or_else(|| {
+                BROKER_SETTINGS.contains(&key).then(|| ("this broker", value_in(&ours, key)))
+            })
         }));
     }
+
     if let Some(factor) = theirs.get(FACTOR)
         && config.size_on_demand().1 == 1
     {
-        found.push(Ineffective {
+        ineffective.push(Ineffective {
             cause: format!(
                 "{FACTOR}={factor} in the file of {controller} has no effect on topics that this broker creates on \
                  demand: its own file has 1"
@@ -245,27 +262,31 @@ pub fn beside_controller(
             remedy: "remove that line, and restart the broker".to_owned(),
         });
     }
-    found
+    ineffective
 }
 
 /// The settings of this node's file that only the other role applies, for a check that cannot ask the other nodes.
 pub fn of_other_role(config: &Config) -> Vec<Ineffective> {
-    let check = |(key, value): (&String, &String)| {
+    let mut ineffective = Vec::new();
+    for (key, value) in &in_file(config) {
         // The first active controller stores its `min.insync.replicas` for the cluster.
-        let (has_role, role) = if is_of_controllers(key) || key == MIN_IN_SYNC {
+        let (has_role, role) = if is_controller_setting(key) || key == MIN_IN_SYNC {
             (config.is_controller(), "controllers")
         } else {
             (config.is_broker(), "brokers")
         };
         // Brokers use these too.
         let is_used = has_role || [FACTOR, PARTITIONS, "undo.window.ms"].contains(&key.as_str());
-        let is_idle = !is_used && !is_of_sample(key, value) && of_cluster(config, key).is_none();
-        is_idle.then(|| Ineffective {
+        if is_used || is_sample_line(key, value) || cluster_value(config, key).is_some() {
+            continue;
+        }
+
+        ineffective.push(Ineffective {
             cause: format!("{key}={value} applies only if the {role} have it, and this check does not see their files"),
             remedy: remedy(key, value, default_of(key)),
-        })
-    };
-    in_file(config).iter().filter_map(check).collect()
+        });
+    }
+    ineffective
 }
 
 #[cfg(test)]
@@ -293,7 +314,12 @@ mod tests {
 
     #[test]
     fn safety_settings_exist_and_other_spellings_of_a_value_agree() {
-        assert!(OF_BROKERS.iter().chain(OF_CONTROLLERS).all(|it| keys::find_setting(it).is_some()));
+        assert!(
+            BROKER_SETTINGS
+                .iter()
+                .chain(CONTROLLER_SETTINGS)
+                .all(|it| keys::find_setting(it).is_some())
+        );
         let one =
             Config::combined([("log.retention.hours", "1"), ("delete.topic.enable", "FALSE")]);
         let other = [("log.retention.ms", "3600000"), ("delete.topic.enable", "false")];

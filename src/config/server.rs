@@ -74,6 +74,7 @@ pub struct Config {
     originals: BTreeMap<String, String>,
     /// The dynamic settings as they are stored.
     given: Overlay,
+    /// The valid part of `given`.
     overlay: Overlay,
     /// The values in force by the position of their key in the table: an accessor is an index, not a look-up.
     values: Vec<Option<Value>>,
@@ -100,17 +101,23 @@ impl Config {
     {
         let originals: BTreeMap<String, String> =
             settings.into_iter().map(|(name, value)| (name.into(), value.into())).collect_map();
-        let zookeeper = keys::zookeeper_setting(originals.keys().map(String::as_str))
-            .filter(|_| !originals.contains_key("process.roles"));
-        let advice = zookeeper.map(|name| format!("{name} is set, but {}. ", keys::ZOOKEEPER_GONE));
-        Self::build(originals, Overlay::default())
-            .map_err(|why| Error::Config(advice.unwrap_or_default() + &why))
+
+        // A file from the time of ZooKeeper gets a hint in front of its error.
+        let advice = match keys::zookeeper_setting(originals.keys().map(String::as_str)) {
+            Some(name) if !originals.contains_key("process.roles") => {
+                format!("{name} is set, but {}. ", keys::ZOOKEEPER_GONE)
+            }
+            _ => String::new(),
+        };
+        Self::build(originals, Overlay::default()).map_err(|why| Error::Config(advice + &why))
     }
 
+    /// Like [`Self::checked`], but keeps the values from Vault out of the error and the warnings.
     fn build(originals: BTreeMap<String, String>, overlay: Overlay) -> Result<Self, String> {
         if !originals.contains_key(FROM_VAULT) {
             return Self::checked(originals, overlay);
         }
+
         // Clients see these messages too, when a dynamic setting conflicts with the file.
         let hide = |message: String| without_secrets(&originals, message);
         let mut config = Self::checked(originals.clone(), overlay).map_err(hide)?;
@@ -118,12 +125,14 @@ impl Config {
         Ok(config)
     }
 
+    /// Parses all values, derives the listeners and voters, and checks the rules between settings.
     fn checked(mut originals: BTreeMap<String, String>, overlay: Overlay) -> Result<Self, String> {
         tie_node_id(&mut originals);
         let mut warnings = check::unknown_keys(&originals);
         let given = overlay.clone();
         let overlay = usable(&originals, overlay, &mut warnings);
         let values = parse_all(&effective(&originals, &overlay))?;
+
         let mut config = Self {
             originals,
             given,
@@ -138,6 +147,7 @@ impl Config {
             warnings,
             notes: Vec::new(),
         };
+
         config.derive()?;
         check::check(&config)?;
         config.warnings.extend(check::dubious(&config));
@@ -151,18 +161,21 @@ impl Config {
         self
     }
 
+    /// Fills the fields that follow from the parsed values: roles, voters and listeners.
     fn derive(&mut self) -> Result<(), String> {
         let has = |role: &str| self.process_roles().iter().any(|name| name == role);
         self.roles = Roles { broker: has("broker"), controller: has("controller") };
         self.voters = parse_voters(self.controller_quorum_voters_list())?;
         let servers = self.controller_quorum_bootstrap_servers_list();
         self.bootstrap_servers = parse_servers("controller.quorum.bootstrap.servers", servers)?;
+
         self.protocols = self.protocol_map()?;
         self.listeners = parse_listeners(self.listeners_list(), &self.protocols, true)?;
         self.advertised_listeners = match self.advertised_listeners_list() {
             Some(entries) => parse_listeners(entries, &self.protocols, false)?,
             None => self.listeners.clone(),
         };
+
         check_http("metrics.prometheus.listener", self.metrics_prometheus_listener_text(), None)?;
         let console = Some(self.console_security_protocol());
         check_http("console.listener", self.console_listener_text(), console)?;
@@ -175,11 +188,11 @@ impl Config {
     fn protocol_map(&self) -> Result<BTreeMap<String, SecurityProtocol>, String> {
         let mut map = parse_protocol_map(self.listener_security_protocol_map_text())?;
         let is_secure = |name: &str| matches!(name, "SSL" | "SASL_SSL" | "SASL_PLAINTEXT");
-        let first_part = |entry: &String| {
-            Address::of_listener(entry).map_or("", |it| it.protocol).to_uppercase()
+        let listener_name = |entry: &String| {
+            Address::of_listener(entry).map_or("", |address| address.protocol).to_uppercase()
         };
         let secure = self.controller_listener_names().iter().any(|name| is_secure(name))
-            || self.listeners_list().iter().any(|entry| is_secure(&first_part(entry)));
+            || self.listeners_list().iter().any(|entry| is_secure(&listener_name(entry)));
         if !secure && !self.originals.contains_key("listener.security.protocol.map") {
             for name in self.controller_listener_names() {
                 map.entry(name.to_uppercase()).or_insert(SecurityProtocol::Plaintext);
@@ -200,14 +213,16 @@ impl Config {
         if let Ok(whole) = self.try_with_overlay(wanted.clone()) {
             return (whole, Vec::new());
         }
+
+        // Apply the changes one at a time: first those for all brokers, then those for this one.
         let mut config = self.clone();
         let mut warnings = Vec::new();
         let mut refusals = Vec::new();
         for is_default in [true, false] {
             let wanted = wanted.level(is_default);
-            let held = config.overlay.level(is_default).clone();
-            for name in wanted.keys().chain(held.keys().filter(|name| !wanted.contains_key(*name)))
-            {
+            let current = config.overlay.level(is_default).clone();
+            let removed = current.keys().filter(|name| !wanted.contains_key(*name));
+            for name in wanted.keys().chain(removed) {
                 let mut next = config.overlay.clone();
                 let level = if is_default { &mut next.default } else { &mut next.broker };
                 match wanted.get(name) {
@@ -217,9 +232,11 @@ impl Config {
                 if next == config.overlay {
                     continue;
                 }
+
                 match self.try_with_overlay(next) {
                     Ok(changed) => {
-                        let new = changed.warnings.iter().filter(|one| !warnings.contains(*one));
+                        let new =
+                            changed.warnings.iter().filter(|warning| !warnings.contains(*warning));
                         warnings.extend(new.cloned().collect::<Vec<_>>());
                         config = changed;
                     }
@@ -229,6 +246,7 @@ impl Config {
                 }
             }
         }
+
         warnings.extend_from_slice(&refusals);
         config.given = wanted;
         config.warnings = warnings;
@@ -242,13 +260,13 @@ impl Config {
 
     /// The parsed value of a key; none if it has none or is unknown.
     pub fn value(&self, name: &str) -> Option<&Value> {
-        keys::setting_position(name).and_then(|at| self.value_at(at))
+        keys::setting_position(name).and_then(|index| self.value_at(index))
     }
 
     /// The value of any key as text: known keys as Kafka shows them, others as they were written.
     pub fn get(&self, name: &str) -> Option<String> {
         match keys::setting_position(name) {
-            Some(at) => self.value_at(at).map(Value::to_string),
+            Some(index) => self.value_at(index).map(Value::to_string),
             None => [&self.overlay.broker, &self.overlay.default, &self.originals]
                 .into_iter()
                 .find_map(|settings| settings.get(name).cloned()),
@@ -268,23 +286,26 @@ impl Config {
         let prefix = format!("listener.name.{}.", listener.to_lowercase());
         let by_mechanism =
             mechanism.and_then(|name| self.get(&format!("{prefix}{}.{key}", name.to_lowercase())));
-        let found = match key {
+        let value = match key {
             "sasl.jaas.config" => by_mechanism,
             _ => by_mechanism
                 .or_else(|| self.get(&format!("{prefix}{key}")))
                 .or_else(|| self.get(key)),
         };
-        found.map(|text| text.trim().to_owned())
+        value.map(|text| text.trim().to_owned())
     }
 
     /// The dynamic settings that may affect TLS or SASL, for detecting changes.
     pub fn dynamic_protection(&self) -> BTreeMap<String, String> {
-        let protects = |name: &str| {
-            name.starts_with("listener.") || name.contains("ssl.") || name.contains("sasl.")
-        };
-        let all = self.overlay.default.iter().chain(&self.overlay.broker);
-        let ours = all.filter(|(name, _)| protects(name));
-        ours.map(|(name, text)| (name.clone(), text.clone())).collect_map()
+        self.overlay
+            .default
+            .iter()
+            .chain(&self.overlay.broker)
+            .filter(|(name, _)| {
+                name.starts_with("listener.") || name.contains("ssl.") || name.contains("sasl.")
+            })
+            .map(|(name, text)| (name.clone(), text.clone()))
+            .collect_map()
     }
 
     /// A setting of one listener, where it has one of its own.
@@ -293,8 +314,8 @@ impl Config {
         self.get(&name).map(|text| text.trim().to_owned())
     }
 
-    pub(super) fn value_at(&self, at: usize) -> Option<&Value> {
-        self.values.get(at).and_then(Option::as_ref)
+    pub(super) fn value_at(&self, index: usize) -> Option<&Value> {
+        self.values.get(index).and_then(Option::as_ref)
     }
 
     /// The settings of the file, the environment and the command line. If only one of `node.id` and `broker.id` is set,
@@ -367,8 +388,10 @@ impl Config {
     /// `controller.listener.names`.
     pub fn advertised_controller_listeners(&self) -> impl Iterator<Item = &Listener> {
         self.controller_listener_names().iter().filter_map(|name| {
-            let mut all = self.advertised_listeners.iter().chain(&self.listeners);
-            all.find(|listener| listener.name.eq_ignore_ascii_case(name))
+            self.advertised_listeners
+                .iter()
+                .chain(&self.listeners)
+                .find(|listener| listener.name.eq_ignore_ascii_case(name))
         })
     }
 
@@ -378,8 +401,10 @@ impl Config {
 
     /// The name of the listener that brokers use among themselves, in capitals.
     pub fn inter_broker_listener_name(&self) -> String {
-        let by_protocol = || self.security_inter_broker_protocol().to_uppercase();
-        self.inter_broker_listener_name_text().map_or_else(by_protocol, str::to_uppercase)
+        match self.inter_broker_listener_name_text() {
+            Some(name) => name.to_uppercase(),
+            None => self.security_inter_broker_protocol().to_uppercase(),
+        }
     }
 
     /// Whether nodes use a listener among themselves.
@@ -435,26 +460,30 @@ impl Config {
 
     /// The directories of partitions, and then that of the metadata log unless it is one of them.
     pub fn all_log_dirs(&self) -> Vec<PathBuf> {
-        let mut all = self.log_dirs();
-        all.extend(Some(self.metadata_log_dir()).filter(|dir| !all.contains(dir)));
-        all
+        let mut dirs = self.log_dirs();
+        let metadata_dir = self.metadata_log_dir();
+        if !dirs.contains(&metadata_dir) {
+            dirs.push(metadata_dir);
+        }
+        dirs
     }
 
     /// The HTTP listeners that this node opens: the key of each, its host and its port.
     pub fn http_listeners(&self) -> impl Iterator<Item = (&'static str, (&str, u16))> {
-        let registry = self.schema_registry_listener().filter(|_| self.is_broker());
-        let all = [
+        let registry = if self.is_broker() { self.schema_registry_listener() } else { None };
+        let listeners = [
             ("metrics.prometheus.listener", self.metrics_listener()),
             ("console.listener", self.console_listener()),
             ("schema.registry.listener", registry),
             ("strimzi.agent.listener", self.strimzi_agent_listener()),
         ];
-        all.into_iter().filter_map(|(key, address)| Some((key, address?)))
+        listeners.into_iter().filter_map(|(key, address)| Some((key, address?)))
     }
 
     /// `metrics.prometheus.listener`: the host, empty for every address, and the port; none where it is not set.
     pub fn metrics_listener(&self) -> Option<(&str, u16)> {
-        Address::of_http(self.metrics_prometheus_listener_text()).map(|it| (it.host, it.port))
+        Address::of_http(self.metrics_prometheus_listener_text())
+            .map(|address| (address.host, address.port))
     }
 
     /// `console.listener`: the host and the port; none where it is not set. Without a host it is this machine alone.
@@ -472,12 +501,13 @@ impl Config {
 
     /// `max.connections.per.ip.overrides`: hosts and their own limits.
     pub fn max_connections_per_ip_overrides(&self) -> Vec<(String, i32)> {
-        let entries = value::parse_list(self.max_connections_per_ip_overrides_text());
-        let parse = |entry: &String| {
-            let (host, limit) = entry.rsplit_once(':')?;
-            Some((host.trim().to_string(), limit.trim().parse().ok()?))
-        };
-        entries.iter().filter_map(parse).collect()
+        value::parse_list(self.max_connections_per_ip_overrides_text())
+            .iter()
+            .filter_map(|entry| {
+                let (host, limit) = entry.rsplit_once(':')?;
+                Some((host.trim().to_string(), limit.trim().parse().ok()?))
+            })
+            .collect()
     }
 
     /// How long to keep records: the finest of `log.retention.{ms,minutes,hours}`; -1 for ever.
@@ -503,30 +533,37 @@ fn usable(
     overlay: Overlay,
     warnings: &mut Vec<String>,
 ) -> Overlay {
-    let mut keep = |settings: BTreeMap<String, String>, for_one: bool| {
-        let usable = |(name, text): &(String, String)| {
-            let base = keys::listener_key(name).unwrap_or(name);
-            let Some(key) = keys::find_setting(base) else { return true };
-            let problem = match key.mode {
-                UpdateMode::ReadOnly => Some("it may not change while a node runs".to_string()),
-                UpdateMode::PerBroker if !for_one => {
-                    Some("it can only be set for a single broker".to_string())
-                }
-                _ => value::parse(key, text).err(),
-            };
-            if let Some(problem) = &problem {
-                warnings.push(format!("the dynamic setting {name} is ignored: {problem}"));
-            }
-            problem.is_none()
-        };
-        settings.into_iter().filter(usable).collect_map()
-    };
-    let mut overlay =
-        Overlay { default: keep(overlay.default, false), broker: keep(overlay.broker, true) };
+    let default = usable_settings(overlay.default, false, warnings);
+    let mut broker = usable_settings(overlay.broker, true, warnings);
     if originals.contains_key("node.id") {
-        overlay.broker.remove("node.id");
+        broker.remove("node.id");
     }
-    overlay
+    Overlay { default, broker }
+}
+
+/// Drops the invalid ones from the dynamic settings of one broker (`per_broker`) or of all, and adds a
+/// warning for each. Unknown settings stay.
+fn usable_settings(
+    mut settings: BTreeMap<String, String>,
+    per_broker: bool,
+    warnings: &mut Vec<String>,
+) -> BTreeMap<String, String> {
+    settings.retain(|name, text| {
+        let base = keys::listener_key(name).unwrap_or(name);
+        let Some(key) = keys::find_setting(base) else { return true };
+        let problem = match key.mode {
+            UpdateMode::ReadOnly => Some("it may not change while a node runs".to_string()),
+            UpdateMode::PerBroker if !per_broker => {
+                Some("it can only be set for a single broker".to_string())
+            }
+            _ => value::parse(key, text).err(),
+        };
+        if let Some(problem) = &problem {
+            warnings.push(format!("the dynamic setting {name} is ignored: {problem}"));
+        }
+        problem.is_none()
+    });
+    settings
 }
 
 /// The settings of all levels together. A setting replaces all its synonyms of lower levels.
@@ -541,17 +578,17 @@ fn effective(originals: &BTreeMap<String, String>, overlay: &Overlay) -> BTreeMa
     settings
 }
 
+/// Parses the value of each key: those of `BROKER` and then those of `OWN`, in the order of the tables.
 fn parse_all(settings: &BTreeMap<String, String>) -> Result<Vec<Option<Value>>, String> {
-    let parse = |key: &Key| parse_key(key, settings);
     // Only the first mistake is reported, and Kafka's order of definition decides which one is the first.
     let mut values = vec![None; BROKER.len()];
-    for &at in keys::definition_order() {
-        if let (Some(key), Some(value)) = (BROKER.get(at), values.get_mut(at)) {
-            *value = parse(key)?;
+    for &index in keys::definition_order() {
+        if let (Some(key), Some(value)) = (BROKER.get(index), values.get_mut(index)) {
+            *value = parse_key(key, settings)?;
         }
     }
     for key in OWN {
-        values.push(parse(key)?);
+        values.push(parse_key(key, settings)?);
     }
     Ok(values)
 }
@@ -568,9 +605,13 @@ fn parse_key(key: &Key, settings: &BTreeMap<String, String>) -> Result<Option<Va
 /// An error for every invalid or missing value, beginning with the one that startup would report.
 pub(super) fn invalid_values(mut settings: BTreeMap<String, String>) -> Vec<String> {
     tie_node_id(&mut settings);
-    let keys = keys::definition_order().iter().filter_map(|at| BROKER.get(*at)).chain(OWN);
-    let errors = keys.filter_map(|key| parse_key(key, &settings).err());
-    errors.map(|why| without_secrets(&settings, why)).collect()
+    keys::definition_order()
+        .iter()
+        .filter_map(|index| BROKER.get(*index))
+        .chain(OWN)
+        .filter_map(|key| parse_key(key, &settings).err())
+        .map(|why| without_secrets(&settings, why))
+        .collect()
 }
 
 #[cfg(test)]

@@ -59,7 +59,7 @@ struct Running {
     /// The settings with their references, if the command has put them together itself.
     written: Option<BTreeMap<String, String>>,
     /// The settings that references need, as they were at the start.
-    of_providers: BTreeMap<String, String>,
+    provider_settings: BTreeMap<String, String>,
 }
 
 static RUNNING: OnceLock<Running> = OnceLock::new();
@@ -67,14 +67,22 @@ static RUNNING: OnceLock<Running> = OnceLock::new();
 /// The value that a setting of the running node would have after a restart; none if it has none, or cannot be read.
 /// Blocks.
 pub fn read_again(name: &str) -> Option<String> {
-    let Running { file, others, written, of_providers } = RUNNING.get()?;
-    let sources = Sources { file: file.as_deref(), ..others.clone() };
-    let layered = || Some(sources.unresolved(is_container(&others.variables)).ok()?.0);
-    let mut written = written.clone().or_else(layered)?;
-    let mut settings = of_providers.clone();
+    let Running { file, others, written, provider_settings } = RUNNING.get()?;
+    let mut written = match written {
+        Some(written) => written.clone(),
+        None => {
+            let sources = Sources { file: file.as_deref(), ..others.clone() };
+            let (settings, _) = sources.unresolved(is_container(&others.variables)).ok()?;
+            settings
+        }
+    };
+
+    // Resolve only this setting, with the providers as they were configured at the start.
+    let mut settings = provider_settings.clone();
     settings.extend([written.remove_entry(name)?]);
     providers::resolve(&mut settings, &others.variables).ok()?;
-    Some(settings.get(name)?.trim().to_owned()).filter(|value| !value.is_empty())
+    let value = settings.get(name)?.trim();
+    (!value.is_empty()).then(|| value.to_owned())
 }
 
 /// The settings of all sources, and the remarks about them.
@@ -88,8 +96,8 @@ impl Sources<'_> {
         resolved: &BTreeMap<String, String>,
         written: Option<BTreeMap<String, String>>,
     ) {
-        let mut of_providers = resolved.clone();
-        of_providers.retain(|name, _| {
+        let mut provider_settings = resolved.clone();
+        provider_settings.retain(|name, _| {
             name.starts_with("config.providers") || name.starts_with(crate::vault::PREFIX)
         });
         let Self { file, variables, overrides } = self;
@@ -98,7 +106,7 @@ impl Sources<'_> {
             file: file.map(Path::to_owned),
             others,
             written,
-            of_providers,
+            provider_settings,
         });
     }
 
@@ -115,9 +123,10 @@ impl Sources<'_> {
     /// As [`Sources::load`], but with an error for each invalid value instead of the first alone.
     pub fn load_with_all_errors(&self) -> Result<Config, Vec<String>> {
         self.load().map_err(|first| {
-            let all = self.settings().map(|(settings, _)| invalid_values(settings));
+            let errors = self.settings().map(|(settings, _)| invalid_values(settings));
             let file = self.file.map(|file| format!("{}: ", file.display())).unwrap_or_default();
-            let others = all.unwrap_or_default().into_iter().skip(1).map(|why| file.clone() + &why);
+            let others =
+                errors.unwrap_or_default().into_iter().skip(1).map(|why| file.clone() + &why);
             std::iter::once(first.to_string()).chain(others).collect()
         })
     }
@@ -143,20 +152,17 @@ impl Sources<'_> {
         Ok(self.resolved(self.unresolved(is_container(&self.variables))?, true))
     }
 
-    fn resolved(
-        &self,
-        (mut settings, mut remarks): Read,
-        asks_vault: bool,
-    ) -> Result<Read, BrokenReference> {
-        remarks.warnings.extend(providers::resolve_some(
-            &mut settings,
-            &self.variables,
-            asks_vault,
-        )?);
+    /// Resolves the references in the layered settings, and adds the warnings about them and about
+    /// Java's system properties.
+    fn resolved(&self, layered: Read, asks_vault: bool) -> Result<Read, BrokenReference> {
+        let (mut settings, mut remarks) = layered;
+        let warnings = providers::resolve_some(&mut settings, &self.variables, asks_vault)?;
+        remarks.warnings.extend(warnings);
         remarks.warnings.extend(java_switches::ignored(&self.variables));
         Ok((settings, remarks))
     }
 
+    /// Layers the file, the environment and the overrides. References stay as they are.
     fn unresolved(&self, in_container: bool) -> Result<Read, Error> {
         let file = match self.file {
             Some(path) => Layer { origin: path.display().to_string(), settings: read(path)? },
@@ -167,18 +173,17 @@ impl Sources<'_> {
         let environment = Layer { origin: "the environment".to_string(), settings };
         let overrides =
             Layer { origin: "--override".to_string(), settings: parse_overrides(&self.overrides)? };
-        let built = ::config::Config::builder()
+
+        let table = ::config::Config::builder()
             .add_source(file)
             .add_source(environment)
             .add_source(overrides)
-            .build();
-        let table = built
+            .build()
             .and_then(|built| built.get_table(TABLE))
             .map_err(|error| Error::Config(error.to_string()))?;
-        let text = |(name, value): (String, Value)| value.into_string().map(|text| (name, text));
         let settings: BTreeMap<String, String> = table
             .into_iter()
-            .map(text)
+            .map(|(name, value)| value.into_string().map(|text| (name, text)))
             .collect::<Result<_, _>>()
             .map_err(|error| Error::Config(error.to_string()))?;
         Ok((settings, remarks))
@@ -202,14 +207,16 @@ fn read(path: &Path) -> Result<BTreeMap<String, String>, Error> {
 }
 
 fn parse_overrides(overrides: &[String]) -> Result<BTreeMap<String, String>, Error> {
-    let parse = |text: &String| {
-        // What follows a wrong separator may be a password.
-        let start = text.split([':', ' ', '\t']).next().unwrap_or_default();
-        let wrong = || Error::Config(format!("--override {start}: it should be key=value"));
-        let (name, value) = text.split_once('=').ok_or_else(wrong)?;
-        Ok((name.trim().to_string(), value.trim().to_string()))
-    };
-    overrides.iter().map(parse).collect()
+    let mut settings = BTreeMap::new();
+    for text in overrides {
+        let Some((name, value)) = text.split_once('=') else {
+            // What follows a wrong separator may be a password.
+            let start = text.split([':', ' ', '\t']).next().unwrap_or_default();
+            return Err(Error::Config(format!("--override {start}: it should be key=value")));
+        };
+        settings.insert(name.trim().to_string(), value.trim().to_string());
+    }
+    Ok(settings)
 }
 
 #[cfg(test)]

@@ -132,12 +132,14 @@ impl LogConfig {
             return Err("A compacted topic cannot be tiered: it needs cleanup.policy=delete, or an empty policy."
                 .to_owned());
         }
+
         let both = [self.in_bytes(), self.in_ms()];
         both.iter().try_for_each(|limits| limits.check_local(""))?;
         both.iter().try_for_each(|limits| limits.check_lag(""))?;
         if self.remote.copy_disable {
             both.iter().try_for_each(|limits| limits.check_without_copying())?;
         }
+
         if self.encryption_key.is_some() && !node.encrypts_copies() {
             Err(NOT_IN_CLEAR.to_owned())
         } else {
@@ -171,12 +173,12 @@ pub fn is_true(text: &str) -> bool {
 impl Config {
     /// The settings of the store, without their prefix `rsm.config.`.
     pub fn remote_storage_settings(&self) -> BTreeMap<String, String> {
-        self.behind(self.remote_log_storage_manager_impl_prefix())
+        self.settings_with_prefix(self.remote_log_storage_manager_impl_prefix())
     }
 
     /// The settings of the remote log metadata, without their prefix `rlmm.config.`.
     pub(crate) fn remote_metadata_settings(&self) -> BTreeMap<String, String> {
-        self.behind(self.remote_log_metadata_manager_impl_prefix())
+        self.settings_with_prefix(self.remote_log_metadata_manager_impl_prefix())
     }
 
     /// Whether the store's settings enable encryption of remote segments.
@@ -184,17 +186,20 @@ impl Config {
         self.remote_storage_settings().get("encryption.enabled").is_some_and(|text| is_true(text))
     }
 
-    fn behind(&self, prefix: &str) -> BTreeMap<String, String> {
-        let own = |(name, value): (&String, &String)| {
-            Some((name.strip_prefix(prefix)?.to_owned(), value.clone()))
-        };
-        self.originals().iter().filter_map(own).collect_map()
+    /// The settings of the file whose names begin with `prefix`, without that prefix.
+    fn settings_with_prefix(&self, prefix: &str) -> BTreeMap<String, String> {
+        self.originals()
+            .iter()
+            .filter_map(|(name, value)| {
+                Some((name.strip_prefix(prefix)?.to_owned(), value.clone()))
+            })
+            .collect_map()
     }
 
     /// Checks the brokers' topic defaults at startup. Kafka's messages use the topic keys' names here.
     pub(super) fn check_local_retention(&self) -> Result<(), String> {
         let defaults = LogConfig::lenient(self, &BTreeMap::new());
-        [defaults.in_bytes(), defaults.in_ms()].iter().try_for_each(|one| one.check_local(""))
+        [defaults.in_bytes(), defaults.in_ms()].iter().try_for_each(|limits| limits.check_local(""))
     }
 
     /// Checks the brokers' default local retention after a dynamic change.

@@ -52,26 +52,31 @@ fn parse(text: &str) -> Result<Option<RecordFilter>, String> {
 
 /// Refuses a text that a setting cannot have: `!= 'GZIP'` would forbid nothing. A stored rule with one stays in force.
 fn check_texts(condition: &RecordFilter) -> Result<(), String> {
-    let check = |name: &str, literal: &Literal| match (keys::find(TOPIC, name), literal) {
-        (Some(key), Literal::Text(text)) => match key.validator {
-            Validator::OneOf(all) | Validator::ListOf(all)
-                if value::parse_list(text).iter().any(|one| !all.contains(&one.as_str())) =>
-            {
-                Err(format!("{name} is never '{text}': its values are {}", all.join(", ")))
-            }
-            _ => Ok(()),
-        },
-        _ => Ok(()),
-    };
     match condition {
-        RecordFilter::And(one, other) | RecordFilter::Or(one, other) => {
-            check_texts(one).and_then(|()| check_texts(other))
+        RecordFilter::And(left, right) | RecordFilter::Or(left, right) => {
+            check_texts(left).and_then(|()| check_texts(right))
         }
         RecordFilter::Not(inner) => check_texts(inner),
-        RecordFilter::Compare(name, _, literal) => check(name, literal),
-        RecordFilter::In(name, literals) => literals.iter().try_for_each(|one| check(name, one)),
+        RecordFilter::Compare(name, _, literal) => check_text(name, literal),
+        RecordFilter::In(name, literals) => {
+            literals.iter().try_for_each(|literal| check_text(name, literal))
+        }
         RecordFilter::Has(_) | RecordFilter::Like(..) => Ok(()),
     }
+}
+
+/// Refuses `literal` if the topic's setting `name` has a fixed list of values, and it is not among them.
+fn check_text(name: &str, literal: &Literal) -> Result<(), String> {
+    let (Some(key), Literal::Text(text)) = (keys::find(TOPIC, name), literal) else {
+        return Ok(());
+    };
+    let (Validator::OneOf(allowed) | Validator::ListOf(allowed)) = key.validator else {
+        return Ok(());
+    };
+    if value::parse_list(text).iter().any(|entry| !allowed.contains(&entry.as_str())) {
+        return Err(format!("{name} is never '{text}': its values are {}", allowed.join(", ")));
+    }
+    Ok(())
 }
 
 /// One text for all spellings of a value, so that none is a way round a rule.
@@ -97,11 +102,13 @@ const fn is_number(kind: Kind) -> bool {
     matches!(kind, Kind::Int | Kind::Short | Kind::Long | Kind::Double)
 }
 
-/// Gives a condition its meaning for topics. Refuses one that would be the same for every topic by mistake.
+/// Adapts a parsed condition to topics, in place. A name alone comes to mean that the setting is true
+/// or not empty, and literals get their canonical form. Refuses a condition whose types do not match,
+/// since it would be the same for every topic by mistake.
 fn bind(condition: &mut RecordFilter) -> Result<(), String> {
     match condition {
-        RecordFilter::And(one, other) | RecordFilter::Or(one, other) => {
-            bind(one).and_then(|()| bind(other))
+        RecordFilter::And(left, right) | RecordFilter::Or(left, right) => {
+            bind(left).and_then(|()| bind(right))
         }
         RecordFilter::Not(inner) => bind(inner),
         RecordFilter::Has(name) => {
@@ -121,12 +128,14 @@ fn bind(condition: &mut RecordFilter) -> Result<(), String> {
         RecordFilter::Compare(name, comparison, literal) => {
             bind_literal(name, *comparison, literal)
         }
-        RecordFilter::In(name, literals) => {
-            literals.iter_mut().try_for_each(|one| bind_literal(name, Comparison::Equal, one))
-        }
+        RecordFilter::In(name, literals) => literals
+            .iter_mut()
+            .try_for_each(|literal| bind_literal(name, Comparison::Equal, literal)),
     }
 }
 
+/// Checks that `literal` has the type of the setting `name`, and gives it its canonical form. For a
+/// limit of retention, -1 becomes infinity.
 fn bind_literal(name: &str, comparison: Comparison, literal: &mut Literal) -> Result<(), String> {
     let kind = kind_of(name)?;
     match literal {
@@ -198,14 +207,19 @@ impl TopicRules {
     /// file.
     pub fn of(config: &Config) -> Option<Self> {
         let levels = [config.originals(), &config.overlay_given().default];
-        let set = levels.into_iter().flatten().filter(|(setting, _)| is_rule(setting));
-        let rule = |(setting, text): (&String, &String)| {
-            let condition = parse(text).transpose()?;
-            Some(Rule { setting: setting.clone(), text: text.clone(), condition })
-        };
-        let rules: Vec<_> = BTreeMap::from_iter(set).into_iter().filter_map(rule).collect();
-        let inherited = || log_config::resolve(config, &Settings::new());
-        (!rules.is_empty()).then(|| Self { rules, inherited: inherited() })
+        let texts: BTreeMap<_, _> =
+            levels.into_iter().flatten().filter(|(setting, _)| is_rule(setting)).collect();
+
+        let mut rules = Vec::new();
+        for (setting, text) in texts {
+            if let Some(condition) = parse(text).transpose() {
+                rules.push(Rule { setting: setting.clone(), text: text.clone(), condition });
+            }
+        }
+        if rules.is_empty() {
+            return None;
+        }
+        Some(Self { rules, inherited: log_config::resolve(config, &Settings::new()) })
     }
 
     /// The first rule that a new topic breaks.
@@ -229,6 +243,8 @@ impl TopicRules {
         rule.condition.as_ref().is_ok_and(|condition| condition.matches(&value))
     }
 
+    /// The value of `name` for `topic`, as the text that rules compare. A retention without a limit is
+    /// infinity.
     fn value(&self, topic: Topic<'_>, name: &str) -> Option<String> {
         let key = match name {
             "name" => return Some(topic.name.to_owned()),
@@ -236,10 +252,13 @@ impl TopicRules {
             "replicas" => return Some(topic.replicas.to_string()),
             _ => keys::find(TOPIC, name)?,
         };
-        let own = topic.settings.get(name).and_then(|text| value::parse(key, text).ok());
-        let value = own.as_ref().or_else(|| self.inherited.get(name))?;
-        match (value.as_i64().filter(|_| LIMITS.contains(&name)), name.strip_prefix("local.")) {
-            (Some(-2), Some(whole)) => self.value(topic, whole),
+
+        let overridden = topic.settings.get(name).and_then(|text| value::parse(key, text).ok());
+        let value = overridden.as_ref().or_else(|| self.inherited.get(name))?;
+        let limit = if LIMITS.contains(&name) { value.as_i64() } else { None };
+        match (limit, name.strip_prefix("local.")) {
+            // A local retention of -2 means the same as the total one.
+            (Some(-2), Some(total)) => self.value(topic, total),
             (Some(..0), _) => Some(f64::INFINITY.to_string()),
             // Without a cleanup policy, no limit of retention applies.
             (Some(_), None) if self.value(topic, "cleanup.policy")?.is_empty() => {

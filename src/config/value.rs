@@ -103,7 +103,7 @@ pub fn parse_list(text: &str) -> Vec<String> {
         return entries;
     }
     for entry in list_entries(text) {
-        if !entries.iter().any(|known| known == entry) {
+        if !entries.iter().any(|earlier| earlier == entry) {
             entries.push(entry.to_string());
         }
     }
@@ -115,6 +115,7 @@ pub(super) fn invalid(name: &str, value: impl fmt::Display, why: &str) -> String
     format!("Invalid value {value} for configuration {name}: {why}")
 }
 
+/// Checks a parsed value of the setting `name` against its `validator`.
 fn check(name: &str, kind: Kind, validator: Validator, value: &Value) -> Result<(), String> {
     // There are no plug-ins: any class that is not Kafka's own is missing, as if Kafka's class loader did not find it.
     if let (Kind::Class, Value::Text(class)) = (kind, value)
@@ -124,6 +125,7 @@ fn check(name: &str, kind: Kind, validator: Validator, value: &Value) -> Result<
     {
         return Err(invalid(name, class, &format!("Class {class} could not be found.")));
     }
+
     match (validator, value) {
         (Validator::AtLeast(low), value) => check_range(name, value, low, i64::MAX),
         (Validator::Between(low, high), value) => check_range(name, value, low, high),
@@ -194,6 +196,7 @@ fn check_one_of(name: &str, text: &str, allowed: &[&str]) -> Result<(), String> 
     Err(invalid(name, text, &format!("String must be one of: {}", allowed.join(", "))))
 }
 
+/// Checks the entries of a list. An empty `allowed` below means that any entry is allowed.
 fn check_list(name: &str, validator: Validator, entries: &[String]) -> Result<(), String> {
     let must_not_be_empty =
         |valid: &str| Err(format!("'{name}' must not be empty. It takes: {valid}"));
@@ -207,10 +210,11 @@ fn check_list(name: &str, validator: Validator, entries: &[String]) -> Result<()
         Validator::FullListOf(allowed) | Validator::ListOf(allowed) => allowed,
         Validator::List | Validator::FullList => &[],
         Validator::Throttled => return check_throttled(name, entries),
-        Validator::Voters => return parse_voters(entries).map(|_| ()),
-        Validator::Servers => return parse_servers(name, entries).map(|_| ()),
+        Validator::Voters => return parse_voters(entries).map(drop),
+        Validator::Servers => return parse_servers(name, entries).map(drop),
         _ => return Ok(()),
     };
+
     for entry in entries {
         if entry.is_empty() {
             return Err(format!("Configuration '{name}' values must not be empty."));

@@ -13,12 +13,12 @@ use crate::keys::{self, Fallback};
 /// The prefix of the settings.
 pub const PREFIX: &str = "vault.";
 
-/// The reason why Vault has not given what it was asked for.
+/// Why a request to Vault failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// Vault has said no. A key that it gave earlier must not be used any more.
+    /// Vault refused the request. A key that it handed out earlier must not be used any more.
     Refused(String),
-    /// Vault's decision is unknown: it is away, sealed, or cannot be asked.
+    /// Vault's decision is unknown: it is unreachable, sealed, or cannot be asked.
     Unknown(String),
 }
 
@@ -49,14 +49,14 @@ pub enum Login {
     Kubernetes(String),
 }
 
-/// The checked settings. They have secrets, so they are never shown.
+/// The validated settings. They contain secrets, so they do not implement `Debug`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Settings {
     /// Vault's URL.
     pub address: String,
     /// The namespace of all requests.
     pub namespace: Option<String>,
-    /// The file with the authorities of Vault's certificate; none for the system's.
+    /// The file with the CAs of Vault's certificate. `None` means the system's CAs.
     pub authorities: Option<String>,
     /// The way to get a token.
     pub login: Login,
@@ -75,28 +75,26 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Reads the settings. `variable` gives the variables of Vault's own tools, which count where a setting is missing.
+    /// Reads and validates the `vault.*` settings. A blank value counts as not set.
+    ///
+    /// `variable` looks up an environment variable. The variables of Vault's own tools, such as
+    /// `VAULT_ADDR`, are used where a setting is missing.
     pub fn read(
         settings: &BTreeMap<String, String>,
         variable: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Self, String> {
-        let filled = |text: &str| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
-        let get = |name: &str| {
-            settings.get(name).and_then(|text| filled(text)).or_else(|| filled(default(name)))
-        };
-        let variable = |name: &str| filled(&variable(name)?);
+        let get = |name: &str| setting_or_default(settings, name);
+        let variable = |name: &str| non_blank(&variable(name)?);
+
         let address = get("vault.address")
             .or_else(|| variable("VAULT_ADDR"))
             .ok_or("neither vault.address nor VAULT_ADDR says where Vault is")?;
-        let (login, credential) = login(&get, variable("VAULT_TOKEN"))?;
+        let (login, credential) = choose_login(&get, variable("VAULT_TOKEN"))?;
+
         let method = if matches!(login, Login::AppRole(_)) { "approle" } else { "kubernetes" };
         let login_path = get("vault.auth.path").unwrap_or_else(|| method.to_owned());
         let login_path = login_path.trim_matches('/');
-        let time = |name: &str| {
-            let ms = get(name).and_then(|text| text.parse::<u32>().ok());
-            let time = ms.map(|ms| Duration::from_millis(ms.into()));
-            time.ok_or_else(|| format!("{name} must be a number from 0 on"))
-        };
+
         Ok(Self {
             address,
             namespace: get("vault.namespace").or_else(|| variable("VAULT_NAMESPACE")),
@@ -106,26 +104,46 @@ impl Settings {
             login_path: login_path.strip_prefix("auth/").unwrap_or(login_path).to_owned(),
             transit_path: get("vault.transit.path").unwrap_or_default(),
             transit_key: get("vault.transit.key").unwrap_or_default(),
-            retry_time: time("vault.retry.timeout.ms")?,
+            retry_time: duration(settings, "vault.retry.timeout.ms")?,
             // Ten minutes by default. Vault's agent pauses for up to five between its attempts.
-            replacement_time: time("vault.refresh.interval.ms")? * 5,
+            replacement_time: duration(settings, "vault.refresh.interval.ms")? * 5,
         })
     }
 }
 
-fn default(name: &str) -> &'static str {
+/// Returns `text` trimmed, or `None` if nothing is left.
+fn non_blank(text: &str) -> Option<String> {
+    let text = text.trim();
+    if text.is_empty() { None } else { Some(text.to_owned()) }
+}
+
+fn setting_or_default(settings: &BTreeMap<String, String>, name: &str) -> Option<String> {
+    settings.get(name).and_then(|text| non_blank(text)).or_else(|| non_blank(default_value(name)))
+}
+
+fn default_value(name: &str) -> &'static str {
     match keys::find_setting(name).map(|key| key.default) {
         Some(Fallback::Value(text)) => text,
         _ => "",
     }
 }
 
-/// The one login that the settings choose; without any, `token`.
-fn login(
+/// Reads a setting whose value is a number of milliseconds.
+fn duration(settings: &BTreeMap<String, String>, name: &str) -> Result<Duration, String> {
+    let ms = setting_or_default(settings, name)
+        .and_then(|text| text.parse::<u32>().ok())
+        .ok_or_else(|| format!("{name} must be a number from 0 on"))?;
+    Ok(Duration::from_millis(ms.into()))
+}
+
+/// Returns the login method that the settings choose, with its secret. They may choose at most one.
+/// If they choose none, `token`, the value of `VAULT_TOKEN`, is used.
+fn choose_login(
     get: &dyn Fn(&str) -> Option<String>,
     token: Option<String>,
 ) -> Result<(Login, Credential), String> {
-    const WAYS: &str = "vault.token.file, vault.approle.role.id and vault.kubernetes.role";
+    const LOGIN_SETTINGS: &str =
+        "vault.token.file, vault.approle.role.id and vault.kubernetes.role";
     match (get("vault.token.file"), get("vault.approle.role.id"), get("vault.kubernetes.role")) {
         (Some(file), None, None) => Ok((Login::Token, Credential::File(file.into()))),
         (None, Some(role), None) => {
@@ -144,9 +162,11 @@ fn login(
         }
         (None, None, None) => match token {
             Some(token) => Ok((Login::Token, Credential::Text(token))),
-            None => Err(format!("there is no login to Vault: set VAULT_TOKEN, or one of {WAYS}")),
+            None => Err(format!(
+                "there is no login to Vault: set VAULT_TOKEN, or one of {LOGIN_SETTINGS}"
+            )),
         },
-        _ => Err(format!("only one of {WAYS} may be set")),
+        _ => Err(format!("only one of {LOGIN_SETTINGS} may be set")),
     }
 }
 

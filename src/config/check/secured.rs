@@ -2,7 +2,6 @@
 //! says, and warns of those that protect nothing. Files and secrets are read later, by `security`.
 
 use super::{Checked, demand, require};
-use crate::listener::Listener;
 use crate::server::Config;
 use crate::strimzi::{self, StaticQuotas};
 use vltava_protocol::principal::is_group_or_role;
@@ -11,9 +10,8 @@ use vltava_protocol::types::list_items;
 /// Refuses security settings that cannot be satisfied.
 pub(super) fn check(config: &Config) -> Checked {
     check_inter_broker_login(config)?;
-    let not_yet =
-        |key: &str, value: &str| format!("{key}={value} is not supported yet: leave {key} out");
     check_authorizer(config)?;
+
     for (key, class) in [
         ("create.topic.policy.class.name", config.create_topic_policy_class_name()),
         ("alter.config.policy.class.name", config.alter_config_policy_class_name()),
@@ -25,12 +23,16 @@ pub(super) fn check(config: &Config) -> Checked {
         } else {
             ""
         };
-        demand(class.is_empty() || strimzi::is_built_in(key, class), not_yet(key, class) + advice)?;
+        demand(
+            class.is_empty() || strimzi::is_built_in(key, class),
+            format!("{key}={class} is not supported yet: leave {key} out{advice}"),
+        )?;
     }
+
     StaticQuotas::parse(config).map(drop)
 }
 
-/// The mechanism by which brokers log in to each other must be one that their listener has.
+/// Checks that the inter-broker listener accepts the mechanism with which brokers log in.
 fn check_inter_broker_login(config: &Config) -> Checked {
     let listener = config.inter_broker_listener_name();
     let has_sasl = config.security_protocol(&listener).is_some_and(|protocol| protocol.has_sasl());
@@ -48,6 +50,7 @@ const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.Standard
 /// The class of Open Policy Agent's plug-in for Kafka, which is built in.
 pub const OPA_AUTHORIZER: &str = "org.openpolicyagent.kafka.OpaAuthorizer";
 
+/// Checks that the authorizer is a built-in one, and has the settings that it needs.
 fn check_authorizer(config: &Config) -> Checked {
     let class = config.authorizer_class_name();
     demand(
@@ -64,7 +67,11 @@ fn check_authorizer(config: &Config) -> Checked {
         config.has_authorizer() || !config.authorizer_groups_enable(),
         format!("authorizer.groups.enable=true needs authorizer.class.name={STANDARD_AUTHORIZER}"),
     )?;
-    for user in config.super_users().filter(|_| config.has_authorizer()) {
+
+    if !config.has_authorizer() {
+        return Ok(());
+    }
+    for user in config.super_users() {
         demand(
             user.contains(':'),
             format!("super.users: {user} is not a principal such as User:alice"),
@@ -73,8 +80,9 @@ fn check_authorizer(config: &Config) -> Checked {
     Ok(())
 }
 
-/// Settings that have no effect without a listener of their protocol. Kafka ignores them too.
-pub(super) fn idle(config: &Config) -> impl Iterator<Item = String> {
+/// Returns warnings about security settings that protect nothing, or are risky.
+pub(super) fn warnings(config: &Config) -> impl Iterator<Item = String> {
+    // These have no effect without a listener of their protocol. Kafka ignores them too.
     const ONLY_WITH: [(&str, &str); 6] = [
         ("sasl.enabled.mechanisms", "SASL"),
         ("sasl.mechanism.inter.broker.protocol", "SASL"),
@@ -83,34 +91,40 @@ pub(super) fn idle(config: &Config) -> impl Iterator<Item = String> {
         ("ssl.keystore.location", "SSL"),
         ("ssl.truststore.location", "SSL"),
     ];
-    let speaks = |protocol: &str| {
-        let has = |listener: &Listener| match protocol {
-            "SASL" => listener.security_protocol.has_sasl(),
-            _ => listener.security_protocol.has_tls(),
-        };
-        config.listeners().iter().any(has)
-    };
-    let is_idle = move |(key, protocol): &(&str, &str)| {
-        config.originals().get(*key).is_some_and(|value| !value.trim().is_empty())
-            && !speaks(protocol)
-    };
+
     ONLY_WITH
         .into_iter()
-        .filter(is_idle)
+        .filter(|(key, _)| {
+            config.originals().get(*key).is_some_and(|value| !value.trim().is_empty())
+        })
+        .filter(|(_, protocol)| !has_listener_with(config, protocol))
         .map(|(key, protocol)| format!("{key} secures nothing: no listener speaks {protocol}"))
-        .chain(idle_groups(config))
-        .chain(dubious_opa(config).into_iter().map(str::to_owned))
+        .chain(group_warnings(config))
+        .chain(opa_warnings(config).into_iter().map(str::to_owned))
 }
 
-/// Settings around Open Policy Agent that are risky, or do nothing.
-fn dubious_opa(config: &Config) -> Vec<&'static str> {
+/// Whether any listener speaks `protocol`, which is `SASL` or `SSL`.
+fn has_listener_with(config: &Config, protocol: &str) -> bool {
+    config.listeners().iter().any(|listener| match protocol {
+        "SASL" => listener.security_protocol.has_sasl(),
+        _ => listener.security_protocol.has_tls(),
+    })
+}
+
+/// Returns warnings about Open Policy Agent settings that are risky, or do nothing.
+fn opa_warnings(config: &Config) -> Vec<&'static str> {
     if !config.has_opa() {
-        let why = "opa.authorizer.url has no effect: authorizer.class.name does not name Open Policy Agent";
-        return Vec::from_iter((!config.opa_authorizer_url().is_empty()).then_some(why));
+        if config.opa_authorizer_url().is_empty() {
+            return Vec::new();
+        }
+        return vec![
+            "opa.authorizer.url has no effect: authorizer.class.name does not name Open Policy Agent",
+        ];
     }
+
     let is_cached = config.opa_authorizer_cache_expire_after_seconds() > 0
         && config.opa_authorizer_cache_maximum_size() > 0;
-    let all = [
+    let candidates = [
         (
             config.super_users().next().is_none(),
             "super.users should name the nodes' principal: otherwise the cluster does not start while Open Policy \
@@ -129,19 +143,24 @@ fn dubious_opa(config: &Config) -> Vec<&'static str> {
             "allow.everyone.if.no.acl.found has no effect: Open Policy Agent decides",
         ),
     ];
-    all.into_iter().filter_map(|(applies, why)| applies.then_some(why)).collect()
+    candidates.into_iter().filter_map(|(applies, why)| applies.then_some(why)).collect()
 }
 
-/// Settings about groups that do not do what they seem to.
-fn idle_groups(config: &Config) -> Vec<String> {
+/// Returns warnings about settings for user groups that do not do what they seem to.
+fn group_warnings(config: &Config) -> Vec<String> {
     if config.authorizer_groups_enable() {
-        let groups = config.super_users().filter(|user| is_group_or_role(user));
-        let line = |user| format!("super.users takes only users: {user} gives its members nothing");
-        return groups.map(line).collect();
+        return config
+            .super_users()
+            .filter(|user| is_group_or_role(user))
+            .map(|user| format!("super.users takes only users: {user} gives its members nothing"))
+            .collect();
     }
-    let sources = ["sasl.oauthbearer.groups.claim.name", "ssl.groups.attribute"];
-    let set =
-        config.originals().keys().filter(|name| sources.iter().any(|key| name.ends_with(key)));
-    set.map(|name| format!("{name} changes no permission without authorizer.groups.enable=true"))
+
+    let group_sources = ["sasl.oauthbearer.groups.claim.name", "ssl.groups.attribute"];
+    config
+        .originals()
+        .keys()
+        .filter(|name| group_sources.iter().any(|key| name.ends_with(key)))
+        .map(|name| format!("{name} changes no permission without authorizer.groups.enable=true"))
         .collect()
 }

@@ -11,6 +11,7 @@ pub(super) fn check(config: &Config) -> Checked {
     if !config.remote_log_storage_system_enable() || !config.is_broker() {
         return Ok(());
     }
+
     demand(
         config.remote_log_storage_manager_class_name().is_some(),
         "remote.log.storage.system.enable=true needs remote.log.storage.manager.class.name",
@@ -22,17 +23,20 @@ pub(super) fn check(config: &Config) -> Checked {
             "remote.log.metadata.manager.class.name={class} is not supported: only {TOPIC_BASED} is"
         ),
     )?;
+
     if let Some(name) = config.remote_log_metadata_manager_listener_name() {
-        let known: Vec<_> = config.broker_listeners().map(|one| one.name.as_str()).collect();
+        let listeners: Vec<_> =
+            config.broker_listeners().map(|listener| listener.name.as_str()).collect();
         demand(
-            known.iter().any(|known| known.eq_ignore_ascii_case(name)),
+            listeners.iter().any(|listener| listener.eq_ignore_ascii_case(name)),
             format!(
                 "Invalid value {name} for configuration remote.log.metadata.manager.listener.name: the broker's \
                  listeners are [{}]",
-                known.join(", ")
+                listeners.join(", ")
             ),
         )?;
     }
+
     // Check local retention only without dynamic settings: those have their own check, with different messages.
     let dynamic = config.overlay_given();
     if dynamic.default.is_empty() && dynamic.broker.is_empty() {

@@ -6,7 +6,7 @@ use crate::keys::{self, TOPIC, topic_synonyms};
 use crate::server::Config;
 use vltava_protocol::text::distance;
 
-/// Prefixes of keys for plug-ins and tools, which are not judged here.
+/// Prefixes of keys for plug-ins and tools, which are not checked here.
 const FOREIGN: [&str; 8] = [
     "ldap.",
     "cruise.control.",
@@ -22,36 +22,42 @@ const FOREIGN: [&str; 8] = [
 const MECHANISMS: [&str; 5] =
     ["gssapi.", "oauthbearer.", "plain.", "scram-sha-256.", "scram-sha-512."];
 
-fn judged(settings: &BTreeMap<String, String>) -> impl Iterator<Item = &String> {
-    settings.keys().filter(|name| !FOREIGN.iter().any(|it| name.starts_with(it)))
+fn checked_names(settings: &BTreeMap<String, String>) -> impl Iterator<Item = &String> {
+    settings.keys().filter(|name| !FOREIGN.iter().any(|prefix| name.starts_with(prefix)))
 }
 
+/// Returns a warning for each name in `settings` that the node does not read.
 pub(crate) fn unknown_keys(settings: &BTreeMap<String, String>) -> Vec<String> {
-    judged(settings).filter_map(|name| remark(name)).collect()
+    checked_names(settings).filter_map(|name| warning_for(name)).collect()
 }
 
 impl Config {
-    /// The warning about the first name that no node reads, and that no earlier Kafka has read either.
+    /// Returns the warning about the first name that neither Vltava nor an earlier Kafka reads.
     pub fn mistyped(&self) -> Option<String> {
-        let names = judged(self.originals());
-        names.filter(|name| keys::removed(parts(name).1).is_none()).find_map(|name| remark(name))
+        checked_names(self.originals())
+            .filter(|name| keys::removed(split_prefix(name).1).is_none())
+            .find_map(|name| warning_for(name))
     }
 }
 
-fn remark(name: &str) -> Option<String> {
-    let (prefix, key) = parts(name);
+/// Explains why the setting `name` is not read, and what was probably meant. Returns `None` if the
+/// setting is known.
+fn warning_for(name: &str) -> Option<String> {
+    let (prefix, key) = split_prefix(name);
     if prefix.chars().any(char::is_uppercase) {
         let right = format!("{}{key}", prefix.to_lowercase());
         return Some(format!(
             "{name} is not read: the listener's name must be in lower case, {right}"
         ));
     }
+
     if keys::find_setting(key).is_some()
         || crate::topic_rules::is_rule(name)
         || crate::strimzi::is_setting(name)
     {
         return None;
     }
+
     if let Some(why) = keys::removed(key) {
         return Some(format!("{name} is no longer a setting: {why}"));
     }
@@ -66,21 +72,26 @@ fn remark(name: &str) -> Option<String> {
 }
 
 /// Splits a name into its listener and mechanism prefix, and the plain key.
-fn parts(name: &str) -> (&str, &str) {
+fn split_prefix(name: &str) -> (&str, &str) {
     const LISTENER: &str = "listener.name.";
-    let Some((listener, key)) = name.strip_prefix(LISTENER).and_then(|it| it.split_once('.'))
+    let Some((listener, key)) = name.strip_prefix(LISTENER).and_then(|rest| rest.split_once('.'))
     else {
         return ("", name);
     };
-    let mechanism = MECHANISMS.iter().find(|it| key.starts_with(*it)).map_or(0, |it| it.len());
-    name.split_at(LISTENER.len() + listener.len() + 1 + mechanism)
+
+    let mechanism_len = MECHANISMS
+        .iter()
+        .find(|mechanism| key.starts_with(*mechanism))
+        .map_or(0, |mechanism| mechanism.len());
+    name.split_at(LISTENER.len() + listener.len() + 1 + mechanism_len)
 }
 
-/// The known key that `name` most likely misspells, by at most `letters_max` letters. Beyond three the guess is more
-/// often wrong than right.
+/// Returns the known key that `name` most likely misspells, by at most `letters_max` letters.
+///
+/// The limit is never more than three, because beyond that the guess is more often wrong than right.
 pub(crate) fn nearest(name: &str, letters_max: usize) -> Option<&'static str> {
-    let distances = keys::settings().map(|key| (distance(name, key.name), key.name));
-    distances.min().filter(|(distance, _)| *distance <= letters_max.min(3)).map(|(_, name)| name)
+    let (letters, key) = keys::settings().map(|key| (distance(name, key.name), key.name)).min()?;
+    (letters <= letters_max.min(3)).then_some(key)
 }
 
 #[cfg(test)]
@@ -115,7 +126,7 @@ mod tests {
             ("log.dri", Some("unknown setting log.dri: did you mean log.dir?")),
             ("wholly.foreign.thing", Some("unknown setting wholly.foreign.thing")),
         ] {
-            assert_eq!(remark(name).as_deref(), says, "{name}");
+            assert_eq!(warning_for(name).as_deref(), says, "{name}");
         }
     }
 }

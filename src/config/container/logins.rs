@@ -2,17 +2,19 @@
 //!
 //! That image gives every user without a password the same publicly known one. Vltava has no default password.
 
-use super::protection::{insert, protocols, value};
+use super::protection::{insert_default, non_empty, protocols};
 use super::{Map, Start};
 use crate::JAAS_FILE;
 use vltava_protocol::types::list_items;
 
+/// A user name and its password.
 type User = (String, String);
 
 /// The variable and setting names for one kind of login between nodes: to brokers, or to controllers.
 struct Role {
     /// The role's name within the names of its variables.
     name: &'static str,
+    /// The user name if no variable gives one.
     usual_user: &'static str,
     /// The setting that names the role's SASL mechanism.
     mechanism: &'static str,
@@ -37,65 +39,86 @@ fn jaas_key(listener: &str, mechanism: &str) -> String {
     format!("listener.name.{listener}.{mechanism}.sasl.jaas.config").to_lowercase()
 }
 
-/// Adds the mechanisms and the users of all listeners with logins. `secret` is a password that nobody else knows.
+/// Adds the mechanisms and JAAS logins of the SASL listeners to `start`, and the SCRAM users that a
+/// new cluster must store.
+///
+/// `secret` is a random password, for a node that only logs in to itself.
 pub(super) fn add(variables: &Map, secret: &str, start: &mut Start) -> Result<(), String> {
     let mut settings = start.settings.clone();
     let controllers = setting(&start.settings, "controller.listener.names").to_uppercase();
     let controllers: Vec<&str> = list_items(&controllers).collect();
+
     // A broker also needs a login for the controller listeners, unless it has one JAAS login for all listeners.
     let has_login = settings.contains_key("sasl.jaas.config")
-        || value(variables, "KAFKA_OPTS").is_some_and(|switches| switches.contains(JAAS_FILE));
-    let is_seen_to = has_login && value(variables, "KAFKA_CONTROLLER_PASSWORD").is_none();
-    let mut listeners = protocols(&settings, if is_seen_to { &[][..] } else { &controllers[..] });
+        || non_empty(variables, "KAFKA_OPTS").is_some_and(|switches| switches.contains(JAAS_FILE));
+    let has_controller_login =
+        has_login && non_empty(variables, "KAFKA_CONTROLLER_PASSWORD").is_none();
+    let remote_listeners = if has_controller_login { &[][..] } else { &controllers[..] };
+    let mut listeners = protocols(&settings, remote_listeners);
     listeners.retain(|(_, protocol)| protocol.starts_with("SASL"));
     if listeners.is_empty() {
         return Ok(());
     }
-    insert(&mut settings, "sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
+
+    insert_default(&mut settings, "sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
     let enabled = setting(&settings, "sasl.enabled.mechanisms").to_owned();
     let enabled: Vec<&str> = list_items(&enabled).collect();
     let clients = clients(variables)?;
     let is_broker = setting(&settings, "process.roles").contains("broker");
     let secret = (is_broker && super::is_only_controller(start)).then_some(secret);
     let users = Users { variables, settings: &start.settings, clients: &clients, secret };
-    let brokers = between_brokers(&start.settings);
-    let mut first = clients.clone();
-    first.extend([&BROKERS, &CONTROLLERS].into_iter().filter_map(|role| users.given(role)));
-    let mut first: Vec<_> =
-        enabled.iter().flat_map(|one| first.iter().map(|user| (*one, user.clone()))).collect();
+    let inter_broker = inter_broker_listener(&start.settings);
+
+    // Every user whose password is given can log in with every enabled mechanism.
+    let mut given_users = clients.clone();
+    given_users.extend([&BROKERS, &CONTROLLERS].into_iter().filter_map(|role| users.given(role)));
+    let mut initial_logins: Vec<_> = enabled
+        .iter()
+        .flat_map(|mechanism| given_users.iter().map(|user| (*mechanism, user.clone())))
+        .collect();
+
     for (listener, _) in &listeners {
-        let is_controllers = controllers.contains(&listener.as_str());
-        let (role, is_used) = match is_controllers {
-            true => (Some(&CONTROLLERS), listener == controllers[0]),
-            false if *listener == brokers => (Some(&BROKERS), is_broker),
-            false => (None, false),
+        // Nodes log in at the first controller listener, and brokers at the inter-broker listener.
+        let is_controller_listener = controllers.contains(&listener.as_str());
+        let (role, logs_in_here) = if is_controller_listener {
+            (Some(&CONTROLLERS), listener == controllers[0])
+        } else if *listener == inter_broker {
+            (Some(&BROKERS), is_broker)
+        } else {
+            (None, false)
         };
-        let own = match role {
-            Some(role) if is_used => users.needed(role, listener)?,
+        let node_user = match role {
+            Some(role) if logs_in_here => users.needed(role, listener)?,
             Some(role) => users.given(role),
             None => None,
         };
-        let chosen = role.map_or("", |role| setting(&start.settings, role.mechanism));
-        first.extend(own.clone().map(|own| (chosen, own)));
-        let mechanisms = if is_controllers && !chosen.is_empty() {
+        let node_mechanism = role.map_or("", |role| setting(&start.settings, role.mechanism));
+        initial_logins.extend(node_user.clone().map(|user| (node_mechanism, user)));
+
+        // A controller listener accepts only the nodes' mechanism, and no clients.
+        let mechanisms = if is_controller_listener && !node_mechanism.is_empty() {
             let key = format!("listener.name.{}.sasl.enabled.mechanisms", listener.to_lowercase());
-            insert(&mut settings, key, chosen);
-            vec![chosen]
+            insert_default(&mut settings, key, node_mechanism);
+            vec![node_mechanism]
         } else {
             enabled.clone()
         };
-        let others = if is_controllers { &[][..] } else { &clients[..] };
-        for mechanism in mechanisms.into_iter().filter(|_| !users.are_in_a_file()) {
-            if let Some(module) = module(mechanism, own.as_ref(), others) {
-                insert(&mut settings, jaas_key(listener, mechanism), module);
+        let accepted = if is_controller_listener { &[][..] } else { &clients[..] };
+        if users.are_in_a_file() {
+            continue;
+        }
+        for mechanism in mechanisms {
+            if let Some(module) = login_module(mechanism, node_user.as_ref(), accepted) {
+                insert_default(&mut settings, jaas_key(listener, mechanism), module);
             }
         }
     }
+
     let is_for_clients = listeners.iter().any(|(name, _)| !controllers.contains(&name.as_str()));
     if is_for_clients && clients.is_empty() && !users.are_in_a_file() {
         start.warnings.push(NO_CLIENTS.to_owned());
     }
-    start.users = scram_users(first);
+    start.users = scram_users(initial_logins);
     start.settings = settings;
     Ok(())
 }
@@ -104,16 +127,16 @@ const NO_CLIENTS: &str =
     "KAFKA_CLIENT_USERS and KAFKA_CLIENT_PASSWORDS are not set, and there is no default user";
 
 /// The name of the listener that brokers use among themselves.
-fn between_brokers(settings: &Map) -> String {
+fn inter_broker_listener(settings: &Map) -> String {
     let keys = ["inter.broker.listener.name", "security.inter.broker.protocol"];
     let named = keys.into_iter().map(|key| setting(settings, key)).find(|name| !name.is_empty());
     named.unwrap_or("PLAINTEXT").to_uppercase()
 }
 
-/// The SCRAM users that a new cluster must store, without duplicates.
-fn scram_users(all: Vec<(&str, User)>) -> Vec<String> {
+/// Formats the SCRAM users among `logins` for `storage format --add-scram`, without duplicates.
+fn scram_users(logins: Vec<(&str, User)>) -> Vec<String> {
     let mut users = Vec::new();
-    for (mechanism, (name, password)) in all {
+    for (mechanism, (name, password)) in logins {
         let user = format!("{mechanism}=[name={name},password={password}]");
         if mechanism.starts_with("SCRAM") && !users.contains(&user) {
             users.push(user);
@@ -137,17 +160,21 @@ impl Users<'_> {
     }
 
     fn name(&self, role: &Role) -> String {
-        let name = value(self.variables, &format!("KAFKA_{}_USER", role.name));
+        let name = non_empty(self.variables, &format!("KAFKA_{}_USER", role.name));
         name.unwrap_or(role.usual_user).to_owned()
     }
 
-    /// The user of a role, if its password is given.
+    /// Returns the user of `role`, if a variable gives its password.
     fn given(&self, role: &Role) -> Option<User> {
-        let password = value(self.variables, &format!("KAFKA_{}_PASSWORD", role.name))?;
+        let password = non_empty(self.variables, &format!("KAFKA_{}_PASSWORD", role.name))?;
         Some((self.name(role), password.to_owned()))
     }
 
-    /// The user as which this node logs in at `listener`; none if other settings provide it.
+    /// Returns the user as which this node logs in at `listener`, or `None` if other settings
+    /// provide the login.
+    ///
+    /// # Errors
+    /// The mechanism or the password is missing.
     fn needed(&self, role: &Role, listener: &str) -> Result<Option<User>, String> {
         let mechanism = setting(self.settings, role.mechanism);
         // The mechanism is GSSAPI unless one is named.
@@ -158,12 +185,14 @@ impl Users<'_> {
                 "nodes log in at {listener}: set KAFKA_CFG_{variable}, such as to PLAIN"
             ));
         }
-        let is_seen_to = self.are_in_a_file()
+
+        let needs_no_password = self.are_in_a_file()
             || self.settings.contains_key(&jaas_key(listener, mechanism))
-            || module(mechanism, None, &[]).is_none();
-        if is_seen_to || self.given(role).is_some() {
+            || login_module(mechanism, None, &[]).is_none();
+        if needs_no_password || self.given(role).is_some() {
             return Ok(self.given(role));
         }
+
         let name = self.name(role);
         // If a client user has the same name, reuse its password: a second one would lock that client out.
         if let Some(client) = self.clients.iter().find(|(client, _)| *client == name) {
@@ -182,20 +211,18 @@ impl Users<'_> {
     }
 }
 
-/// The users that the variables give to clients.
+/// Returns the client users from `KAFKA_CLIENT_USERS` and `KAFKA_CLIENT_PASSWORDS`.
 fn clients(variables: &Map) -> Result<Vec<User>, String> {
-    let list = |name: &str, separators: &[char]| {
-        let all = value(variables, name).unwrap_or_default().split(separators).map(str::trim);
-        all.filter(|one| !one.is_empty()).map(str::to_owned).collect::<Vec<_>>()
-    };
-    let mut names = list("KAFKA_CLIENT_USERS", &[',', ';', ' ']);
-    let mut passwords = list("KAFKA_CLIENT_PASSWORDS", &[',', ';']);
+    let mut names = split_variable(variables, "KAFKA_CLIENT_USERS", &[',', ';', ' ']);
+    // A password may contain spaces, so they separate passwords only if there would be too few.
+    let mut passwords = split_variable(variables, "KAFKA_CLIENT_PASSWORDS", &[',', ';']);
     if passwords.len() < names.len() {
-        passwords = list("KAFKA_CLIENT_PASSWORDS", &[',', ';', ' ']);
+        passwords = split_variable(variables, "KAFKA_CLIENT_PASSWORDS", &[',', ';', ' ']);
     }
     if names.is_empty() && !passwords.is_empty() {
         names.push("user".to_owned());
     }
+
     if names.len() != passwords.len() {
         let names = names.len();
         let passwords = passwords.len();
@@ -206,45 +233,64 @@ fn clients(variables: &Map) -> Result<Vec<User>, String> {
     Ok(names.into_iter().zip(passwords).collect())
 }
 
-/// The JAAS login module for a mechanism: the node's own user, and for PLAIN all accepted users.
-fn module(mechanism: &str, own: Option<&User>, users: &[User]) -> Option<String> {
+fn split_variable(variables: &Map, name: &str, separators: &[char]) -> Vec<String> {
+    non_empty(variables, name)
+        .unwrap_or_default()
+        .split(separators)
+        .map(str::trim)
+        .filter(|item| !item.is_empty())
+        .map(str::to_owned)
+        .collect()
+}
+
+/// Returns the JAAS login module for `mechanism`, or `None` unless that is PLAIN or SCRAM.
+///
+/// The module logs in as `login`. For PLAIN it also lists the accepted users: `users` and `login`.
+fn login_module(mechanism: &str, login: Option<&User>, users: &[User]) -> Option<String> {
     const PACKAGE: &str = "org.apache.kafka.common.security";
     let class = match mechanism {
         "PLAIN" => "plain.PlainLoginModule",
         name if name.starts_with("SCRAM") => "scram.ScramLoginModule",
         _ => return None,
     };
-    let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
+
     let mut module = format!("{PACKAGE}.{class} required");
-    if let Some((name, password)) = own {
+    if let Some((name, password)) = login {
         module += &format!(" username={} password={}", quoted(name), quoted(password));
     }
     if mechanism == "PLAIN" {
-        for (name, password) in users.iter().chain(own) {
+        for (name, password) in users.iter().chain(login) {
             module += &format!(" user_{name}={}", quoted(password));
         }
     }
     Some(module + ";")
 }
 
-/// The settings of tools in the container: the node's certificates, and the first client's login.
-pub(super) fn of_tools(variables: &Map, settings: &Map) -> Map {
-    let listener = value(variables, "KAFKA_CLIENT_LISTENER_NAME").unwrap_or("CLIENT");
-    let mut all = protocols(settings, &[]).into_iter();
-    let protocol = all.find(|(name, _)| name.eq_ignore_ascii_case(listener));
-    let protocol = protocol.map_or("PLAINTEXT".to_owned(), |(_, protocol)| protocol);
-    let is_of_stores = |key: &str| key.starts_with("ssl.key") || key.starts_with("ssl.truststore.");
+fn quoted(text: &str) -> String {
+    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
+/// Returns the settings for tools in the container: the node's certificates, and the first
+/// client's login.
+pub(super) fn tool_settings(variables: &Map, settings: &Map) -> Map {
+    let listener = non_empty(variables, "KAFKA_CLIENT_LISTENER_NAME").unwrap_or("CLIENT");
+    let protocol = protocols(settings, &[])
+        .into_iter()
+        .find(|(name, _)| name.eq_ignore_ascii_case(listener))
+        .map_or("PLAINTEXT".to_owned(), |(_, protocol)| protocol);
+
     let mut tools = settings.clone();
-    tools.retain(|key, _| is_of_stores(key));
+    tools.retain(|key, _| key.starts_with("ssl.key") || key.starts_with("ssl.truststore."));
+
     let enabled = setting(settings, "sasl.enabled.mechanisms");
-    let best =
-        ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"].into_iter().find(|it| enabled.contains(it));
-    let mechanism = value(variables, "KAFKA_CLIENT_SASL_MECHANISM").or(best);
+    let strongest =
+        ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"].into_iter().find(|name| enabled.contains(name));
+    let mechanism = non_empty(variables, "KAFKA_CLIENT_SASL_MECHANISM").or(strongest);
     if let Some(mechanism) = mechanism
         && protocol.starts_with("SASL")
     {
         let clients = clients(variables).unwrap_or_default();
-        let module = clients.first().and_then(|first| module(mechanism, Some(first), &[]));
+        let module = clients.first().and_then(|first| login_module(mechanism, Some(first), &[]));
         tools.extend(module.map(|module| ("sasl.jaas.config".to_owned(), module)));
         tools.insert("sasl.mechanism".to_owned(), mechanism.to_owned());
     }

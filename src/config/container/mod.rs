@@ -24,7 +24,7 @@ use vltava_protocol::types::list_items;
 /// Settings, or variables, by name.
 pub type Map = BTreeMap<String, String>;
 
-/// Reads a file of the container; none if there is no such file.
+/// Reads a file of the container. Returns `None` if there is no such file.
 pub type Read<'a> = &'a dyn Fn(&str) -> Option<Vec<u8>>;
 
 /// The Kafka image whose conventions apply.
@@ -51,11 +51,11 @@ impl Image {
 
     /// Guesses from the variables which image they were written for.
     pub fn of(variables: &Map) -> Self {
-        let is_bitnamis = |name: &String| {
+        let has_bitnami_variable = variables.keys().any(|name| {
             name.starts_with("KAFKA_CFG_")
                 || matches!(&**name, "KAFKA_KRAFT_CLUSTER_ID" | "ALLOW_PLAINTEXT_LISTENER")
-        };
-        if variables.keys().any(is_bitnamis) { Self::Bitnami } else { Self::Apache }
+        });
+        if has_bitnami_variable { Self::Bitnami } else { Self::Apache }
     }
 
     /// The file that the image writes, and that tools in the container may read.
@@ -81,12 +81,12 @@ impl Image {
         match self {
             Self::Apache => Some("/mnt/shared/config"),
             Self::Confluent => None,
-            Self::Bitnami => Some(bitnamis_mounted_folder(variables)),
+            Self::Bitnami => Some(bitnami_mounted_folder(variables)),
         }
     }
 
     /// The folder of the volume with the data.
-    const fn data(self) -> &'static str {
+    const fn data_folder(self) -> &'static str {
         match self {
             Self::Apache | Self::Confluent => "/var/lib/kafka/data",
             Self::Bitnami => "/bitnami/kafka/data",
@@ -114,13 +114,13 @@ pub struct Start {
     pub initial_controllers: Option<String>,
     /// The first users of a new cluster, as `storage format --add-scram` takes them.
     pub users: Vec<String>,
-    /// Loggers with their levels. `root` is the one for all others.
+    /// Loggers with their levels. The level of `root` applies to every other logger.
     pub loggers: Vec<(String, String)>,
     /// Warnings to print for the operator.
     pub warnings: Vec<String>,
 }
 
-/// The id of a cluster whose nodes are given none. It is the same in each of them, as in `apache/kafka`.
+/// The cluster id for nodes that are given none. Every node uses the same one, as in `apache/kafka`.
 const CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 
 /// The settings of a single node without cluster settings. Its listeners are in `listeners`.
@@ -157,11 +157,12 @@ const OLD_NAMES: [(&str, &str); 6] = [
 /// # Errors
 /// The message names the variables that are missing or wrong.
 pub fn start(image: Image, variables: &Map, read: Read<'_>, secret: &str) -> Result<Start, String> {
-    let variables = &prepared(image, variables, read)?;
+    let variables = &normalize_variables(image, variables, read)?;
+    let non_empty = |name: &str| protection::non_empty(variables, name).map(str::to_owned);
     let mut start = Start { loggers: loggers(variables), ..Start::default() };
-    let filled = |name: &str| variables.get(name).filter(|id| !id.is_empty()).cloned();
-    start.initial_controllers = filled("KAFKA_INITIAL_CONTROLLERS");
-    let file = mounted(image, variables, read)?;
+    start.initial_controllers = non_empty("KAFKA_INITIAL_CONTROLLERS");
+
+    let file = read_mounted_settings(image, variables, read)?;
     if let Some(file) = file.clone()
         && image == Image::Bitnami
     {
@@ -170,52 +171,68 @@ pub fn start(image: Image, variables: &Map, read: Read<'_>, secret: &str) -> Res
         find_jaas_file(variables, &mut start.settings, read);
     } else {
         let file = file.unwrap_or_default();
-        let (named, warnings) = settings_in_container(variables, &file);
-        start.settings = file.into_iter().chain(named).collect_map();
+        let (from_variables, warnings) = settings_in_container(variables, &file);
+        start.settings = file.into_iter().chain(from_variables).collect_map();
         start.warnings = warnings;
-        fill(image, &mut start.settings)?;
+        add_image_defaults(image, &mut start.settings)?;
         protection::add(image, variables, &mut start.settings, read)?;
         if image == Image::Bitnami {
             add_packaged(&mut start);
             find_jaas_file(variables, &mut start.settings, read);
             logins::add(variables, secret, &mut start)?;
-            start.tools = Some(logins::of_tools(variables, &start.settings));
+            start.tools = Some(logins::tool_settings(variables, &start.settings));
         }
     }
+
     if !start.settings.contains_key("log.dir") {
-        start.settings.entry("log.dirs".to_owned()).or_insert_with(|| data(image, read).to_owned());
+        start
+            .settings
+            .entry("log.dirs".to_owned())
+            .or_insert_with(|| find_data_folder(image, read).to_owned());
     }
-    (start.cluster_id, start.new_cluster_id) = match image {
-        Image::Apache => (filled("CLUSTER_ID"), Some(CLUSTER_ID.to_owned())),
-        Image::Confluent => (filled("CLUSTER_ID"), None),
-        Image::Bitnami => {
-            (None, filled("KAFKA_CLUSTER_ID").or_else(|| filled("KAFKA_KRAFT_CLUSTER_ID")))
+
+    match image {
+        Image::Apache => {
+            start.cluster_id = non_empty("CLUSTER_ID");
+            start.new_cluster_id = Some(CLUSTER_ID.to_owned());
         }
-    };
+        Image::Confluent => start.cluster_id = non_empty("CLUSTER_ID"),
+        Image::Bitnami => {
+            start.new_cluster_id =
+                non_empty("KAFKA_CLUSTER_ID").or_else(|| non_empty("KAFKA_KRAFT_CLUSTER_ID"));
+        }
+    }
     Ok(start)
 }
 
-/// The folder of the data. `apache/kafka` has it below `/tmp`, and people mount their volumes there.
-fn data(image: Image, read: Read<'_>) -> &'static str {
-    let others: &[&str] =
+/// Returns the folder that already has a node's data, or else the image's usual data folder.
+///
+/// `apache/kafka` keeps its data below `/tmp` by default, so people mount their volumes there.
+fn find_data_folder(image: Image, read: Read<'_>) -> &'static str {
+    let alternatives: &[&str] =
         if image == Image::Apache { &["/tmp/kraft-combined-logs", "/tmp/kafka-logs"] } else { &[] };
-    let mut folders = std::iter::once(image.data()).chain(others.iter().copied());
-    folders
-        .find(|folder| read(&format!("{folder}/meta.properties")).is_some())
-        .unwrap_or(image.data())
+    std::iter::once(image.data_folder())
+        .chain(alternatives.iter().copied())
+        .find(|folder| is_formatted(folder, read))
+        .unwrap_or(image.data_folder())
+}
+
+fn is_formatted(folder: &str, read: Read<'_>) -> bool {
+    read(&format!("{folder}/meta.properties")).is_some()
 }
 
 /// Adds the [`PACKAGED`] settings, and warns if they put a cluster's data on one node.
 fn add_packaged(start: &mut Start) {
-    let mut single = Vec::new();
+    let mut unreplicated = Vec::new();
     for (name, value) in PACKAGED {
         if !start.settings.contains_key(name) && name.ends_with("factor") {
-            single.push(name);
+            unreplicated.push(name);
         }
-        protection::insert(&mut start.settings, name, value);
+        protection::insert_default(&mut start.settings, name, value);
     }
-    if !single.is_empty() && !is_only_controller(start) {
-        let names = single.join(", ");
+
+    if !unreplicated.is_empty() && !is_only_controller(start) {
+        let names = unreplicated.join(", ");
         start.warnings.push(format!("as in bitnami/kafka, these settings default to 1: {names}"));
     }
 }
@@ -225,67 +242,77 @@ fn is_only_controller(start: &Start) -> bool {
     let settings = &start.settings;
     let has = |name: &str, part: &str| settings.get(name).is_some_and(|value| value.contains(part));
     has("process.roles", "controller")
-        && !start.initial_controllers.as_ref().is_some_and(|all| all.contains(','))
+        && !start.initial_controllers.as_ref().is_some_and(|controllers| controllers.contains(','))
         && !has("controller.quorum.voters", ",")
         && !has("controller.quorum.bootstrap.servers", ",")
         && !has("controller.quorum.auto.join.enable", "true")
 }
 
-fn bitnamis_mounted_folder(variables: &Map) -> &str {
-    protection::value(variables, "KAFKA_MOUNTED_CONF_DIR").unwrap_or("/bitnami/kafka/config")
+fn bitnami_mounted_folder(variables: &Map) -> &str {
+    protection::non_empty(variables, "KAFKA_MOUNTED_CONF_DIR").unwrap_or("/bitnami/kafka/config")
 }
 
 /// `bitnami/kafka` takes its users from `kafka_jaas.conf`, if there is such a file.
 fn find_jaas_file(variables: &Map, settings: &mut Map, read: Read<'_>) {
-    let folders = [bitnamis_mounted_folder(variables), Image::Bitnami.own_folder()];
+    let folders = [bitnami_mounted_folder(variables), Image::Bitnami.own_folder()];
     let mut paths = folders.into_iter().map(|folder| format!("{folder}/kafka_jaas.conf"));
     if let Some(path) = paths.find(|path| read(path).is_some()) {
         settings.insert(JAAS_FILE.to_owned(), path);
     }
 }
 
-/// Resolves `bitnami/kafka`'s `…_FILE` variables and legacy names to the names that settings are looked up by.
-fn prepared(image: Image, variables: &Map, read: Read<'_>) -> Result<Map, String> {
-    let mut prepared = variables.clone();
+/// Returns `variables` under the names by which settings are looked up.
+///
+/// Only `bitnami/kafka` has other spellings: `…_FILE` variables, which name a file with the value,
+/// and legacy names.
+fn normalize_variables(image: Image, variables: &Map, read: Read<'_>) -> Result<Map, String> {
+    let mut normalized = variables.clone();
     if image != Image::Bitnami {
-        return Ok(prepared);
+        return Ok(normalized);
     }
+
     for (name, path) in variables {
-        let Some(base) = name.strip_suffix("_FILE").filter(|base| is_readable(base)) else {
+        let Some(base) = name.strip_suffix("_FILE").filter(|base| may_come_from_file(base)) else {
             continue;
         };
         let bytes = read(path).ok_or_else(|| format!("{name}: {path} cannot be read"))?;
-        prepared.insert(base.to_owned(), text(&bytes));
+        normalized.insert(base.to_owned(), file_text(&bytes));
     }
+
     // Earlier releases ignored `KAFKA_LOGS_DIRS`, so keep ignoring it if data exists in the directories they used.
-    let folders = protection::value(variables, "KAFKA_CFG_LOG_DIRS").unwrap_or(image.data());
-    let has_data = list_items(folders).any(|it| read(&format!("{it}/meta.properties")).is_some());
+    let folders =
+        protection::non_empty(variables, "KAFKA_CFG_LOG_DIRS").unwrap_or(image.data_folder());
+    let has_data = list_items(folders).any(|folder| is_formatted(folder, read));
     for (old, new) in OLD_NAMES {
         if has_data && old == "KAFKA_LOGS_DIRS" {
             continue;
         }
-        prepared.extend(prepared.get(old).cloned().map(|value| (new.to_owned(), value)));
+        if let Some(value) = normalized.get(old).cloned() {
+            normalized.insert(new.to_owned(), value);
+        }
     }
-    for (name, value) in prepared.clone() {
+
+    for (name, value) in normalized.clone() {
         // Legacy variable names without `CFG_` take precedence.
         if let Some(short) = name.strip_prefix("KAFKA_CFG_")
             && let Some(value) = variables.get(&format!("KAFKA_{short}"))
         {
-            prepared.insert(name.clone(), value.clone());
+            normalized.insert(name.clone(), value.clone());
         }
         // A single underscore means a dot, except in two listener names.
         let renamed =
             name.replace("SASL_SSL_", "SASL__SSL_").replace("SASL_PLAINTEXT_", "SASL__PLAINTEXT_");
         if name.starts_with("KAFKA_CFG_LISTENER_NAME_") && renamed != name {
-            prepared.remove(&name);
-            prepared.insert(renamed, value);
+            normalized.remove(&name);
+            normalized.insert(renamed, value);
         }
     }
-    Ok(prepared)
+    Ok(normalized)
 }
 
-/// Whether a variable may be given by the name of a file, as `…_FILE`. Some variables have that ending themselves.
-fn is_readable(name: &str) -> bool {
+/// Whether the variable `name` may be given as `…_FILE`. Not every variable with that ending is such
+/// an indirection, so only these are.
+fn may_come_from_file(name: &str) -> bool {
     name.ends_with("_PASSWORD")
         || name.ends_with("_PASSWORDS")
         || name.ends_with("_USER")
@@ -295,12 +322,16 @@ fn is_readable(name: &str) -> bool {
 }
 
 /// A small file's text without the line end that editors leave.
-fn text(bytes: &[u8]) -> String {
+fn file_text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).trim_end_matches(['\n', '\r']).to_owned()
 }
 
-/// The settings of a file that the user has put into the container.
-fn mounted(image: Image, variables: &Map, read: Read<'_>) -> Result<Option<Map>, String> {
+/// Reads the `server.properties` that the user has mounted into the container, if there is one.
+fn read_mounted_settings(
+    image: Image,
+    variables: &Map,
+    read: Read<'_>,
+) -> Result<Option<Map>, String> {
     let Some(folder) = image.mounted_folder(variables) else { return Ok(None) };
     let path = format!("{folder}/server.properties");
     let Some(bytes) = read(&path) else { return Ok(None) };
@@ -308,63 +339,81 @@ fn mounted(image: Image, variables: &Map, read: Read<'_>) -> Result<Option<Map>,
     Ok(Some(settings.into_iter().collect_map()))
 }
 
-/// Adds the settings that the images add, and says which variables are missing.
-fn fill(image: Image, settings: &mut Map) -> Result<(), String> {
-    let has = |settings: &Map, name: &str| settings.contains_key(name);
-    let prefix = image.prefix();
+/// Adds the settings that `image` would add.
+///
+/// # Errors
+/// The settings are written for ZooKeeper, or required variables are missing.
+fn add_image_defaults(image: Image, settings: &mut Map) -> Result<(), String> {
     // Treat an empty `…listeners` setting as not set.
     settings.retain(|name, value| !value.trim().is_empty() || !name.ends_with("listeners"));
-    if !has(settings, "process.roles") && settings.keys().any(|name| name.starts_with("zookeeper."))
-    {
+
+    let has_roles = settings.contains_key("process.roles");
+    if !has_roles && settings.keys().any(|name| name.starts_with("zookeeper.")) {
+        let prefix = image.prefix();
         return Err(format!(
             "{prefix}ZOOKEEPER_CONNECT is set, and there is no ZooKeeper since Kafka 4. For a single node, leave it out \
              and set {prefix}PROCESS_ROLES=broker,controller {prefix}NODE_ID=1 \
              {prefix}CONTROLLER_LISTENER_NAMES=CONTROLLER {prefix}CONTROLLER_QUORUM_VOTERS=1@localhost:9093"
         ));
     }
-    if image == Image::Apache && !has(settings, "process.roles") {
-        listeners::of_single(settings);
+
+    // Without roles, `apache/kafka` runs as a single node.
+    if image == Image::Apache && !has_roles {
+        listeners::add_single_node_defaults(settings);
         for (name, value) in SINGLE.into_iter().chain(PACKAGED) {
-            settings.entry(name.to_owned()).or_insert_with(|| value.to_owned());
+            protection::insert_default(settings, name, value);
         }
-        if !has(settings, "broker.id") {
-            settings.entry("node.id".to_owned()).or_insert_with(|| "1".to_owned());
-        }
-    }
-    if image == Image::Bitnami && !has(settings, "controller.quorum.voters") {
-        let servers = "controller.quorum.bootstrap.servers".to_owned();
-        settings.entry(servers).or_insert_with(|| "localhost:9093".to_owned());
-    }
-    let mut missing: Vec<&str> = Vec::new();
-    for name in ["process.roles", "controller.listener.names"] {
-        if !has(settings, name) {
-            missing.push(name);
+        if !settings.contains_key("broker.id") {
+            protection::insert_default(settings, "node.id", "1");
         }
     }
-    if !has(settings, "node.id") && !has(settings, "broker.id") {
-        missing.push("node.id");
+    if image == Image::Bitnami && !settings.contains_key("controller.quorum.voters") {
+        protection::insert_default(
+            settings,
+            "controller.quorum.bootstrap.servers",
+            "localhost:9093",
+        );
     }
-    let is_broker = settings.get("process.roles").is_some_and(|roles| roles.contains("broker"));
-    let is_told = has(settings, "advertised.listeners") || has(settings, "listeners");
-    if image == Image::Confluent && is_broker && !is_told {
-        missing.push("advertised.listeners");
-    }
-    if !missing.is_empty() {
-        let names = missing
-            .iter()
-            .map(|name| format!("{prefix}{}", name.replace('.', "_").to_uppercase()))
-            .collect::<Vec<_>>()
-            .join(", ");
-        return Err(format!("these variables are missing: {names}"));
-    }
-    listeners::complete(settings);
+
+    check_required(image, settings)?;
+    listeners::derive_from_advertised(settings);
     Ok(())
 }
 
-/// The levels that `KAFKA_LOG4J_…` set.
+/// Fails with the names of the variables that are required and missing.
+fn check_required(image: Image, settings: &Map) -> Result<(), String> {
+    let mut missing: Vec<&str> = Vec::new();
+    for name in ["process.roles", "controller.listener.names"] {
+        if !settings.contains_key(name) {
+            missing.push(name);
+        }
+    }
+    if !settings.contains_key("node.id") && !settings.contains_key("broker.id") {
+        missing.push("node.id");
+    }
+    let is_broker = settings.get("process.roles").is_some_and(|roles| roles.contains("broker"));
+    let has_listeners =
+        settings.contains_key("advertised.listeners") || settings.contains_key("listeners");
+    if image == Image::Confluent && is_broker && !has_listeners {
+        missing.push("advertised.listeners");
+    }
+    if missing.is_empty() {
+        return Ok(());
+    }
+
+    let prefix = image.prefix();
+    let names = missing
+        .iter()
+        .map(|name| format!("{prefix}{}", name.replace('.', "_").to_uppercase()))
+        .collect::<Vec<_>>()
+        .join(", ");
+    Err(format!("these variables are missing: {names}"))
+}
+
+/// Returns the loggers and levels that the `KAFKA_LOG4J_…` variables set.
 fn loggers(variables: &Map) -> Vec<(String, String)> {
     let value =
-        |name: &str| variables.get(name).map(|value| value.trim()).filter(|it| !it.is_empty());
+        |name: &str| variables.get(name).map(|value| value.trim()).filter(|text| !text.is_empty());
     let root =
         value("KAFKA_LOG4J_ROOT_LOGLEVEL").map(|level| ("root".to_owned(), level.to_uppercase()));
     let others = list_items(value("KAFKA_LOG4J_LOGGERS").unwrap_or_default()).filter_map(|entry| {
@@ -374,7 +423,7 @@ fn loggers(variables: &Map) -> Vec<(String, String)> {
     root.into_iter().chain(others).collect()
 }
 
-/// Settings as the text of a properties file.
+/// Formats `settings` as the text of a properties file.
 pub fn properties(settings: &Map) -> String {
     let mut text = String::new();
     for (name, value) in settings {

@@ -1,9 +1,9 @@
 //! Finds a container's certificates by the conventions of each image. Explicit settings win.
 
-use super::{Image, Map, Read, text};
+use super::{Image, Map, Read, file_text};
 use vltava_protocol::types::list_items;
 
-/// Adds the settings of TLS.
+/// Adds the TLS settings that `image` would derive from its variables and mounted files.
 pub(super) fn add(
     image: Image,
     variables: &Map,
@@ -11,114 +11,137 @@ pub(super) fn add(
     read: Read<'_>,
 ) -> Result<(), String> {
     if image != Image::Bitnami {
-        return secrets(variables, settings, read);
+        return add_secret_files(variables, settings, read);
     }
     let protocols = protocols(settings, &[]);
     if protocols.iter().any(|(_, protocol)| protocol.ends_with("SSL")) {
-        certificates(variables, &protocols, settings, read)?;
+        add_bitnami_certificates(variables, &protocols, settings, read)?;
     }
     Ok(())
 }
 
-pub(super) fn insert(settings: &mut Map, name: impl Into<String>, value: impl Into<String>) {
+/// Sets `name` unless it is set already.
+pub(super) fn insert_default(
+    settings: &mut Map,
+    name: impl Into<String>,
+    value: impl Into<String>,
+) {
     settings.entry(name.into()).or_insert_with(|| value.into());
 }
 
-pub(super) fn value<'a>(variables: &'a Map, name: &str) -> Option<&'a str> {
+/// Returns the value of the variable `name`, unless it is missing or empty.
+pub(super) fn non_empty<'a>(variables: &'a Map, name: &str) -> Option<&'a str> {
     variables.get(name).map(String::as_str).filter(|value| !value.is_empty())
 }
 
 /// `KAFKA_SSL_…_FILENAME` and `…_CREDENTIALS` name files of this folder.
 const SECRETS: &str = "/etc/kafka/secrets";
 
-fn secrets(variables: &Map, settings: &mut Map, read: Read<'_>) -> Result<(), String> {
+/// Adds the key store, the trust store and their passwords from the files in [`SECRETS`].
+fn add_secret_files(variables: &Map, settings: &mut Map, read: Read<'_>) -> Result<(), String> {
     for (variable, key) in [
         ("KAFKA_SSL_KEYSTORE_FILENAME", "ssl.keystore.location"),
         ("KAFKA_SSL_TRUSTSTORE_FILENAME", "ssl.truststore.location"),
     ] {
-        if let Some(file) = value(variables, variable) {
+        if let Some(file) = non_empty(variables, variable) {
             let path = format!("{SECRETS}/{file}");
             read(&path).ok_or_else(|| format!("{variable}: there is no {path}"))?;
-            insert(settings, key, path);
+            insert_default(settings, key, path);
         }
     }
+
     for (variable, key) in [
         ("KAFKA_SSL_KEYSTORE_CREDENTIALS", "ssl.keystore.password"),
         ("KAFKA_SSL_KEY_CREDENTIALS", "ssl.key.password"),
         ("KAFKA_SSL_TRUSTSTORE_CREDENTIALS", "ssl.truststore.password"),
     ] {
-        if let Some(file) = value(variables, variable) {
+        if let Some(file) = non_empty(variables, variable) {
             let path = format!("{SECRETS}/{file}");
             let password = read(&path).ok_or_else(|| format!("{variable}: there is no {path}"))?;
-            insert(settings, key, text(&password));
+            insert_default(settings, key, file_text(&password));
         }
     }
     Ok(())
 }
 
-/// Each listener of this node, and each of `others`, with its protocol, in capitals.
+/// Returns the name and the security protocol, both in upper case, of each listener of this node
+/// and of each listener in `others`.
 pub(super) fn protocols(settings: &Map, others: &[&str]) -> Vec<(String, String)> {
     const USUAL: &str =
         "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL";
     let map = settings.get("listener.security.protocol.map").map_or(USUAL, String::as_str);
-    let listeners = settings.get("listeners").map(|all| all.to_uppercase()).unwrap_or_default();
-    let entries = list_items(map)
+    let listeners = settings.get("listeners").map(|list| list.to_uppercase()).unwrap_or_default();
+    list_items(map)
         .filter_map(|entry| entry.rsplit_once(':'))
-        .map(|(name, protocol)| (name.trim().to_uppercase(), protocol.trim().to_uppercase()));
-    let is_used =
-        |name: &str| list_items(&listeners).any(|it| it.starts_with(&format!("{name}://")));
-    entries.filter(|(name, _)| is_used(name) || others.contains(&name.as_str())).collect()
+        .map(|(name, protocol)| (name.trim().to_uppercase(), protocol.trim().to_uppercase()))
+        .filter(|(name, _)| {
+            let is_local =
+                list_items(&listeners).any(|listener| listener.starts_with(&format!("{name}://")));
+            is_local || others.contains(&name.as_str())
+        })
+        .collect()
 }
 
-fn certificates(
+/// Adds the key store, the trust store and the rules for client certificates as `bitnami/kafka`
+/// does. The files have fixed names, in a folder `certs`.
+fn add_bitnami_certificates(
     variables: &Map,
     protocols: &[(String, String)],
     settings: &mut Map,
     read: Read<'_>,
 ) -> Result<(), String> {
-    let is_pem = value(variables, "KAFKA_TLS_TYPE").is_some_and(|kind| kind == "PEM");
+    let is_pem = non_empty(variables, "KAFKA_TLS_TYPE").is_some_and(|kind| kind == "PEM");
     let ending = if is_pem { "pem" } else { "jks" };
-    let folders = [Image::Bitnami.own_folder(), super::bitnamis_mounted_folder(variables)]
+    let folders = [Image::Bitnami.own_folder(), super::bitnami_mounted_folder(variables)]
         .map(|folder| format!("{folder}/certs"));
-    let find = |file: &str| {
-        let mut paths = folders.iter().map(|folder| format!("{folder}/{file}"));
-        paths.find_map(|path| Some((read(&path)?, path)))
-    };
     let missing = |file: &str| format!("a listener has TLS, and {}/{file} is missing", folders[1]);
-    let own = |file: String| find(&file).ok_or_else(|| missing(&file));
-    let trusted = match value(variables, "KAFKA_TLS_TRUSTSTORE_FILE") {
+    let read_required = |file: &str| find_file(&folders, file, read).ok_or_else(|| missing(file));
+
+    let (truststore, truststore_path) = match non_empty(variables, "KAFKA_TLS_TRUSTSTORE_FILE") {
         Some(path) => (read(path).ok_or_else(|| missing(path))?, path.to_owned()),
-        None => own(format!("kafka.truststore.{ending}"))?,
+        None => read_required(&format!("kafka.truststore.{ending}"))?,
     };
-    let keys = own(format!("kafka.keystore.{ending}"))?;
+    let (keystore, keystore_path) = read_required(&format!("kafka.keystore.{ending}"))?;
+
     let kind = ending.to_uppercase();
-    insert(settings, "ssl.keystore.type", kind.clone());
-    insert(settings, "ssl.truststore.type", kind);
+    insert_default(settings, "ssl.keystore.type", kind.clone());
+    insert_default(settings, "ssl.truststore.type", kind);
     if is_pem {
-        insert(settings, "ssl.keystore.key", text(&own("kafka.keystore.key".to_owned())?.0));
-        insert(settings, "ssl.keystore.certificate.chain", text(&keys.0));
-        insert(settings, "ssl.truststore.certificates", text(&trusted.0));
+        let (key, _) = read_required("kafka.keystore.key")?;
+        insert_default(settings, "ssl.keystore.key", file_text(&key));
+        insert_default(settings, "ssl.keystore.certificate.chain", file_text(&keystore));
+        insert_default(settings, "ssl.truststore.certificates", file_text(&truststore));
     } else {
-        insert(settings, "ssl.keystore.location", keys.1);
-        insert(settings, "ssl.truststore.location", trusted.1);
+        insert_default(settings, "ssl.keystore.location", keystore_path);
+        insert_default(settings, "ssl.truststore.location", truststore_path);
     }
-    if let Some(password) = value(variables, "KAFKA_CERTIFICATE_PASSWORD") {
-        insert(settings, "ssl.key.password", password);
+
+    if let Some(password) = non_empty(variables, "KAFKA_CERTIFICATE_PASSWORD") {
+        insert_default(settings, "ssl.key.password", password);
         if !is_pem {
-            insert(settings, "ssl.keystore.password", password);
-            insert(settings, "ssl.truststore.password", password);
+            insert_default(settings, "ssl.keystore.password", password);
+            insert_default(settings, "ssl.truststore.password", password);
         }
     }
-    insert(
+
+    insert_default(
         settings,
         "ssl.client.auth",
-        value(variables, "KAFKA_TLS_CLIENT_AUTH").unwrap_or("required"),
+        non_empty(variables, "KAFKA_TLS_CLIENT_AUTH").unwrap_or("required"),
     );
     for (listener, _) in protocols {
-        if let Some(auth) = value(variables, &format!("KAFKA_TLS_{listener}_CLIENT_AUTH")) {
+        if let Some(auth) = non_empty(variables, &format!("KAFKA_TLS_{listener}_CLIENT_AUTH")) {
             let name = format!("listener.name.{}.ssl.client.auth", listener.to_lowercase());
-            insert(settings, name, auth);
+            insert_default(settings, name, auth);
         }
     }
     Ok(())
+}
+
+/// Returns the content and the path of `file` in the first of `folders` that has it.
+fn find_file(folders: &[String], file: &str, read: Read<'_>) -> Option<(Vec<u8>, String)> {
+    folders
+        .iter()
+        .map(|folder| format!("{folder}/{file}"))
+        .find_map(|path| Some((read(&path)?, path)))
 }

@@ -4,8 +4,8 @@ use crate::container::Map;
 use crate::parse_properties;
 use vltava_protocol::collect::CollectMap;
 
-/// The level that the file gives to each of `loggers`: its own, or that of the nearest package above it, or that of
-/// the logger `root`.
+/// Returns the level that `file` gives to each of `loggers`: the logger's own, or else that of the
+/// nearest package above it, or else that of the root logger.
 pub fn log_levels<'a>(
     file: &[u8],
     loggers: impl IntoIterator<Item = &'a str>,
@@ -13,29 +13,43 @@ pub fn log_levels<'a>(
     let file: Map = parse_properties(file)?.into_iter().collect_map();
     // Without a level, Log4j's root logger has ERROR.
     let root = level(&file, "rootLogger")?.unwrap_or("ERROR");
-    let mut named = Vec::new();
+
+    let mut configured = Vec::new();
     for (key, name) in &file {
-        if let Some(logger) = key.strip_suffix(".name").filter(|it| it.starts_with("logger.")) {
-            named.extend(level(&file, logger)?.map(|level| (name.trim(), level)));
+        if let Some(logger) = key.strip_suffix(".name")
+            && logger.starts_with("logger.")
+            && let Some(level) = level(&file, logger)?
+        {
+            configured.push((name.trim(), level));
         }
     }
-    let of = |logger: &'a str| {
-        let covers = |name: &str| {
-            logger.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-        };
-        let nearest =
-            named.iter().filter(|(name, _)| covers(name)).max_by_key(|(name, _)| name.len());
-        (logger, nearest.map_or(root, |(_, level)| *level))
-    };
-    Ok(loggers.into_iter().map(of).collect())
+
+    Ok(loggers
+        .into_iter()
+        .map(|logger| (logger, inherited_level(&configured, logger).unwrap_or(root)))
+        .collect())
 }
 
-/// The level of `LOGGER.level=INFO`, or of the short form `LOGGER=INFO, APPENDER`, by Kafka's name for it.
+/// Returns the level of the longest name in `configured` that is `logger` or a package above it.
+fn inherited_level(configured: &[(&str, &'static str)], logger: &str) -> Option<&'static str> {
+    configured
+        .iter()
+        .filter(|(name, _)| {
+            logger.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        })
+        .max_by_key(|(name, _)| name.len())
+        .map(|(_, level)| *level)
+}
+
+/// Reads the level from `LOGGER.level=INFO`, or from the short form `LOGGER=INFO, APPENDER`, and
+/// returns Kafka's name for it. Returns `None` if the file gives `logger` no level.
 fn level(file: &Map, logger: &str) -> Result<Option<&'static str>, String> {
     let Some(text) = file.get(&format!("{logger}.level")).or(file.get(logger)) else {
         return Ok(None);
     };
     let text = text.split(',').next().unwrap_or_default().trim();
+
+    // The level may be a reference to a property: `${name}` or `${name:-default}`.
     let text = match text.strip_prefix("${").and_then(|rest| rest.strip_suffix('}')) {
         Some(reference) => {
             let (name, default) = reference.split_once(":-").unwrap_or((reference, text));
@@ -43,6 +57,7 @@ fn level(file: &Map, logger: &str) -> Result<Option<&'static str>, String> {
         }
         None => text,
     };
+
     Ok(Some(match text.to_uppercase().as_str() {
         "" => return Ok(None),
         "ALL" | "TRACE" => "TRACE",

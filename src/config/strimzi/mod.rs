@@ -51,28 +51,30 @@ pub(crate) fn is_setting(name: &str) -> bool {
     name.starts_with(REPORTER) || quotas::is_setting(name)
 }
 
-/// Whether the value of a plug-in's setting is no secret. The operator sets the reporter's `allowlist` again and again
-/// unless it can read it.
+/// Whether `name` is a plug-in setting whose value may be shown to clients.
+///
+/// The operator sets the reporter's `allowlist` again and again unless it can read the value.
 pub(crate) fn is_public(name: &str) -> bool {
     name.strip_prefix(REPORTER)
         .is_some_and(|rest| matches!(rest, "allowlist" | "listener" | "listener.enable"))
 }
 
-/// Whether all plug-ins in the setting `key` have their effect on this node.
+/// Whether the plug-in classes in `value`, the value of the setting `key`, all work on this node,
+/// and at least one of them is a built-in Strimzi plug-in.
 pub(crate) fn takes_effect(config: &Config, key: &str, value: &str) -> bool {
     let classes = parse_list(value);
-    let is_met = |class: &String| is_built_in(key, class) || class.ends_with(".JmxReporter");
+    let has_built_in = classes.iter().any(|class| is_built_in(key, class));
+    let are_all_supported =
+        classes.iter().all(|class| is_built_in(key, class) || class.ends_with(".JmxReporter"));
     let lacks_listener = key.ends_with("reporters") && config.metrics_listener().is_none();
-    classes.iter().any(|class| is_built_in(key, class))
-        && classes.iter().all(is_met)
-        && !lacks_listener
+    has_built_in && are_all_supported && !lacks_listener
 }
 
 /// Whether Strimzi's operator has written these settings.
 pub fn is_from_operator(settings: &Map) -> bool {
     settings
         .get("config.providers")
-        .is_some_and(|all| parse_list(all).iter().any(|it| it == SECRETS))
+        .is_some_and(|providers| parse_list(providers).iter().any(|name| name == SECRETS))
 }
 
 fn has_reporter(settings: &Map) -> bool {
@@ -86,22 +88,29 @@ impl Config {
         has_reporter(self.originals())
     }
 
-    /// `strimzi.agent.listener`: the host, empty for every address, and the port; none where it is not set.
+    /// Returns the host and the port of `strimzi.agent.listener`, if it is set. An empty host means
+    /// every address.
     pub fn strimzi_agent_listener(&self) -> Option<(&str, u16)> {
-        Address::of_http(self.strimzi_agent_listener_text()).map(|it| (it.host, it.port))
+        Address::of_http(self.strimzi_agent_listener_text())
+            .map(|address| (address.host, address.port))
     }
 }
 
-/// The `metrics.prometheus.listener` that takes the place of the JMX exporter or of Strimzi's reporter, unless the
-/// settings have one.
+/// Returns the name and the value of the setting `metrics.prometheus.listener` that takes the place
+/// of Strimzi's reporter or of the JMX exporter.
+///
+/// Returns `None` if the setting is there already, or if neither of the two would listen.
 pub fn metrics_listener(settings: &Map, variables: &Map) -> Option<(&'static str, String)> {
-    let of_reporter = |key: &str| settings.get(&format!("{REPORTER}{key}"));
-    let address = if settings.contains_key(METRICS_LISTENER) {
+    if settings.contains_key(METRICS_LISTENER) {
         return None;
-    } else if has_reporter(settings) && of_reporter("listener.enable").is_none_or(|it| is_true(it))
-    {
-        of_reporter("listener").map_or("http://:8080", String::as_str)
-    } else if variables.get("KAFKA_JMX_EXPORTER_ENABLED").is_some_and(|it| is_true(it)) {
+    }
+
+    let reporter_setting = |key: &str| settings.get(&format!("{REPORTER}{key}"));
+    let reporter_listens = has_reporter(settings)
+        && reporter_setting("listener.enable").is_none_or(|value| is_true(value));
+    let address = if reporter_listens {
+        reporter_setting("listener").map_or("http://:8080", String::as_str)
+    } else if variables.get("KAFKA_JMX_EXPORTER_ENABLED").is_some_and(|value| is_true(value)) {
         ":9404"
     } else {
         return None;
@@ -109,8 +118,10 @@ pub fn metrics_listener(settings: &Map, variables: &Map) -> Option<(&'static str
     Some((METRICS_LISTENER, address.to_owned()))
 }
 
-/// Adds the pod's `VLTAVA_…` variables, the metrics listener and the agent to the settings of `server.config`. `agent`
-/// is `agent.config`, where the operator writes one. Returns warnings.
+/// Adds the pod's `VLTAVA_…` variables, the metrics listener and the agent's listener to `settings`,
+/// the content of `server.config`. Returns warnings for the operator.
+///
+/// `agent` is the content of `agent.config`, if this release of Strimzi writes that file.
 pub fn complete(
     settings: &mut Map,
     variables: &Map,
@@ -121,15 +132,16 @@ pub fn complete(
             "config.providers lacks {SECRETS}: this release of Strimzi is too old, see docs/strimzi.md"
         ));
     }
+
     // Kafka reads no `KAFKA_…` variable as a setting in these pods.
-    let mut own = variables.clone();
-    own.retain(|name, _| name.starts_with("VLTAVA_"));
-    let (named, mut warnings) = settings_in_container(&own, &Map::new());
-    for (name, value) in named {
-        let is_of_console = ["console", "registry"]
+    let mut vltava_variables = variables.clone();
+    vltava_variables.retain(|name, _| name.starts_with("VLTAVA_"));
+    let (from_variables, mut warnings) = settings_in_container(&vltava_variables, &Map::new());
+    for (name, value) in from_variables {
+        let is_http_listener_setting = ["console", "registry"]
             .iter()
             .any(|listener| name.starts_with(&format!("listener.name.{listener}.")));
-        if keys::find(OWN, &name).is_some() || is_of_console {
+        if keys::find(OWN, &name).is_some() || is_http_listener_setting {
             settings.insert(name, value);
         } else {
             warnings.push(format!(
@@ -137,15 +149,22 @@ pub fn complete(
             ));
         }
     }
-    let metrics = metrics_listener(settings, variables);
-    settings.extend(metrics.map(|(name, address)| (name.to_owned(), address)));
+
+    if let Some((name, address)) = metrics_listener(settings, variables) {
+        settings.insert(name.to_owned(), address);
+    }
+
     settings.entry("strimzi.agent.listener".to_owned()).or_insert_with(|| ":8443".to_owned());
-    protect_agent(settings, &agent.map_or_else(|| usual_agent(variables), Ok)?);
+    let agent = match agent {
+        Some(agent) => agent,
+        None => default_agent_config(variables)?,
+    };
+    add_agent_tls(settings, &agent);
     Ok(warnings)
 }
 
-/// The agent's settings in releases that have no `agent.config`.
-fn usual_agent(variables: &Map) -> Result<Map, String> {
+/// Returns the agent's settings for releases of Strimzi that have no `agent.config`.
+fn default_agent_config(variables: &Map) -> Result<Map, String> {
     let variable = |name: &str| {
         variables
             .get(name)
@@ -160,17 +179,18 @@ fn usual_agent(variables: &Map) -> Result<Map, String> {
     ]))
 }
 
-/// Names the agent's certificate, and the authority of its clients, as references to their Secrets.
-fn protect_agent(settings: &mut Map, agent: &Map) {
-    let Some(own) = agent.get("sslKeyStoreSecretName") else { return };
+/// Sets the agent's certificate, and the CA of its clients, as references to their Secrets.
+fn add_agent_tls(settings: &mut Map, agent: &Map) {
+    let Some(keystore) = agent.get("sslKeyStoreSecretName") else { return };
     let namespace = agent.get("namespace").map(|name| format!("{name}/")).unwrap_or_default();
     let secret = |name: &str, key: &str| format!("${{{SECRETS}:{namespace}{name}:{key}}}");
     let mut set = |key: &str, value: &str| {
         settings.insert(format!("listener.name.{AGENT}.ssl.{key}"), value.to_owned());
     };
+
     set("keystore.type", "PEM");
-    set("keystore.certificate.chain", &secret(own, &format!("{own}.crt")));
-    set("keystore.key", &secret(own, &format!("{own}.key")));
+    set("keystore.certificate.chain", &secret(keystore, &format!("{keystore}.crt")));
+    set("keystore.key", &secret(keystore, &format!("{keystore}.key")));
     if let Some(authority) = agent.get("sslTrustStoreSecretName") {
         set("client.auth", "required");
         set("truststore.type", "PEM");

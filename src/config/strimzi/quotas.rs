@@ -13,8 +13,10 @@ const INTERVAL: &str = "storage.check-interval";
 const BYTES: &str = "storage.per.volume.limit.min.available.bytes";
 const RATIO: &str = "storage.per.volume.limit.min.available.ratio";
 
-/// Whether `name` is a setting of the plug-in that is followed, or not needed: brokers ask each other through their own
-/// connections.
+/// Whether `name` is a known setting of the plug-in.
+///
+/// The `kafka.admin.…` settings are accepted but not needed: brokers ask each other through their
+/// own connections.
 pub(super) fn is_setting(name: &str) -> bool {
     name.strip_prefix(PREFIX).is_some_and(|key| {
         ["produce", "fetch", "request", EXCLUDED, INTERVAL, BYTES, RATIO].contains(&key)
@@ -25,9 +27,9 @@ pub(super) fn is_setting(name: &str) -> bool {
 /// The quotas of Strimzi's `StaticQuotaCallback`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StaticQuotas {
-    /// The bytes a second of all producers of a broker.
+    /// The bytes per second that all producers of a broker share.
     pub produce: Option<f64>,
-    /// The bytes a second of all consumers of a broker.
+    /// The bytes per second that all consumers of a broker share.
     pub fetch: Option<f64>,
     /// The thread time of all clients of a broker, in percent.
     pub request: Option<f64>,
@@ -57,38 +59,52 @@ impl FreeSpace {
 }
 
 impl StaticQuotas {
-    /// The quotas of a configuration; none without the plug-in.
+    /// Reads the quotas from `config`. Returns `None` if the plug-in is not configured.
     pub(crate) fn parse(config: &Config) -> Result<Option<Self>, String> {
         if config.client_quota_callback_class() != Some(super::QUOTA_CALLBACK) {
             return Ok(None);
         }
-        let rate = |key| number(config, key, |rate: &f64| *rate >= 0.0);
+
         let bytes = number(config, BYTES, |_: &u64| true)?;
         let ratio = number(config, RATIO, |ratio: &f64| (0.0..=1.0).contains(ratio))?;
         if bytes.is_some() && ratio.is_some() {
             return Err(format!("Only one of {PREFIX}{BYTES} and {PREFIX}{RATIO} may be set"));
         }
+
+        // An interval of zero turns the check of the free space off.
         let interval_s = number(config, INTERVAL, |_: &u32| true)?.unwrap_or(60);
-        let least = bytes.map(FreeSpace::Bytes).or(ratio.map(FreeSpace::Ratio));
-        let name = format!("{PREFIX}{EXCLUDED}");
-        let principals = config.originals().get(&name).map_or("", String::as_str);
-        let principals = principals.split(';').map(str::trim).filter(|it| !it.is_empty());
-        let user = |principal: &str| {
-            let user = principal.strip_prefix("User:").map(str::to_owned);
-            user.ok_or_else(|| invalid(&name, principal, "A principal must begin with User:"))
+        let storage = match bytes.map(FreeSpace::Bytes).or(ratio.map(FreeSpace::Ratio)) {
+            Some(limit) if interval_s > 0 => Some((limit, Duration::from_secs(interval_s.into()))),
+            _ => None,
         };
+
+        let rate = |key| number(config, key, |rate: &f64| *rate >= 0.0);
         Ok(Some(Self {
             produce: rate("produce")?,
             fetch: rate("fetch")?,
             request: rate("request")?,
-            excluded: principals.map(user).collect::<Result<_, _>>()?,
-            storage: least
-                .filter(|_| interval_s > 0)
-                .map(|least| (least, Duration::from_secs(interval_s.into()))),
+            excluded: excluded_users(config)?,
+            storage,
         }))
     }
 }
 
+/// Returns the names of the users without limits, from a list such as `User:alice;User:bob`.
+fn excluded_users(config: &Config) -> Result<Vec<String>, String> {
+    let name = format!("{PREFIX}{EXCLUDED}");
+    let principals = config.originals().get(&name).map_or("", String::as_str);
+    principals
+        .split(';')
+        .map(str::trim)
+        .filter(|principal| !principal.is_empty())
+        .map(|principal| match principal.strip_prefix("User:") {
+            Some(user) => Ok(user.to_owned()),
+            None => Err(invalid(&name, principal, "A principal must begin with User:")),
+        })
+        .collect()
+}
+
+/// Reads the plug-in's setting `key` as a number. Returns `None` if it is not set.
 fn number<T: FromStr>(
     config: &Config,
     key: &str,
@@ -103,7 +119,7 @@ fn number<T: FromStr>(
 impl Config {
     /// The quotas of Strimzi's plug-in, if `client.quota.callback.class` names it.
     pub fn static_quotas(&self) -> Option<StaticQuotas> {
-        // A configuration with invalid ones was refused.
+        // A configuration with invalid quotas was refused when it was checked.
         StaticQuotas::parse(self).ok().flatten()
     }
 }
