@@ -6,8 +6,8 @@ use std::process::ExitCode;
 
 fn main() -> ExitCode {
     // As in Java, bytes that are not UTF-8 are replaced by U+FFFD.
-    let text = |argument: std::ffi::OsString| argument.to_string_lossy().into_owned();
-    let arguments: Vec<String> = std::env::args_os().map(text).collect();
+    let arguments: Vec<String> =
+        std::env::args_os().map(|argument| argument.to_string_lossy().into_owned()).collect();
     let code = cli::run(&arguments);
     ExitCode::from(u8::try_from(code).unwrap_or(1))
 }

@@ -9,10 +9,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// Runs git and returns its output, or `None` if it fails or the source is no clone.
 fn git(arguments: &[&str]) -> Option<String> {
     // An unpacked source may lie inside another project's clone.
-    let mut git = Path::new(".git").exists().then(|| Command::new("git"))?;
-    let output = git.args(arguments).output().ok().filter(|it| it.status.success())?;
+    if !Path::new(".git").exists() {
+        return None;
+    }
+    let output = Command::new("git").args(arguments).output().ok()?;
+    if !output.status.success() {
+        return None;
+    }
     Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 

@@ -1,6 +1,7 @@
 //! The Java classes of Kafka's tools, by which scripts call them through `kafka-run-class.sh`. No Java is run.
 
-/// A class without its package, which has changed between Kafka's releases, and the command for it.
+/// The name of each class, and the command that replaces it. The names have no package, because
+/// the packages have changed between Kafka's releases.
 static CLASSES: &[(&str, &str)] = &[
     ("AclCommand", "acls"),
     ("BrokerApiVersionsCommand", "broker-api-versions"),
@@ -43,7 +44,7 @@ static CLASSES: &[(&str, &str)] = &[
 pub(super) fn command_of(class: &str) -> Option<&'static str> {
     let below_kafka = class.trim_start_matches("org.apache.").strip_prefix("kafka.")?;
     let name = below_kafka.rsplit('.').next()?;
-    CLASSES.iter().find(|(known, _)| *known == name).map(|(_, command)| *command)
+    CLASSES.iter().find(|(class_name, _)| *class_name == name).map(|(_, command)| *command)
 }
 
 #[cfg(test)]

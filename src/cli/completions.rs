@@ -15,9 +15,9 @@ pub(super) fn run(args: &[String]) -> i32 {
         [shell] if shell == "bash" => bash(),
         [shell] if shell == "zsh" => zsh(),
         [shell] if shell == "fish" => fish(),
-        [one] if one == "--help" || one == "-h" => COMPLETIONS.help().to_string(),
+        [word] if word == "--help" || word == "-h" => COMPLETIONS.help().to_string(),
         // The scripts ask this with the words before the cursor.
-        [one, words @ ..] if one == "after" => names::after(words).join("\n"),
+        [word, words @ ..] if word == "after" => names::after(words).join("\n"),
         _ => {
             complain(&COMPLETIONS.help().usage());
             return 2;
@@ -33,12 +33,14 @@ fn commands() -> String {
 
 /// Each command with its completions: its sub-commands and its options.
 fn words() -> impl Iterator<Item = (&'static str, String)> {
-    let all = programs().map(|(name, program)| {
-        (name, program.verbs().chain(program.long_flags()).collect::<Vec<_>>().join(" "))
-    });
-    all.chain([("help", commands())])
+    programs()
+        .map(|(name, program)| {
+            (name, program.verbs().chain(program.long_flags()).collect::<Vec<_>>().join(" "))
+        })
+        .chain([("help", commands())])
 }
 
+/// The arms of a shell `case` that sets `words` to the completions of a command.
 fn cases() -> String {
     words().map(|(name, words)| format!("    {name}) words=\"{words}\" ;;\n")).collect()
 }

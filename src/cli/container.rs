@@ -28,12 +28,14 @@ pub(super) fn run(arguments: &[String]) -> i32 {
         Err(stop) => return server::unparsed(stop),
     };
     if parsed.value("like") == Some("strimzi") {
-        return if parsed.has("configure") {
-            server::unparsed(CONTAINER.wrong("Strimzi's operator writes the settings itself"))
-        } else {
-            super::strimzi::run()
-        };
+        if parsed.has("configure") {
+            return server::unparsed(
+                CONTAINER.wrong("Strimzi's operator writes the settings itself"),
+            );
+        }
+        return super::strimzi::run();
     }
+
     let image = match named_image(&parsed) {
         Ok(image) => image,
         Err(stop) => return server::unparsed(stop),
@@ -41,7 +43,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     match prepare(image, &parsed) {
         Ok(None) => 0,
         Ok(Some((config, first, loggers))) => {
-            server_start::serve(config, first, &filter(&loggers), move |_| {
+            server_start::serve(config, first, &startup_log_filter(&loggers), move |_| {
                 logging::change(loggers.iter().map(|(name, level)| (&**name, Some(&**level))));
             })
         }
@@ -64,7 +66,10 @@ fn named_image(parsed: &Parsed) -> Result<Option<Image>, Stop> {
 /// Loggers with their levels.
 type Loggers = Vec<(String, String)>;
 
-/// Prepares the node and returns its configuration and log levels; none if only the file was to be written.
+/// Derives the node's settings from the container, writes the files that the image would write, and
+/// formats new log directories unless the node does so itself.
+///
+/// Returns `None` with `--configure`, which only writes the files.
 fn prepare(
     image: Option<Image>,
     parsed: &Parsed,
@@ -74,22 +79,21 @@ fn prepare(
     let read = |path: &str| std::fs::read(path).ok();
     let secret = Uuid::random().to_string();
     let mut start = container::start(image, &variables, &read, &secret).map_err(Error::Config)?;
+
     share_with_group();
-    let own = Path::new(image.own_folder());
+    let config_folder = Path::new(image.own_folder());
     if let Some(mounted) = image.mounted_folder(&variables) {
-        link(Path::new(mounted), own, &mut start.warnings);
+        link_mounted_files(Path::new(mounted), config_folder, &mut start.warnings);
     }
-    let written = write(Path::new(image.written_file()), &start.settings).and_then(|()| {
-        let Some(tools) = &start.tools else { return Ok(()) };
-        let paths = ["producer.properties", "consumer.properties"].map(|name| own.join(name));
-        // Do not overwrite existing client properties files: they may be the user's own.
-        paths.iter().filter(|path| !path.exists()).try_for_each(|path| write(path, tools))
-    });
+    let written = write_properties_files(image, &start);
     if parsed.has("configure") {
         return written.map(|()| None);
     }
     // Only tools in the container read the generated properties files, so a failed write is only a warning.
-    start.warnings.extend(written.err().map(|error| error.to_string()));
+    if let Err(error) = written {
+        start.warnings.push(error.to_string());
+    }
+
     let remarks = server::resolve(&mut start.settings, &variables)?;
     for warning in start.warnings.iter().chain(&remarks) {
         complain(&format!("vltava container: {warning}\n"));
@@ -98,8 +102,24 @@ fn prepare(
     for hint in config.log_dirs().iter().filter_map(|folder| hint_at_owner(folder)) {
         complain(&format!("vltava container: {hint}\n"));
     }
+
     let (config, first) = first_start(image, config, &start)?;
     Ok(Some((config, first, start.loggers)))
+}
+
+/// Writes the node's settings, and the settings for tools if the image has any.
+fn write_properties_files(image: Image, start: &Start) -> Result<(), Error> {
+    write(Path::new(image.written_file()), &start.settings)?;
+
+    let Some(tools) = &start.tools else { return Ok(()) };
+    for name in ["producer.properties", "consumer.properties"] {
+        let path = Path::new(image.own_folder()).join(name);
+        // Do not overwrite existing client properties files: they may be the user's own.
+        if !path.exists() {
+            write(&path, tools)?;
+        }
+    }
+    Ok(())
 }
 
 /// Makes all new files writable by group 0. Images and platforms use different user ids, but all use group 0.
@@ -113,31 +133,31 @@ pub(super) fn share_with_group() {
 /// A hint for the user if the data in `folder` belongs to another user and cannot be written.
 fn hint_at_owner(folder: &Path) -> Option<String> {
     let paths = ["", ".lock", "__cluster_metadata-0"].map(|name| folder.join(name));
-    let is_refused =
-        |path: &Path| rustix::fs::access(path, Access::WRITE_OK) == Err(rustix::io::Errno::ACCESS);
-    let path = paths.iter().find(|path| is_refused(path))?;
+    let path = paths.iter().find(|path| {
+        rustix::fs::access(path.as_path(), Access::WRITE_OK) == Err(rustix::io::Errno::ACCESS)
+    })?;
     let owner = path.metadata().ok()?.uid();
-    let own = rustix::process::getuid().as_raw();
+    let user = rustix::process::getuid().as_raw();
     Some(format!(
-        "{} belongs to the user {owner}, and the container runs as {own}: set `user: \"{owner}\"` in the Compose file, \
-         or give the volume to {own}",
+        "{} belongs to the user {owner}, and the container runs as {user}: set `user: \"{owner}\"` in the Compose file, \
+         or give the volume to {user}",
         path.display()
     ))
 }
 
-/// Links the user's files into the image's own folder, where settings may name them. The images copy them; links also
-/// pick up renewed certificates.
-fn link(mounted: &Path, own: &Path, warnings: &mut Vec<String>) {
+/// Links the user's files in `mounted` into `target`, the image's configuration folder, where
+/// settings may name them. The images copy the files, but links also pick up renewed certificates.
+fn link_mounted_files(mounted: &Path, target: &Path, warnings: &mut Vec<String>) {
     for entry in std::fs::read_dir(mounted).into_iter().flatten().flatten() {
         let name = entry.file_name();
         let path = entry.path();
-        let place = own.join(&name);
+        let place = target.join(&name);
         // Kubernetes keeps the versions of mounted files in folders that begin with dots.
         if name == "server.properties" || name.as_encoded_bytes().starts_with(b".") {
             continue;
         }
         match place.symlink_metadata() {
-            Ok(there) if there.is_dir() => link(&path, &place, warnings),
+            Ok(existing) if existing.is_dir() => link_mounted_files(&path, &place, warnings),
             Ok(_) => {}
             Err(_) => {
                 if let Err(error) = std::os::unix::fs::symlink(&path, &place) {
@@ -153,45 +173,71 @@ fn write(path: &Path, settings: &Map) -> Result<(), Error> {
     write_private(path, &container::properties(settings))
 }
 
-/// Leaves formatting to the node if it has peers to ask, and otherwise formats here.
+/// Decides who formats the log directories, and returns the configuration to start with.
+///
+/// A node that has peers to ask formats itself, with `controller.quorum.auto.format.enable` and the
+/// returned [`FirstStart`]. Otherwise the directories are formatted here.
 fn first_start(image: Image, config: Config, start: &Start) -> Result<(Config, FirstStart), Error> {
     const KEY: &str = "controller.quorum.auto.format.enable";
-    let is_chosen = config.originals().contains_key(KEY);
-    // The id of `apache/kafka` is the same everywhere, and so tells no foreign cluster from this one.
-    let usual = start.new_cluster_id.clone().filter(|_| !is_chosen || image != Image::Apache);
-    let cluster_id = start.cluster_id.clone().or(usual);
-    let has_peers = match &start.initial_controllers {
-        _ if cluster_id.is_none() && image == Image::Confluent => false,
-        _ if !config.is_controller() => cluster_id.is_none(),
-        Some(voters) => voters.contains(','),
-        None if config.controller_quorum_bootstrap_servers().len() > 1 => true,
-        None => config.controller_quorum_auto_join_enable() && !is_alone(&config),
-    };
-    let is_implied = !is_chosen && has_peers && config.controller_quorum_voters().is_empty();
+    let is_explicit = config.originals().contains_key(KEY);
+
+    // The default id of `apache/kafka` is the same everywhere, and so cannot tell a foreign cluster
+    // from this one.
+    let default_id =
+        if is_explicit && image == Image::Apache { None } else { start.new_cluster_id.clone() };
+    let cluster_id = start.cluster_id.clone().or(default_id);
+
+    let has_peers = has_peers(image, &config, start, cluster_id.is_some());
+    let is_implied = !is_explicit && has_peers && config.controller_quorum_voters().is_empty();
     if !is_implied && !config.controller_quorum_auto_format_enable() {
-        return format(image, &config, start).map(|()| (config, FirstStart::default()));
+        format(image, &config, start)?;
+        return Ok((config, FirstStart::default()));
     }
+
+    // Invalid initial controllers are an error only for a node that is not formatted yet.
     let is_new = stored_cluster(&config)?.is_none();
     let voters = match start.initial_controllers.as_deref().map(parse_voters) {
         Some(Err(failure)) if is_new => return Err(Error::Config(failure.to_string())),
         voters => voters.and_then(Result::ok).unwrap_or_default(),
     };
+
     let mut settings = start.settings.clone();
     settings.insert(KEY.to_owned(), "true".to_owned());
     if !voters.is_empty() && is_alone(&config) {
         // A new volume does not name the voters, so the node finds their leader only by this setting.
-        let all: Vec<_> = voters.iter().map(|one| host_port(&one.host, one.port)).collect();
-        settings.insert("controller.quorum.bootstrap.servers".to_owned(), all.join(","));
+        let servers: Vec<_> =
+            voters.iter().map(|voter| host_port(&voter.host, voter.port)).collect();
+        settings.insert("controller.quorum.bootstrap.servers".to_owned(), servers.join(","));
     }
+
     let first = FirstStart {
         cluster_id: if is_new { cluster_id } else { start.cluster_id.clone() },
-        controllers: voters.into_iter().map(|one| (one.host, one.port)).collect(),
+        controllers: voters.into_iter().map(|voter| (voter.host, voter.port)).collect(),
         users: start.users.clone(),
     };
     Ok((Config::from_map(settings)?, first))
 }
 
+/// Whether the node has to ask other nodes before it can format its log directories.
+fn has_peers(image: Image, config: &Config, start: &Start, has_cluster_id: bool) -> bool {
+    // `confluentinc/cp-kafka` requires `CLUSTER_ID`, and `format` says so.
+    if !has_cluster_id && image == Image::Confluent {
+        return false;
+    }
+    if !config.is_controller() {
+        return !has_cluster_id;
+    }
+    if let Some(voters) = &start.initial_controllers {
+        return voters.contains(',');
+    }
+    config.controller_quorum_bootstrap_servers().len() > 1
+        || (config.controller_quorum_auto_join_enable() && !is_alone(config))
+}
+
 /// Formats the log directories that are new.
+///
+/// A new controller of a dynamic quorum starts with the initial controllers if they are given. If
+/// they are not, and its bootstrap servers name another controller, it must join that cluster.
 fn format(image: Image, config: &Config, start: &Start) -> Result<(), Error> {
     let stored = stored_cluster(config)?;
     let is_new = stored.is_none();
@@ -201,6 +247,7 @@ fn format(image: Image, config: &Config, start: &Start) -> Result<(), Error> {
             "CLUSTER_ID is missing: `vltava storage random-uuid` makes one, for all nodes of the cluster".to_owned(),
         ));
     }
+
     let is_dynamic = config.is_controller() && config.controller_quorum_voters().is_empty();
     let now = Clock::System.now();
     let formatted = match &start.initial_controllers {
@@ -239,26 +286,34 @@ fn format(image: Image, config: &Config, start: &Start) -> Result<(), Error> {
 /// address of this machine.
 fn is_alone(config: &Config) -> bool {
     let [(host, port)] = config.controller_quorum_bootstrap_servers() else { return false };
-    let own: Vec<_> = config
+    let listener_hosts: Vec<_> = config
         .listeners()
         .iter()
         .chain(config.advertised_controller_listeners())
-        .filter(|one| config.is_controller_listener(&one.name) && one.port == *port)
-        .map(|one| &*one.host)
+        .filter(|listener| config.is_controller_listener(&listener.name) && listener.port == *port)
+        .map(|listener| &*listener.host)
         .collect();
+    if listener_hosts.is_empty() {
+        return false;
+    }
+
     let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let is_named =
-        || own.iter().chain(&["localhost", &*machine]).any(|name| name.eq_ignore_ascii_case(host));
-    // Binding an address tests whether it belongs to this machine.
-    let is_here = || {
-        let addresses = (&**host, 0).to_socket_addrs();
-        addresses.is_ok_and(|mut all| all.any(|address| TcpListener::bind(address).is_ok()))
-    };
-    !own.is_empty() && (is_named() || is_here())
+    let is_own_name = listener_hosts
+        .iter()
+        .chain(&["localhost", &*machine])
+        .any(|name| name.eq_ignore_ascii_case(host));
+    is_own_name || is_local_host(host)
 }
 
-/// The log filter during startup: the level of Kafka's root logger.
-fn filter(loggers: &Loggers) -> String {
+/// Whether `host` resolves to an address of this machine, which binding the address tests.
+fn is_local_host(host: &str) -> bool {
+    (host, 0)
+        .to_socket_addrs()
+        .is_ok_and(|mut addresses| addresses.any(|address| TcpListener::bind(address).is_ok()))
+}
+
+/// Returns the log filter for the startup, from the level of Kafka's root logger.
+fn startup_log_filter(loggers: &Loggers) -> String {
     let root = loggers.iter().find(|(name, _)| name == "root").map(|(_, level)| &**level);
     let level = match root {
         Some("TRACE") => "trace",
@@ -286,7 +341,7 @@ mod tests {
             std::fs::write(path(file), file).expect("there is room");
         }
         let mut warnings = Vec::new();
-        link(&path("mounted"), &path("own"), &mut warnings);
+        link_mounted_files(&path("mounted"), &path("own"), &mut warnings);
         let found = ["own/certs/key", "own/kept", "own/server.properties"]
             .map(|file| std::fs::read_to_string(path(file)).unwrap_or_default());
         assert_eq!(found, ["mounted/certs/key", "own/kept", ""]);

@@ -31,10 +31,12 @@ const CONSOLE_PORT_FILE: &str = "console.port";
 pub(super) const STOPPING: &str = "stopping: the logs are being closed, which may take a while\n";
 /// A new cluster keeps what is deleted for six hours.
 pub(super) const UNDO: &str = "undo.initial.window.ms=21600000";
-/// The filters of the log with `--log`, and without it.
-const LOG: &str = "info,sled=warn,actix=warn";
-const PROBLEMS: &str = "warn";
+/// The log filter with `--log`.
+const VERBOSE_FILTER: &str = "info,sled=warn,actix=warn";
+/// The log filter without `--log`.
+const QUIET_FILTER: &str = "warn";
 
+/// The command line of `vltava dev`.
 #[derive(Default)]
 pub(super) struct Options {
     pub(super) dir: PathBuf,
@@ -54,15 +56,17 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     if let Some(code) = dev_test::child::run(arguments) {
         return code;
     }
-    let options = match DEV.parse(arguments).and_then(options) {
+
+    let options = match DEV.parse(arguments).and_then(parse_options) {
         Ok(options) => options,
         Err(stop) => return server::unparsed(stop),
     };
     if let Some(test) = &options.test {
         return dev_test::run(test);
     }
+
     let outcome = match options.nodes {
-        1 => run_one(options),
+        1 => run_single_node(options),
         _ => dev_cluster::run(&options).map(|()| 0),
     };
     outcome.unwrap_or_else(|error| {
@@ -71,30 +75,39 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     })
 }
 
-fn run_one(options: Options) -> Result<i32, Error> {
-    let log = if options.log { LOG } else { PROBLEMS };
+fn run_single_node(options: Options) -> Result<i32, Error> {
+    let log = if options.log { VERBOSE_FILTER } else { QUIET_FILTER };
     let (config, client) = prepare(&options)?;
     let ready = move |running: &vltava_node::Running| welcome(running, &options, client.as_deref());
     Ok(server::serve_with_advice(config, Default::default(), log, ready, advice))
 }
 
-fn options(parsed: Parsed) -> Result<Options, Stop> {
+/// Reads the options, and refuses those that cannot be combined.
+fn parse_options(parsed: Parsed) -> Result<Options, Stop> {
     let nodes = DEV.number(&parsed, "nodes")?.unwrap_or(1);
     if !(1..=dev_cluster::NODES_MAX).contains(&nodes) {
         return Err(DEV.wrong(format!("--nodes must be between 1 and {}", dev_cluster::NODES_MAX)));
     }
-    if let Some(name) = ["hello", "secure"].into_iter().find(|name| nodes > 1 && parsed.has(name)) {
+    if nodes > 1
+        && let Some(name) = ["hello", "secure"].into_iter().find(|name| parsed.has(name))
+    {
         return Err(DEV.wrong(format!("--{name} is for a single node")));
     }
+
     let port = DEV.number(&parsed, "port")?.unwrap_or(9092);
-    let host = parsed.value("advertise").filter(|_| !parsed.has("test"));
+    // With `--test`, `--advertise` belongs to the test options.
+    let host = if parsed.has("test") { None } else { parsed.value("advertise") };
     if host.is_some() && parsed.has("secure") {
         let why = "--advertise cannot be used with --secure, whose certificate is for this machine";
         return Err(DEV.wrong(why));
     }
-    let advertised = host.map(|host| Advertised::new(host, port, nodes)).transpose();
+    let advertised = host
+        .map(|host| Advertised::new(host, port, nodes))
+        .transpose()
+        .map_err(|error| DEV.wrong(error.to_string()))?;
+
     Ok(Options {
-        advertised: advertised.map_err(|error| DEV.wrong(error.to_string()))?,
+        advertised,
         dir: PathBuf::from(parsed.value("dir").unwrap_or("vltava-data")),
         port,
         overrides: parsed.values("override").to_vec(),
@@ -106,14 +119,18 @@ fn options(parsed: Parsed) -> Result<Options, Stop> {
     })
 }
 
+/// Reads the options of `--test`. Returns `None` without that option.
 fn test_options(parsed: &Parsed, nodes: u16) -> Result<Option<dev_test::Options>, Stop> {
     if !parsed.has("test") {
-        let given = ["from", "user", "refuse-unknown"].into_iter().find(|name| parsed.has(name));
-        return given.map_or(Ok(None), |name| Err(DEV.wrong(format!("--{name} needs --test"))));
+        return match ["from", "user", "refuse-unknown"].into_iter().find(|name| parsed.has(name)) {
+            Some(name) => Err(DEV.wrong(format!("--{name} needs --test"))),
+            None => Ok(None),
+        };
     }
     if let Some(name) = ["dir", "hello", "secure"].into_iter().find(|name| parsed.has(name)) {
         return Err(DEV.wrong(format!("--{name} cannot be used with --test")));
     }
+
     Ok(Some(dev_test::Options {
         nodes: parsed.has("nodes").then_some(nodes),
         port: DEV.number(parsed, "port")?.unwrap_or(0),
@@ -126,8 +143,9 @@ fn test_options(parsed: &Parsed, nodes: u16) -> Result<Option<dev_test::Options>
     }))
 }
 
-/// The configuration of a single node whose topics need no second replica, and the file with a client's settings if the
-/// node is secure.
+/// Builds the configuration of a single node, and formats its directory if that is new.
+///
+/// With `--secure`, also returns the path of the file with the settings that a client needs.
 fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
     let dir = options.dir.display();
     if dev_cluster::has_nodes(&options.dir) {
@@ -136,6 +154,7 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
             "{dir} has the nodes of a cluster: start them with --nodes, or name another directory with --dir"
         )));
     }
+
     let controller_port = if options.port == 0 { 0 } else { options.port.saturating_add(1) };
     let console = console_port(options.port, &options.dir);
     let registry = registry_port(options.port, console, &options.overrides);
@@ -157,21 +176,23 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
         format!("schema.registry.listener=127.0.0.1:{registry}"),
         UNDO.to_owned(),
     ];
-    settings.extend(options.advertised.iter().flat_map(|it| it.registry(registry)));
+    settings.extend(options.advertised.iter().flat_map(|advertised| advertised.registry(registry)));
+
     let mut users = Vec::new();
     let mut client = None;
-    let mut secured = Vec::new();
+    let mut security_settings = Vec::new();
     if options.secure {
-        let made = dev_secure::prepare(&options.dir, options.port, controller_port)?;
-        users = vec![made.user];
-        client = Some(made.client);
-        secured = made.settings;
+        let secured = dev_secure::prepare(&options.dir, options.port, controller_port)?;
+        users = vec![secured.user];
+        client = Some(secured.client);
+        security_settings = secured.settings;
     }
+
     let mut overrides = [
         &settings[..],
         &coordinator_settings(1, 1),
         &table_settings(&options.dir),
-        &secured,
+        &security_settings,
         &options.overrides,
     ]
     .concat();
@@ -179,13 +200,14 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
         advertised.add_listener(1, &mut overrides);
     }
     let config = load(overrides, controller_port)?;
-    let formatted =
-        vltava_node::format::format_with_users(&config, None, users, Clock::System.now());
-    formatted.map_err(|failure| Error::Config(failure.to_string()))?;
+
+    vltava_node::format::format_with_users(&config, None, users, Clock::System.now())
+        .map_err(|failure| Error::Config(failure.to_string()))?;
     Ok((config, client))
 }
 
-/// The configuration with these settings, and with those that they and the data directory make necessary.
+/// Loads the configuration from `overrides`, and adds the settings that those and an existing data
+/// directory make necessary.
 fn load(overrides: Vec<String>, controller_port: u16) -> Result<Config, Error> {
     let mut sources = Sources { file: None, variables: BTreeMap::new(), overrides };
     let mut config = sources.load()?;
@@ -218,7 +240,8 @@ pub(super) fn table_settings(home: &Path) -> [String; 3] {
     ]
 }
 
-/// The settings of the coordinators: the replicas of their topics, and no wait before a group's first rebalance.
+/// The settings of the coordinators: the replication of their topics, and no wait before a group's
+/// first rebalance.
 pub(super) fn coordinator_settings(factor: u16, min_isr: u16) -> [String; 6] {
     [
         format!("offsets.topic.replication.factor={factor}"),
@@ -230,7 +253,8 @@ pub(super) fn coordinator_settings(factor: u16, min_isr: u16) -> [String; 6] {
     ]
 }
 
-/// The port for `vltava status`, the console or the registry of a node on `port`: `usual` if it is free, else any.
+/// Returns the port for the metrics, the console or the registry of a node whose broker listens on
+/// `port`: `usual` if it is free, or else 0, which means any free port.
 fn usual_port(port: u16, usual: u16) -> u16 {
     // Only the node on port 9092 gets the usual ports, so that two nodes never race for them.
     if port == 9092 && is_free(usual) { usual } else { 0 }
@@ -240,20 +264,25 @@ pub(super) fn is_free(port: u16) -> bool {
     std::net::TcpListener::bind(("127.0.0.1", port)).is_ok()
 }
 
-/// The console's port for a node on `port`: the usual one, else that of the last start with `dir`, else any. So a
-/// bookmark goes on working.
+/// Returns the console's port for a node on `port`: the usual port, or else that of the last start
+/// with `dir`, so that a bookmark goes on working, or else 0.
 pub(super) fn console_port(port: u16, dir: &Path) -> u16 {
-    let last = || std::fs::read_to_string(dir.join(CONSOLE_PORT_FILE)).ok()?.trim().parse().ok();
     match usual_port(port, CONSOLE_PORT) {
-        0 if port != 0 => last().filter(|last| is_free(*last)).unwrap_or(0),
+        0 if port != 0 => last_console_port(dir).filter(|last| is_free(*last)).unwrap_or(0),
         usual => usual,
     }
 }
 
-/// The registry's port for a node on `port`: the usual one, unless the `console` has it or an override names it.
+fn last_console_port(dir: &Path) -> Option<u16> {
+    std::fs::read_to_string(dir.join(CONSOLE_PORT_FILE)).ok()?.trim().parse().ok()
+}
+
+/// Returns the registry's port for a node on `port`: the usual port, or 0 if the `console` has that
+/// port or an override names it.
 pub(super) fn registry_port(port: u16, console: u16, overrides: &[String]) -> u16 {
     let usual = format!(":{REGISTRY_PORT}");
-    let is_taken = console == REGISTRY_PORT || overrides.iter().any(|one| one.contains(&usual));
+    let is_taken =
+        console == REGISTRY_PORT || overrides.iter().any(|setting| setting.contains(&usual));
     if is_taken { 0 } else { usual_port(port, REGISTRY_PORT) }
 }
 
@@ -272,13 +301,15 @@ fn advice(error: &Error) -> &'static str {
     if is_taken { "; choose another one with --port, unless --override names it" } else { "" }
 }
 
-/// Prints the next steps, after the `--hello` round trip if that is asked for.
+/// Prints the node's addresses and the next steps, after the `--hello` round trip if that is asked
+/// for. `client` is the file with the client settings of a secure node.
 fn welcome(running: &vltava_node::Running, options: &Options, client: Option<&Path>) {
     let address = running.broker_address();
     let status = running.metrics_address().map(|address| address.to_string()).unwrap_or_default();
     let dir = options.dir.display();
     let console = running.console_url().unwrap_or("off");
     let registry = running.registry_url().unwrap_or("off");
+
     if options.port != 0 {
         remember_console(console, &options.dir);
     }
@@ -286,33 +317,41 @@ fn welcome(running: &vltava_node::Running, options: &Options, client: Option<&Pa
         tool::interrupted().await;
         complain(STOPPING);
     });
+
     let settings = client.and_then(|file| std::fs::read_to_string(file).ok()).unwrap_or_default();
     let login = settings.clone() + &client.map(dev_secure::registry_login).unwrap_or_default();
     offer(&options.dir, &address, running.registry_url(), &login, Some(&status));
-    let outside =
-        String::from_iter(options.advertised.iter().map(|it| it.lines(running.registry_url())));
+
+    let for_containers = options
+        .advertised
+        .as_ref()
+        .map(|advertised| advertised.lines(running.registry_url()))
+        .unwrap_or_default();
     say(&format!(
-        "vltava is running: {address}\nconsole: {console}\nschema registry: {registry}\n{outside}\
+        "vltava is running: {address}\nconsole: {console}\nschema registry: {registry}\n{for_containers}\
          data directory: {dir}\nstop it with Ctrl-C\n\n"
     ));
     if let Some(client) = client {
         say(&format!("clients need these settings, from {}:\n{settings}\n", client.display()));
         say(&dev_secure::console_login(client));
     }
+
     let client = client.map(|file| file.display().to_string());
-    let file = client
+    let config_option = client
         .as_ref()
         .map(|file| format!(" --command-config {}", quoted(file)))
         .unwrap_or_default();
     // The other terminal may have a profile, or be in the folder of another project.
-    let at = format!(" -b {address}{file}");
-    let node = if status.is_empty() { at.clone() } else { format!(" --address {status}") };
+    let cluster_options = format!(" -b {address}{config_option}");
+    let node_options =
+        if status.is_empty() { cluster_options.clone() } else { format!(" --address {status}") };
     if !options.hello {
-        return say(&next_steps(&at, &node, true));
+        say(&next_steps(&cluster_options, &node_options, true));
+        return;
     }
     task::spawn(async move {
         match greet(&address, client.as_deref()).await {
-            Ok(()) => say(&next_steps(&at, &node, false)),
+            Ok(()) => say(&next_steps(&cluster_options, &node_options, false)),
             Err(error) => complain(&format!("vltava dev: --hello failed: {error}\n")),
         }
     });
@@ -331,7 +370,8 @@ async fn greet(address: &str, client: Option<&str>) -> Result<(), String> {
         .map_err(|error| error.to_string())
 }
 
-/// Lets the tools find this cluster without an option.
+/// Records the cluster's addresses and client `settings`, so that the tools find the cluster without
+/// an option. `status` is the address of the metrics listener.
 pub(super) fn offer(
     data: &Path,
     brokers: &str,
@@ -345,20 +385,20 @@ pub(super) fn offer(
     let _ = profiles::dev::offer(data, &properties, status);
 }
 
-/// Example commands, with the options `at` for the cluster and `node` for the node. If `creates`, the first creates the
-/// topic.
-fn next_steps(at: &str, node: &str, creates: bool) -> String {
+/// Returns example commands. `cluster` and `node` are the options by which a tool finds the cluster
+/// and the node. If `creates_topic`, the first command creates the topic.
+fn next_steps(cluster: &str, node: &str, creates_topic: bool) -> String {
     let program = program();
-    let create = if creates {
-        format!("  {program} topics{at} --create --topic hello\n")
+    let create = if creates_topic {
+        format!("  {program} topics{cluster} --create --topic hello\n")
     } else {
         String::new()
     };
     format!(
         "\
 connect any Kafka client, or copy these to another terminal:
-{create}  echo world | {program} console-producer{at} --topic hello
-  {program} console-consumer{at} --topic hello --from-beginning
+{create}  echo world | {program} console-producer{cluster} --topic hello
+  {program} console-consumer{cluster} --topic hello --from-beginning
   {program} status{node}
 "
     )
@@ -368,19 +408,22 @@ connect any Kafka client, or copy these to another terminal:
 pub(super) fn program() -> String {
     let Ok(path) = std::env::current_exe() else { return "vltava".to_owned() };
     let folders = std::env::var_os("PATH").unwrap_or_default();
-    called(&path, std::env::split_paths(&folders))
+    shell_name(&path, std::env::split_paths(&folders))
 }
 
-fn called(path: &Path, mut folders: impl Iterator<Item = PathBuf>) -> String {
+/// Returns the file name of `path` if a search of `folders` leads to it, or else the whole path.
+fn shell_name(path: &Path, folders: impl Iterator<Item = PathBuf>) -> String {
     let name = path.file_name().unwrap_or_default();
-    let is_program = |file: &PathBuf| {
-        file.metadata().is_ok_and(|data| data.is_file() && data.permissions().mode() & 0o111 != 0)
-    };
     // The shell runs the first match in `PATH`.
-    let found = folders.find_map(|folder| Some(folder.join(name)).filter(is_program));
-    let is_found = found.is_some_and(|file| file.canonicalize().is_ok_and(|file| file == path));
+    let first_match = folders.map(|folder| folder.join(name)).find(|file| is_executable(file));
+    let is_found =
+        first_match.is_some_and(|file| file.canonicalize().is_ok_and(|file| file == path));
     let text = if is_found { name.to_string_lossy() } else { path.to_string_lossy() };
     quoted(&text)
+}
+
+fn is_executable(file: &Path) -> bool {
+    file.metadata().is_ok_and(|data| data.is_file() && data.permissions().mode() & 0o111 != 0)
 }
 
 #[cfg(test)]
@@ -391,7 +434,7 @@ mod tests {
     fn command_lines_are_parsed() {
         let parse = |line: &str| {
             let words: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
-            DEV.parse(&words).and_then(options)
+            DEV.parse(&words).and_then(parse_options)
         };
         let plain = parse("").expect("nothing is needed");
         assert_eq!((plain.port, plain.dir.to_str()), (9092, Some("vltava-data")));
@@ -445,11 +488,12 @@ mod tests {
             std::fs::set_permissions(&file, PermissionsExt::from_mode(0o755)).expect("set");
         }
         let path = here.join("vltava");
-        let called = |folders: &[&PathBuf]| called(&path, folders.iter().map(|f| (*f).clone()));
-        assert_eq!(called(&[&folder, &here, &other]), "vltava");
+        let shell_name =
+            |folders: &[&PathBuf]| shell_name(&path, folders.iter().map(|f| (*f).clone()));
+        assert_eq!(shell_name(&[&folder, &here, &other]), "vltava");
         let quoted = format!("'{}/it'\\''s here/vltava'", folder.display());
-        assert_eq!(called(&[&other, &here]), quoted);
-        assert_eq!(called(&[]), quoted);
+        assert_eq!(shell_name(&[&other, &here]), quoted);
+        assert_eq!(shell_name(&[]), quoted);
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! `vltava dev --advertise`: a second listener for clients in containers, which cannot reach 127.0.0.1 of their host.
-//! The console, the metrics and the controllers stay there.
+//! The console, the metrics and the controllers stay on 127.0.0.1.
 
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 
@@ -12,25 +12,35 @@ pub(super) const ADVERTISED: &str = "ADVERTISED";
 
 /// The addresses of a cluster for containers.
 pub(super) struct Advertised {
+    /// The name by which containers reach this machine.
     host: String,
+    /// The address on which the nodes listen.
     bound: Ipv4Addr,
     /// The port of each node.
     ports: Vec<u16>,
 }
 
 impl Advertised {
-    /// Takes the ports after those of `nodes` brokers and controllers from `port` on, or free ones for 0.
+    /// Chooses a port for each of `nodes` nodes, and checks that it can be bound.
+    ///
+    /// The brokers and controllers take `2 * nodes` ports from `port` on, and these ports follow
+    /// them. If `port` is 0, any free ports are taken.
     pub(super) fn new(host: &str, port: u16, nodes: u16) -> Result<Self, Error> {
         let bound = bound_for(host)?;
-        let bind = |at: u16| {
-            let port = if port == 0 { 0 } else { port.saturating_add(2 * nodes + at) };
+
+        // The sockets stay open until all are bound, so that no free port is taken twice.
+        let mut sockets = Vec::new();
+        for index in 0..nodes {
+            let port = if port == 0 { 0 } else { port.saturating_add(2 * nodes + index) };
             let why =
                 format!("the port {port} for containers cannot be used; choose others with --port");
-            TcpListener::bind((bound, port)).map_err(Error::io(why))
-        };
-        let sockets = (0..nodes).map(bind).collect::<Result<Vec<_>, _>>()?;
-        let ports = sockets.iter().map(|socket| socket.local_addr().map(|it| it.port()));
-        Ok(Self { host: host.to_owned(), bound, ports: ports.collect::<Result<_, _>>()? })
+            sockets.push(TcpListener::bind((bound, port)).map_err(Error::io(why))?);
+        }
+        let ports = sockets
+            .iter()
+            .map(|socket| socket.local_addr().map(|address| address.port()))
+            .collect::<Result<_, _>>()?;
+        Ok(Self { host: host.to_owned(), bound, ports })
     }
 
     /// The settings that open the schema registry on `port` to containers.
@@ -41,20 +51,22 @@ impl Advertised {
         ]
     }
 
-    /// Adds the listener to the settings of the node `id`, whatever the overrides among them have changed.
+    /// Adds the listener for containers to `settings`, the `key=value` lines of the node `id`. The
+    /// listeners that those lines define are kept, even if the user has overridden them.
     pub(super) fn add_listener(&self, id: u16, settings: &mut Vec<String>) {
         let Self { host, bound, ports } = self;
         let port = ports[usize::from(id) - 1];
-        let last = |key: &str| {
-            let mut pairs = settings.iter().filter_map(|it| it.split_once('='));
-            pairs.rfind(|(name, _)| name.trim() == key).map(|(_, value)| value)
-        };
-        let listeners = last("listeners").unwrap_or_default();
-        let of_broker = listeners.split(',').filter(|it| !it.trim().starts_with("CONTROLLER:"));
-        let of_broker = Vec::from_iter(of_broker).join(",");
-        let advertised = last("advertised.listeners").unwrap_or(&of_broker);
-        let protocols = last("listener.security.protocol.map")
+
+        let listeners = last_value(settings, "listeners").unwrap_or_default();
+        let broker_listeners = listeners
+            .split(',')
+            .filter(|listener| !listener.trim().starts_with("CONTROLLER:"))
+            .collect::<Vec<_>>()
+            .join(",");
+        let advertised = last_value(settings, "advertised.listeners").unwrap_or(&broker_listeners);
+        let protocols = last_value(settings, "listener.security.protocol.map")
             .unwrap_or("PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT");
+
         let more = [
             format!("listeners={listeners},{ADVERTISED}://{bound}:{port}"),
             format!("advertised.listeners={advertised},{ADVERTISED}://{host}:{port}"),
@@ -64,7 +76,8 @@ impl Advertised {
         settings.extend(same_security(settings));
     }
 
-    /// The lines that tell the addresses. `registry` is its URL for this machine.
+    /// Returns the lines that tell the user the addresses for containers. `registry` is the schema
+    /// registry's URL for clients on this machine.
     pub(super) fn lines(&self, registry: Option<&str>) -> String {
         let host = &self.host;
         let brokers = Vec::from_iter(self.ports.iter().map(|port| format!("{host}:{port}")));
@@ -81,7 +94,17 @@ impl Advertised {
     }
 }
 
-/// The address to listen on for `host`: itself if it is one of this machine, else all.
+/// Returns the value of `key` that counts among the `key=value` lines of `settings`: the last.
+fn last_value<'a>(settings: &'a [String], key: &str) -> Option<&'a str> {
+    settings
+        .iter()
+        .filter_map(|setting| setting.split_once('='))
+        .rfind(|(name, _)| name.trim() == key)
+        .map(|(_, value)| value)
+}
+
+/// Returns the address to listen on for `host`: `host` itself if it is an address of this machine,
+/// or else 0.0.0.0.
 pub(super) fn bound_for(host: &str) -> Result<Ipv4Addr, Error> {
     let is_plain = host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
     if !is_plain || matches!(host, "" | "0.0.0.0") {
@@ -90,21 +113,28 @@ pub(super) fn bound_for(host: &str) -> Result<Ipv4Addr, Error> {
              host.docker.internal"
         )));
     }
-    let own = host.parse::<Ipv4Addr>().ok().filter(|ip| UdpSocket::bind((*ip, 0)).is_ok());
-    Ok(own.unwrap_or(Ipv4Addr::UNSPECIFIED))
+    let local = host.parse::<Ipv4Addr>().ok().filter(|ip| UdpSocket::bind((*ip, 0)).is_ok());
+    Ok(local.unwrap_or(Ipv4Addr::UNSPECIFIED))
 }
 
-/// The settings that protect the advertised listener as `settings` protect the other clients'.
+/// Returns the settings that give the listener for containers the same security as `settings` give
+/// the listener for local clients.
 pub(super) fn same_security(settings: &[String]) -> Vec<String> {
-    let copy = |setting: &String| {
-        let (key, value) = setting.split_once('=')?;
-        if key.trim() != "listener.security.protocol.map" {
-            let key = key.trim().strip_prefix("listener.name.plaintext.")?;
-            return Some(format!("listener.name.advertised.{key}={value}"));
-        }
-        let mut entries = value.split(',').filter_map(|entry| entry.split_once(':'));
-        let (_, protocol) = entries.find(|(name, _)| name.trim().eq_ignore_ascii_case(CLIENTS))?;
-        Some(format!("{key}={ADVERTISED}:{protocol},{value}"))
-    };
-    settings.iter().filter_map(copy).collect()
+    settings.iter().filter_map(|setting| copy_security_setting(setting)).collect()
+}
+
+/// Returns the counterpart of `setting` for the listener for containers, if `setting` is the
+/// protocol map or belongs to the listener for local clients.
+fn copy_security_setting(setting: &str) -> Option<String> {
+    let (key, value) = setting.split_once('=')?;
+    if key.trim() != "listener.security.protocol.map" {
+        let key = key.trim().strip_prefix("listener.name.plaintext.")?;
+        return Some(format!("listener.name.advertised.{key}={value}"));
+    }
+
+    let (_, protocol) = value
+        .split(',')
+        .filter_map(|entry| entry.split_once(':'))
+        .find(|(name, _)| name.trim().eq_ignore_ascii_case(CLIENTS))?;
+    Some(format!("{key}={ADVERTISED}:{protocol},{value}"))
 }

@@ -34,7 +34,7 @@ pub(super) const CONTROLLERS_MAX: u16 = 3;
 /// The timeout for the nodes to start serving.
 const START_MAX: Duration = Duration::from_secs(60);
 /// The interval between two checks of the node processes.
-const CHECK: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The variable that gives a node the process id of its `vltava dev`.
 const PARENT: &str = "DEV_CLUSTER_PID";
@@ -43,6 +43,7 @@ const COMMANDS: &str = "\
 commands: stop N, kill N, start N, pause N (it hangs), resume N, nodes; Ctrl-C stops all
 ";
 
+/// One node of the cluster.
 struct Member {
     id: u16,
     dir: PathBuf,
@@ -51,7 +52,9 @@ struct Member {
     console: Option<String>,
     /// The address of the node's schema registry, if it has one with a known port.
     registry: Option<String>,
+    /// The node's process, or `None` while the node is down.
     process: Option<Child>,
+    /// Whether the node logs to this process's standard error instead of to its file.
     logs_here: bool,
 }
 
@@ -61,8 +64,8 @@ pub(super) fn run(options: &Options) -> Result<(), Error> {
     tool::run(serve(members, options))
 }
 
-/// In a node of a dev cluster, makes the node end when its parent `vltava dev` is gone, even after `kill -9` and
-/// while the node is paused. False if the parent is gone already.
+/// In a node of a dev cluster, makes the node end when its parent `vltava dev` is gone, even after
+/// `kill -9` and while the node is paused. Returns `false` if the parent is gone already.
 pub(super) fn end_with_parent() -> bool {
     let Some(parent) = std::env::var(PARENT).ok().and_then(|pid| pid.parse::<u32>().ok()) else {
         return true;
@@ -78,7 +81,7 @@ pub(super) fn end_with_parent() -> bool {
 pub(super) fn exit_without(parent: u32) {
     std::thread::spawn(move || {
         while std::os::unix::process::parent_id() == parent {
-            std::thread::sleep(CHECK);
+            std::thread::sleep(CHECK_INTERVAL);
         }
         std::process::exit(1);
     });
@@ -99,31 +102,34 @@ pub(super) fn own_command() -> Result<Command, Error> {
     Ok(command)
 }
 
-/// The ports of the brokers and of the controllers: `port` and the following ones, or free ones for 0.
+/// Returns the ports of the brokers and those of the controllers: `port` and the following ones,
+/// or any free ones if `port` is 0.
 fn ports(port: u16, nodes: u16) -> Result<(Vec<u16>, Vec<u16>), Error> {
     let count = nodes * 2;
-    let mut all: Vec<u16> = match port {
-        0 => {
-            let sockets = (0..count)
-                .map(|_| TcpListener::bind("127.0.0.1:0"))
-                .collect::<Result<Vec<_>, _>>()?;
-            let ports = sockets.iter().map(|socket| Ok(socket.local_addr()?.port()));
-            ports.collect::<Result<_, std::io::Error>>()?
-        }
-        _ if port > u16::MAX - count => {
-            return Err(Error::Config(format!("there are no {count} ports from {port} on")));
-        }
-        _ => match (port..port + count).find(|port| !dev::is_free(*port)) {
-            Some(taken) => {
-                return Err(Error::Config(format!(
-                    "the port {taken} is in use or not allowed; choose another one with --port"
-                )));
-            }
-            None => (port..port + count).collect(),
-        },
-    };
-    let controllers = all.split_off(usize::from(nodes));
-    Ok((all, controllers))
+    let mut brokers =
+        if port == 0 { any_free_ports(count)? } else { free_ports_from(port, count)? };
+    let controllers = brokers.split_off(usize::from(nodes));
+    Ok((brokers, controllers))
+}
+
+fn any_free_ports(count: u16) -> std::io::Result<Vec<u16>> {
+    // The sockets stay open until all are bound, so that no port is taken twice.
+    let sockets =
+        (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
+    sockets.iter().map(|socket| Ok(socket.local_addr()?.port())).collect()
+}
+
+/// Returns `count` ports from `port` on, and fails unless all of them are free.
+fn free_ports_from(port: u16, count: u16) -> Result<Vec<u16>, Error> {
+    if port > u16::MAX - count {
+        return Err(Error::Config(format!("there are no {count} ports from {port} on")));
+    }
+    if let Some(taken) = (port..port + count).find(|port| !dev::is_free(*port)) {
+        return Err(Error::Config(format!(
+            "the port {taken} is in use or not allowed; choose another one with --port"
+        )));
+    }
+    Ok((port..port + count).collect())
 }
 
 /// Resolves port 0 to a free port: the first node's console and registry ports must be known before it starts.
@@ -143,6 +149,7 @@ pub(super) fn is_for_first_node(setting: &str) -> bool {
     ) && Address::of_http(value).is_some_and(|address| address.port != 0)
 }
 
+/// Returns the URL of an HTTP listener, or `None` if there is no listener or its port is unknown.
 pub(super) fn url(listener: Option<(&str, u16)>, protocol: &str) -> Option<String> {
     let (host, port) = listener.filter(|(_, port)| *port != 0)?;
     let is_secure = protocol == "SSL";
@@ -165,7 +172,7 @@ fn home(dir: &Path) -> PathBuf {
     }
 }
 
-/// Writes the configurations, and formats the directories that are new.
+/// Writes the configuration of each node, and formats the directories that are new.
 fn prepare(options: &Options) -> Result<Vec<Member>, Error> {
     let home = home(&options.dir);
     let (brokers, controllers) = ports(options.port, options.nodes)?;
@@ -175,6 +182,7 @@ fn prepare(options: &Options) -> Result<Vec<Member>, Error> {
         .collect();
     let console = known_port(dev::console_port(options.port, &home))?;
     let registry = known_port(dev::registry_port(options.port, console, &options.overrides))?;
+
     let mut members = Vec::new();
     let mut cluster_id: Option<String> = None;
     for ((id, broker), controller) in (1..).zip(&brokers).zip(&controllers) {
@@ -182,21 +190,29 @@ fn prepare(options: &Options) -> Result<Vec<Member>, Error> {
         std::fs::create_dir_all(&dir)?;
         let dir = dir.canonicalize()?;
         let file = dir.join("server.properties");
-        let mut settings = settings(id, (*broker, *controller), options.nodes);
+
+        let mut settings = node_settings(id, *broker, *controller, options.nodes);
         settings.push(format!("controller.quorum.voters={}", voters.join(",")));
         settings.push(format!("log.dirs={}", dir.join("data").display()));
         settings.extend(dev::table_settings(&home.canonicalize()?));
         if id == 1 {
             settings.push(format!("console.listener=127.0.0.1:{console}"));
             settings.push(format!("schema.registry.listener=127.0.0.1:{registry}"));
-            settings.extend(options.advertised.iter().flat_map(|it| it.registry(registry)));
+            settings.extend(
+                options.advertised.iter().flat_map(|advertised| advertised.registry(registry)),
+            );
         }
         settings.extend(
-            options.overrides.iter().filter(|one| id == 1 || !is_for_first_node(one)).cloned(),
+            options
+                .overrides
+                .iter()
+                .filter(|setting| id == 1 || !is_for_first_node(setting))
+                .cloned(),
         );
         if let Some(advertised) = &options.advertised {
             advertised.add_listener(id, &mut settings);
         }
+
         let mut text = format!("# Written by vltava dev at each start.\n{}\n", settings.join("\n"));
         std::fs::write(&file, &text)?;
         let sources = Sources { file: Some(&file), variables: BTreeMap::new(), overrides: vec![] };
@@ -206,12 +222,16 @@ fn prepare(options: &Options) -> Result<Vec<Member>, Error> {
             text.push_str("console.listener=\n");
         }
         if id == 1 && vltava_node::check_logins(&config).is_err() {
+            // Disable the schema registry: with the node's settings nobody could log in to it.
             text.push_str("schema.registry.listener=\n");
         }
         std::fs::write(&file, &text)?;
         config = sources.load()?;
+
+        // The first node's directory gives the cluster id to the others.
         let formatted = format_if_new(&config, cluster_id.as_deref(), Clock::System.now());
         cluster_id = Some(formatted.map_err(|failure| Error::Config(failure.to_string()))?);
+
         let address = format!("127.0.0.1:{broker}");
         let console = url(config.console_listener(), config.console_security_protocol());
         let registry =
@@ -229,8 +249,9 @@ fn prepare(options: &Options) -> Result<Vec<Member>, Error> {
     Ok(members)
 }
 
-/// The settings of one node of the development cluster.
-fn settings(id: u16, (broker, controller): (u16, u16), nodes: u16) -> Vec<String> {
+/// Returns the basic settings of the node `id`, whose listeners have the ports `broker` and
+/// `controller`, in a cluster of `nodes` nodes.
+fn node_settings(id: u16, broker: u16, controller: u16, nodes: u16) -> Vec<String> {
     let factor = nodes.min(3);
     let min_isr = if nodes >= 3 { 2 } else { 1 };
     let (roles, controller_listener) = if id <= CONTROLLERS_MAX {
@@ -238,7 +259,7 @@ fn settings(id: u16, (broker, controller): (u16, u16), nodes: u16) -> Vec<String
     } else {
         ("broker", String::new())
     };
-    let own = [
+    let settings = [
         format!("process.roles={roles}"),
         format!("node.id={id}"),
         format!("listeners=PLAINTEXT://127.0.0.1:{broker}{controller_listener}"),
@@ -247,21 +268,23 @@ fn settings(id: u16, (broker, controller): (u16, u16), nodes: u16) -> Vec<String
         format!("min.insync.replicas={min_isr}"),
         dev::UNDO.to_owned(),
     ];
-    own.into_iter().chain(dev::coordinator_settings(factor, min_isr)).collect()
+    settings.into_iter().chain(dev::coordinator_settings(factor, min_isr)).collect()
 }
 
+/// Starts the nodes, lets the user control them until a signal comes, and then stops them.
 async fn serve(mut members: Vec<Member>, options: &Options) -> Result<(), Error> {
     let started = members.iter_mut().try_for_each(Member::start);
     let outcome = match started {
         Ok(()) => {
             tokio::select! {
-                outcome = attend(&mut members, options) => outcome,
+                outcome = run_commands(&mut members, options) => outcome,
                 // Stop the nodes on a signal: in their own process groups, they would outlive a closed terminal.
                 _ = tool::told_to_end() => Ok(()),
             }
         }
         Err(error) => Err(error),
     };
+
     if outcome.is_ok() {
         complain(dev::STOPPING);
     }
@@ -275,21 +298,22 @@ async fn serve(mut members: Vec<Member>, options: &Options) -> Result<(), Error>
 }
 
 /// Waits until the cluster serves, then runs commands from standard input. Returns only with an error.
-async fn attend(members: &mut [Member], options: &Options) -> Result<(), Error> {
+async fn run_commands(members: &mut [Member], options: &Options) -> Result<(), Error> {
     await_serving(members).await?;
     say(&welcome(members, options));
     if let Some(url) = members.iter().find_map(|member| member.console.as_deref()) {
         dev::remember_console(url, &home(&options.dir));
     }
+
     let mut lines = lines_of_input();
     let mut input_ended = false;
     loop {
         tokio::select! {
             line = lines.recv(), if !input_ended => match line {
-                Some(line) => say(&obey(members, &line)),
+                Some(line) => say(&run_command(members, &line)),
                 None => input_ended = true,
             },
-            () = tokio::time::sleep(CHECK) => {}
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
         for member in members.iter_mut() {
             if let Some(ended) = member.ended() {
@@ -302,18 +326,21 @@ async fn attend(members: &mut [Member], options: &Options) -> Result<(), Error> 
     }
 }
 
+/// Waits until every node is a broker of the cluster. Fails if a node ends or the time is up.
 async fn await_serving(members: &mut [Member]) -> Result<(), Error> {
     let bootstrap = addresses(members);
     let deadline = Instant::now() + START_MAX;
     let mut cluster =
         Cluster::new(&bootstrap, vltava_client::Settings::default(), Duration::from_secs(5));
+
     loop {
         for member in members.iter_mut() {
             if let Some(ended) = member.ended() {
-                let why = format!("node {} has ended ({ended}){}", member.id, member.last_words());
+                let why = format!("node {} has ended ({ended}){}", member.id, member.log_excerpt());
                 return Err(Error::Config(why));
             }
         }
+
         let described =
             tokio::time::timeout(Duration::from_secs(5), cluster.describe(false, false));
         if let Ok(Ok(described)) = described.await
@@ -324,7 +351,7 @@ async fn await_serving(members: &mut [Member]) -> Result<(), Error> {
         if Instant::now() >= deadline {
             return Err(Error::Config("the nodes do not serve in time: see their logs".to_owned()));
         }
-        tokio::time::sleep(CHECK).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
@@ -332,27 +359,34 @@ fn addresses(members: &[Member]) -> String {
     members.iter().map(|member| &*member.address).collect::<Vec<_>>().join(",")
 }
 
+/// Records the cluster's addresses for the tools, and returns the text that tells the user the
+/// addresses and the next steps.
 fn welcome(members: &[Member], options: &Options) -> String {
     let program = dev::program();
-    let all = addresses(members);
+    let bootstrap = addresses(members);
     let nodes: String = members.iter().map(Member::line).collect();
     let console = members.iter().find_map(|member| member.console.as_deref());
     let console = console.map(|url| format!("console: {url}\n")).unwrap_or_default();
     let registry = members.iter().find_map(|member| member.registry.as_deref());
-    dev::offer(&home(&options.dir), &all, registry, "", None);
-    let at = format!(" -b {all}");
-    let outside = String::from_iter(options.advertised.iter().map(|it| it.lines(registry)));
+    dev::offer(&home(&options.dir), &bootstrap, registry, "", None);
+
+    let cluster = format!(" -b {bootstrap}");
+    let for_containers = options
+        .advertised
+        .as_ref()
+        .map(|advertised| advertised.lines(registry))
+        .unwrap_or_default();
     let registry = registry.map(|url| format!("schema registry: {url}\n")).unwrap_or_default();
     format!(
         "\
-vltava is running: {all}
-{console}{registry}{outside}{nodes}data and logs: {}
+vltava is running: {bootstrap}
+{console}{registry}{for_containers}{nodes}data and logs: {}
 {COMMANDS}
 connect any Kafka client, or copy these to another terminal:
-  {program} cluster status{at}
-  {program} topics{at} --create --topic hello
-  echo world | {program} console-producer{at} --topic hello
-  {program} console-consumer{at} --topic hello --from-beginning
+  {program} cluster status{cluster}
+  {program} topics{cluster} --create --topic hello
+  echo world | {program} console-producer{cluster} --topic hello
+  {program} console-consumer{cluster} --topic hello --from-beginning
 ",
         home(&options.dir).display()
     )
@@ -372,7 +406,7 @@ fn lines_of_input() -> mpsc::Receiver<String> {
 }
 
 /// Runs one command from standard input, such as stopping a node. Returns the text to print.
-fn obey(members: &mut [Member], line: &str) -> String {
+fn run_command(members: &mut [Member], line: &str) -> String {
     let words: Vec<_> = line.split_whitespace().collect();
     let (verb, id) = match words[..] {
         [] => return String::new(),
@@ -383,6 +417,7 @@ fn obey(members: &mut [Member], line: &str) -> String {
     let Some(member) = members.iter_mut().find(|member| member.id.to_string() == id) else {
         return format!("there is no node {id}\n");
     };
+
     let done = match verb {
         "start" => member.start(),
         "stop" => member.signal(Signal::TERM),
@@ -397,13 +432,14 @@ fn obey(members: &mut [Member], line: &str) -> String {
     }
 }
 
+/// Tells each running node to stop, and waits until all have ended.
 async fn end_all(members: &mut [Member]) {
     for member in members.iter_mut().filter(|member| member.process.is_some()) {
         // A frozen process handles no signal until it is continued. Errors mean that it has exited already.
         let _ = member.signal(Signal::TERM).and_then(|()| member.signal(Signal::CONT));
     }
     while members.iter_mut().any(|member| member.ended().is_none() && member.process.is_some()) {
-        tokio::time::sleep(CHECK).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
@@ -444,8 +480,9 @@ impl Member {
         Some(status)
     }
 
-    /// The last line of the node's log, which says why it has ended, and the log's name.
-    fn last_words(&self) -> String {
+    /// Returns the end of an error message: the last line of the node's log, which says why the node
+    /// has ended, and the log's path.
+    fn log_excerpt(&self) -> String {
         if self.logs_here {
             return String::new();
         }
@@ -454,6 +491,7 @@ impl Member {
         format!(": {last}\nits log is {}", path.display())
     }
 
+    /// Returns the node's line in the list of nodes.
     fn line(&self) -> String {
         let state = match &self.process {
             Some(process) => format!("process {}", process.id()),
@@ -506,7 +544,7 @@ mod tests {
         let why = "the listener L cannot be opened: Address already in use";
         std::fs::write(members[1].dir.join("log"), format!("starting\nvltava: {why}\n"))
             .expect("written");
-        assert!(members[1].last_words().starts_with(&format!(": {why}\n")));
+        assert!(members[1].log_excerpt().starts_with(&format!(": {why}\n")));
         let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
         let refusal =
             ports(taken.local_addr().expect("it is bound").port(), 3).expect_err("it is taken");
@@ -547,7 +585,7 @@ mod tests {
             ("eat 1", COMMANDS),
             ("help", COMMANDS),
         ] {
-            assert_eq!(obey(&mut members, line), says, "{line}");
+            assert_eq!(run_command(&mut members, line), says, "{line}");
         }
     }
 }

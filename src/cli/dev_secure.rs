@@ -35,11 +35,13 @@ pub(super) struct Secured {
     pub(super) user: String,
 }
 
-/// Reads the files in `dir`, or creates them if the directory is new.
+/// Returns the settings and the user of a secure node. The certificates and the password are read
+/// from `dir`, or created there if the directory is new.
 pub(super) fn prepare(dir: &Path, port: u16, controller_port: u16) -> Result<Secured, Error> {
     std::fs::create_dir_all(dir)
         .map_err(Error::io(format!("{} cannot be created", dir.display())))?;
     let dir = dir.canonicalize().map_err(Error::io(format!("{} cannot be read", dir.display())))?;
+
     let client = dir.join("client.properties");
     if !client.exists() {
         if dir.join("meta.properties").exists() {
@@ -52,8 +54,9 @@ pub(super) fn prepare(dir: &Path, port: u16, controller_port: u16) -> Result<Sec
         let password = URL_SAFE_NO_PAD.encode(Uuid::random().as_bytes());
         write_private(&client, &client_settings(&dir, &password))?;
     }
+
     let password = password_in(&client)?;
-    let at = |name: &str| dir.join(name).display().to_string();
+    let path = |name: &str| dir.join(name).display().to_string();
     let settings = vec![
         format!("listeners=SASL_SSL://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller_port}"),
         "listener.security.protocol.map=SASL_SSL:SASL_SSL,CONTROLLER:SSL".to_owned(),
@@ -63,9 +66,9 @@ pub(super) fn prepare(dir: &Path, port: u16, controller_port: u16) -> Result<Sec
         format!("listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config={}", login(&password)),
         "listener.name.controller.ssl.client.auth=required".to_owned(),
         "ssl.keystore.type=PEM".to_owned(),
-        format!("ssl.keystore.location={}", at("server.pem")),
+        format!("ssl.keystore.location={}", path("server.pem")),
         "ssl.truststore.type=PEM".to_owned(),
-        format!("ssl.truststore.location={}", at("authority.pem")),
+        format!("ssl.truststore.location={}", path("authority.pem")),
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer".to_owned(),
         format!("super.users=User:{USER};User:CN={NODE}"),
     ];
@@ -75,15 +78,18 @@ pub(super) fn prepare(dir: &Path, port: u16, controller_port: u16) -> Result<Sec
 
 /// The instructions for logging in to the console, based on the client settings file.
 pub(super) fn console_login(client: &Path) -> String {
-    let line =
-        |password| format!("log in to the console as {USER}, with the password {password}\n\n");
-    password_in(client).map(line).unwrap_or_default()
+    password_in(client)
+        .map(|password| {
+            format!("log in to the console as {USER}, with the password {password}\n\n")
+        })
+        .unwrap_or_default()
 }
 
 /// The setting with which a client logs in to the schema registry.
 pub(super) fn registry_login(client: &Path) -> String {
-    let line = |password| format!("\nbasic.auth.user.info={USER}:{password}\n");
-    password_in(client).map(line).unwrap_or_default()
+    password_in(client)
+        .map(|password| format!("\nbasic.auth.user.info={USER}:{password}\n"))
+        .unwrap_or_default()
 }
 
 fn login(password: &str) -> String {
@@ -105,20 +111,22 @@ fn client_settings(dir: &Path, password: &str) -> String {
 
 /// The password in the client's settings, which the node needs too.
 fn password_in(client: &Path) -> Result<String, Error> {
-    let unreadable = || Error::Config(format!("{} has no password", client.display()));
     let text =
         std::fs::read(client).map_err(Error::io(format!("{} cannot be read", client.display())))?;
     let properties = parse_properties(&text).map_err(Error::Config)?;
-    let login = properties.iter().find(|(name, _)| name == "sasl.jaas.config");
-    let password =
-        login.and_then(|(_, login)| login.split("password=\"").nth(1)?.split('"').next());
-    password.map(str::to_owned).ok_or_else(unreadable)
+    properties
+        .iter()
+        .find(|(name, _)| name == "sasl.jaas.config")
+        .and_then(|(_, login)| login.split("password=\"").nth(1)?.split('"').next())
+        .map(str::to_owned)
+        .ok_or_else(|| Error::Config(format!("{} has no password", client.display())))
 }
 
 /// Makes an authority and the node's certificate, valid for 127.0.0.1 and localhost.
 fn make_certificates(dir: &Path) -> Result<(), Error> {
     let failed =
         |error: rcgen::Error| Error::Config(format!("cannot create a certificate: {error}"));
+
     let mut authority = CertificateParams::default();
     authority.distinguished_name.push(DnType::CommonName, "Vltava development authority");
     authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -134,6 +142,7 @@ fn make_certificates(dir: &Path) -> Result<(), Error> {
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     let key = KeyPair::generate().map_err(failed)?;
     let certificate = node.signed_by(&key, &issuer).map_err(failed)?;
+
     write_private(&dir.join("authority.pem"), &authority_certificate.pem())?;
     write_private(&dir.join("server.pem"), &(key.serialize_pem() + &certificate.pem()))
 }

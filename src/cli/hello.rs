@@ -19,6 +19,7 @@ pub(super) async fn greet(mut cluster: Cluster) -> Result<(), ClientError> {
     // The topic may already exist, if the directory is not new.
     cluster.ask(&tool::small_topic(TOPIC)).await?;
     cluster.metadata(Some(&[TOPIC.to_owned()]), false).await?;
+
     let first = produce(&mut cluster).await?;
     say(&format!("produced {} records to '{TOPIC}', from offset {first}\n", WORDS.len()));
     for value in fetch(&mut cluster, first).await? {
@@ -27,6 +28,7 @@ pub(super) async fn greet(mut cluster: Cluster) -> Result<(), ClientError> {
     Ok(())
 }
 
+/// Produces [`WORDS`] in one batch, and returns the offset of the first record.
 async fn produce(cluster: &mut Cluster) -> Result<i64, ClientError> {
     let mut batch = BatchBuilder::new();
     let now = vltava_protocol::clock::Clock::System.now();
@@ -36,9 +38,11 @@ async fn produce(cluster: &mut Cluster) -> Result<i64, ClientError> {
     produce::send(&*cluster.any().await?, PARTITION, batch.build(), 10_000).await
 }
 
+/// Fetches once from the offset `from`, and returns the values of the records.
 async fn fetch(cluster: &mut Cluster, from: i64) -> Result<Vec<String>, ClientError> {
     let request = fetch::request([PARTITION.read_from(from, 1 << 20)]);
     let request = FetchRequest { max_wait_ms: 1_000, min_bytes: 1, max_bytes: 1 << 20, ..request };
+
     let mut values = Vec::new();
     for partition in fetch::send(&*cluster.any().await?, &request).await? {
         ClientError::check(partition.error_code, None)?;

@@ -45,23 +45,31 @@ const ALIASES: &[(&str, &str)] = &[
     ("tiering::sweeping", "tiering::diskless_deleting"),
 ];
 
-/// The rest of `path` if it is `module` or lies below it.
+/// Returns the rest of `path` after `module`, if `path` is `module` or lies below it.
 fn below<'a>(path: &'a str, module: &str) -> Option<&'a str> {
     path.strip_prefix(module).filter(|rest| rest.is_empty() || rest.starts_with("::"))
 }
 
-/// The name that the log shows for the target of an event. None if that is no module of Vltava's crates.
+/// Returns the name that the log shows for the tracing target of an event, or `None` if the target
+/// is no module of Vltava's crates.
 pub(super) fn shown(target: &str) -> Option<String> {
     let path = target.strip_prefix("vltava_")?;
-    let moved = MOVED.iter().filter_map(|(name, module)| Some((name, below(path, module)?)));
-    if let Some((name, rest)) = moved.min_by_key(|(_, rest)| rest.len()) {
+
+    // Of several matching modules, the innermost counts.
+    let moved = MOVED
+        .iter()
+        .filter_map(|(name, module)| Some((name, below(path, module)?)))
+        .min_by_key(|(_, rest)| rest.len());
+    if let Some((name, rest)) = moved {
         return Some(format!("vltava::{name}{rest}"));
     }
+
     let inner = UNNAMED_CRATES.iter().find_map(|name| below(path, name)?.strip_prefix("::"));
     Some(format!("vltava::{}", inner.unwrap_or(path)))
 }
 
-/// The `RUST_LOG` directives, plus a copy of each for every tracing target that its name stands for.
+/// Returns the `RUST_LOG` directives, followed by a copy of each `vltava::…` directive for every
+/// tracing target that its name stands for.
 pub(super) fn for_targets(directives: &str) -> String {
     let mut named: Vec<(&str, &str)> = directives
         .split(',')
@@ -70,20 +78,23 @@ pub(super) fn for_targets(directives: &str) -> String {
         .collect();
     // Of two directives for one target the later one counts, so the more specific name comes last.
     named.sort_by_key(|(name, _)| name.len());
-    let mut all = vec![directives.to_owned()];
+
+    let mut expanded = vec![directives.to_owned()];
     for (name, level) in named {
-        all.extend(paths_of(name).map(|path| format!("vltava_{path}{level}")));
+        expanded.extend(paths_of(name).map(|path| format!("vltava_{path}{level}")));
     }
-    all.join(",")
+    expanded.join(",")
 }
 
-/// The Rust module paths that a log name may stand for. Paths that do not exist match nothing.
+/// Returns the Rust module paths that the log name `name` may stand for. Some of them may not exist,
+/// which is harmless, because such a path matches nothing.
 fn paths_of(name: &str) -> impl Iterator<Item = String> {
-    let moved =
-        MOVED.iter().chain(ALIASES).filter_map(move |(known, path)| match below(name, known) {
+    let moved = MOVED.iter().chain(ALIASES).filter_map(move |(log_name, path)| {
+        match below(name, log_name) {
             Some(rest) => Some(format!("{path}{rest}")),
-            None => known.starts_with(name).then(|| (*path).to_owned()),
-        });
+            None => log_name.starts_with(name).then(|| (*path).to_owned()),
+        }
+    });
     let inner = UNNAMED_CRATES.iter().map(move |unnamed| format!("{unnamed}::{name}"));
     moved.chain(inner).chain([name.to_owned()])
 }

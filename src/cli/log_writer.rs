@@ -16,31 +16,35 @@ use vltava_runtime::logging;
 
 /// Starts logging to standard error, filtered by `RUST_LOG` or else by `log`. `as_json` selects JSON lines.
 pub(super) fn start_logging(log: &str, as_json: bool) {
-    let asked = std::env::var("RUST_LOG").ok().filter(|text| EnvFilter::try_new(text).is_ok());
-    let base = asked.unwrap_or_else(|| log.to_owned());
-    let (filter, handle) = reload::Layer::new(filter_of(&base));
+    let from_variable =
+        std::env::var("RUST_LOG").ok().filter(|text| EnvFilter::try_new(text).is_ok());
+    let base = from_variable.unwrap_or_else(|| log.to_owned());
+    let (filter, handle) = reload::Layer::new(parse_filter(&base));
+
     let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     let colors = io::stderr().is_terminal() && !no_color;
-    let text = || fmt::layer().fmt_fields(Escaped).with_ansi(colors).with_writer(StandardError);
-    let json = || fmt::layer().json().flatten_event(true).with_writer(StandardError);
-    let layers = tracing_subscriber::registry()
-        .with(filter)
-        .with((!as_json).then(text))
-        .with(as_json.then(json));
+    // One of the two layers is `None`, which does nothing.
+    let text_layer = (!as_json)
+        .then(|| fmt::layer().fmt_fields(Escaped).with_ansi(colors).with_writer(StandardError));
+    let json_layer =
+        as_json.then(|| fmt::layer().json().flatten_event(true).with_writer(StandardError));
+    let layers = tracing_subscriber::registry().with(filter).with(text_layer).with(json_layer);
+
     // A second call in one process (tests) keeps the first logger.
     if layers.try_init().is_ok() {
         logging::start(&base, move |directives| {
             // Fails only when nothing writes the log any more.
-            let _ = handle.reload(filter_of(directives));
+            let _ = handle.reload(parse_filter(directives));
         });
     }
 }
 
-fn filter_of(directives: &str) -> EnvFilter {
+fn parse_filter(directives: &str) -> EnvFilter {
     EnvFilter::new(log_names::for_targets(directives))
 }
 
-/// Prints the message and the fields of an event on one line: clients choose the names of groups and of much else.
+/// Prints the message and the fields of an event on one line. Clients choose the names of groups and
+/// of much else, and such a name may contain line breaks.
 struct Escaped;
 
 impl<'w> FormatFields<'w> for Escaped {

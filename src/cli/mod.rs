@@ -102,6 +102,7 @@ A tool finds its cluster by -b HOST:PORT, --profile NAME, VLTAVA_PROFILE, VLTAVA
 pub(crate) fn run(arguments: &[String]) -> i32 {
     vltava_config::read_objects_with(strimzi::read_object);
     vltava_config::read_secrets_with(vltava_network::vault::read_secret);
+
     let (program, rest) = arguments
         .split_first()
         .map_or(("vltava", arguments), |(first, rest)| (first.as_str(), rest));
@@ -110,6 +111,7 @@ pub(crate) fn run(arguments: &[String]) -> i32 {
         complain(&format!("vltava: {why}\n"));
         return 2;
     }
+
     match tool {
         Some(tool) => dispatch(&tool, rest),
         None => match vltava_tools::guesses::in_order(rest).split_first() {
@@ -119,7 +121,7 @@ pub(crate) fn run(arguments: &[String]) -> i32 {
     }
 }
 
-/// The tool of a link to this binary: `topics` for `/usr/bin/kafka-topics.sh`.
+/// Returns the tool that a link to this binary stands for: `topics` for `/usr/bin/kafka-topics.sh`.
 fn tool_of_link(program: &str) -> Option<String> {
     let name = std::path::Path::new(program).file_name()?.to_str()?;
     let name = name.strip_prefix("kafka-")?;
@@ -147,19 +149,27 @@ fn commands() -> impl Iterator<Item = &'static Command> {
 
 /// The declaration of each command, under each of its names.
 fn programs() -> impl Iterator<Item = (&'static str, &'static Program)> {
-    let all = help::ALL.iter().chain(vltava_tools::help::ALL);
-    all.flat_map(|program| program.names().map(move |name| (name, program)))
+    help::ALL
+        .iter()
+        .chain(vltava_tools::help::ALL)
+        .flat_map(|program| program.names().map(move |name| (name, program)))
 }
 
-/// The help for `topics` or `storage format`. A second word without a help of its own gets that of the command.
+/// Returns the help for `words`, such as `topics` or `storage format`, or `None` if the first word
+/// is no command. A sub-command without a help of its own gets the help of its command.
 fn help_of(words: &[String]) -> Option<String> {
-    let (_, program) =
-        programs().find(|(name, _)| words.first().is_some_and(|word| word == name))?;
+    let command = words.first()?;
+    let (_, program) = programs().find(|(name, _)| command == name)?;
     let wanted = format!("vltava {}", words.join(" "));
-    let found = program.helps().filter(|help| help.name() == wanted).map(|help| help.to_string());
-    Some(found.reduce(|one, next| one + "\n" + &next).unwrap_or_else(|| program.help().to_string()))
+    let text = program
+        .helps()
+        .filter(|help| help.name() == wanted)
+        .map(|help| help.to_string())
+        .reduce(|text, next| text + "\n" + &next);
+    Some(text.unwrap_or_else(|| program.help().to_string()))
 }
 
+/// Runs `command` with its `arguments`, and returns the exit code.
 fn dispatch(command: &str, arguments: &[String]) -> i32 {
     // `cluster` is one of Kafka's tools, but `cluster status` is ours.
     if let ("cluster", [action, rest @ ..]) = (command, arguments)
@@ -175,6 +185,7 @@ fn dispatch(command: &str, arguments: &[String]) -> i32 {
     {
         return dispatch(tool, rest);
     }
+
     match command {
         "--version" | "version" => {
             say(&format!("{}\n", version()));
@@ -199,7 +210,7 @@ fn version() -> String {
     format!("vltava {} ({about}), commit {}", env!("CARGO_PKG_VERSION"), env!("BUILT_FROM"))
 }
 
-/// Says that there is no such command, and which one may be meant.
+/// Says that `word` is no command, suggests a similar one, and returns the exit code.
 fn unknown(word: &str) -> i32 {
     let bare = word.trim_start_matches("kafka-").trim_end_matches(".sh");
     let bare = if bare == "produce" || bare == "consume" { &format!("{bare}r") } else { bare };
@@ -214,6 +225,7 @@ fn unknown(word: &str) -> i32 {
     2
 }
 
+/// Prints the usage, to standard error unless `code` is 0, and returns `code`.
 fn usage(code: i32) -> i32 {
     if code == 0 {
         say(USAGE)

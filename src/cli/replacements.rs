@@ -25,7 +25,8 @@ static REPLACEMENTS: &[Replacement] = &[
     ("trogdor", "Trogdor tests Apache Kafka itself: run Apache Kafka's against this cluster."),
 ];
 
-/// Prints the replacement of a command, and returns the exit code; none if the command is unknown.
+/// Prints what replaces `command`, and returns the exit code. Returns `None` if it is no command of
+/// Kafka's either.
 pub(super) fn print(command: &str) -> Option<i32> {
     let (_, replacement) = REPLACEMENTS.iter().find(|(name, _)| *name == command)?;
     complain(&format!("vltava: '{command}' is not part of Vltava; {replacement}\n"));

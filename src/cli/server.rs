@@ -21,12 +21,13 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     run_with(arguments, |config| serve(config, FirstStart::default(), LOG, |_| {}))
 }
 
-/// As [`run`], with the function that runs the configured node.
+/// Like [`run`], but `serve` runs the node once its configuration is loaded.
 pub(super) fn run_with(arguments: &[String], serve: fn(Config) -> i32) -> i32 {
     if !super::dev_cluster::end_with_parent() {
         complain("vltava server: the vltava dev that has started this node is gone\n");
         return 1;
     }
+
     let parsed = match parse(arguments) {
         Ok(parsed) => parsed,
         Err(stop) => return unparsed(stop),
@@ -54,7 +55,7 @@ pub(super) fn serve(
     serve_with_advice(config, first, log, ready, |_| "")
 }
 
-/// As [`serve`]. `advice` returns the text to print after the error that ends the node.
+/// Like [`serve`]. `advice` returns the text to print after the error that ends the node.
 pub(super) fn serve_with_advice(
     config: Config,
     first: FirstStart,
@@ -74,6 +75,7 @@ pub(super) fn serve_with_advice(
         // Only warn: tracing variables are often set machine-wide, and a node works without traces.
         tracing::warn!("requests are not traced: {error}");
     }
+
     let outcome = vltava_node::run(config, first, Box::new(ready));
     #[cfg(feature = "otel")]
     vltava_observers::traces::stop();
@@ -101,8 +103,9 @@ pub(super) fn unparsed(stop: Stop) -> i32 {
     stop.report(2)
 }
 
+/// Parses the command line of `vltava server`, which names exactly one file.
 pub(super) fn parse(arguments: &[String]) -> Result<Parsed, Stop> {
-    if arguments.iter().any(|one| matches!(one.as_str(), "-daemon" | "--daemon")) {
+    if arguments.iter().any(|argument| matches!(argument.as_str(), "-daemon" | "--daemon")) {
         return Err(SERVER.wrong("only server-start takes -daemon, as its first word"));
     }
     let parsed = SERVER.parse(arguments)?;
@@ -114,6 +117,7 @@ pub(super) fn parse(arguments: &[String]) -> Result<Parsed, Stop> {
     }
 }
 
+/// Loads the configuration from the file, the environment and the overrides.
 fn load(parsed: &Parsed) -> Result<Config, Error> {
     let file = parsed.arguments.first().map(Path::new);
     let overrides = parsed.values("override").to_vec();
@@ -143,13 +147,14 @@ pub(super) fn resolve(
 
 /// Repeats `load` while Vault refuses the secret id. If the process ended, its supervisor would only restart it.
 fn with_accepted_secret_id<T>(mut load: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
-    let mut told = String::new();
+    let mut last_message = String::new();
     loop {
         match load() {
             Err(error) if vltava_network::vault::refuses_secret_id() => {
-                let line = format!("{error}; waiting for another secret id\n");
-                if std::mem::replace(&mut told, line) != told {
-                    complain(&told);
+                let message = format!("{error}; waiting for another secret id\n");
+                if message != last_message {
+                    complain(&message);
+                    last_message = message;
                 }
                 std::thread::sleep(std::time::Duration::from_secs(1));
             }
@@ -163,17 +168,19 @@ fn with_accepted_secret_id<T>(mut load: impl FnMut() -> Result<T, Error>) -> Res
 /// # Errors
 /// A variable that may hold a setting is not UTF-8. Other non-UTF-8 variables are skipped.
 pub(super) fn variables() -> Result<BTreeMap<String, String>, Error> {
-    text_of(std::env::vars_os())
+    decode_variables(std::env::vars_os())
 }
 
-fn text_of(
+fn decode_variables(
     variables: impl Iterator<Item = (OsString, OsString)>,
 ) -> Result<BTreeMap<String, String>, Error> {
-    let mut found = BTreeMap::new();
+    let mut decoded = BTreeMap::new();
     for (name, value) in variables {
         let Ok(name) = name.into_string() else { continue };
         match value.into_string() {
-            Ok(value) => drop(found.insert(name, value)),
+            Ok(value) => {
+                decoded.insert(name, value);
+            }
             Err(_) if name.starts_with("KAFKA_") || name.starts_with("VLTAVA_") => {
                 let why = format!("the environment variable {name} is not text in UTF-8");
                 return Err(Error::Config(why));
@@ -181,7 +188,7 @@ fn text_of(
             Err(_) => {}
         }
     }
-    Ok(found)
+    Ok(decoded)
 }
 
 #[cfg(test)]
@@ -217,7 +224,7 @@ mod tests {
         let latin = || OsString::from_vec(b"K\xf6ln".to_vec());
         let variables = |name: &str| {
             let others = [(OsString::from("A"), OsString::from("b")), (latin(), latin())];
-            text_of(others.into_iter().chain([(OsString::from(name), latin())]))
+            decode_variables(others.into_iter().chain([(OsString::from(name), latin())]))
         };
         let found = variables("CITY").expect("it is no setting");
         assert_eq!(found, BTreeMap::from([("A".to_owned(), "b".to_owned())]));

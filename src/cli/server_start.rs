@@ -22,8 +22,9 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     if vltava_tools::convention::is_kafkas() { code.min(1) } else { code }
 }
 
-/// As [`server::serve`], with the lines that Kafka logs when it has started and stopped. They go to standard output,
-/// as Kafka's do, and bypass the log, so that no level hides them.
+/// Like [`server::serve`], but also prints the lines that Kafka logs when it has started and stopped.
+///
+/// They go to standard output, as Kafka's do, and bypass the log, so that no level hides them.
 pub(super) fn serve(
     config: Config,
     first: FirstStart,
@@ -31,33 +32,49 @@ pub(super) fn serve(
     ready: impl FnOnce(&vltava_node::Running) + 'static,
 ) -> i32 {
     let as_json = config.logging_format() == "json";
-    let print = move |line: &str| {
-        say(&if as_json { format!("{{\"message\":\"{line}\"}}\n") } else { format!("{line}\n") });
-    };
     let id = config.node_id();
     let is_broker = config.is_broker();
+
     let code = server::serve(config, first, log, move |running| {
         ready(running);
-        print("Transitioning from RECOVERY to RUNNING");
+        print_line(as_json, "Transitioning from RECOVERY to RUNNING");
         if is_broker {
-            print(&format!("[BrokerServer id={id}] Transition from STARTING to STARTED"));
+            print_line(
+                as_json,
+                &format!("[BrokerServer id={id}] Transition from STARTING to STARTED"),
+            );
         }
-        print(&format!(
-            "[KafkaRaftServer nodeId={id}] Kafka Server started (kafka.server.KafkaRaftServer)"
-        ));
+        print_line(
+            as_json,
+            &format!(
+                "[KafkaRaftServer nodeId={id}] Kafka Server started (kafka.server.KafkaRaftServer)"
+            ),
+        );
     });
+
     if code == 0 {
         if is_broker {
-            print(&format!(
-                "[BrokerServer id={id}] shut down completed (kafka.server.BrokerServer)"
-            ));
+            print_line(
+                as_json,
+                &format!("[BrokerServer id={id}] shut down completed (kafka.server.BrokerServer)"),
+            );
         }
-        print(&format!("[SharedServer id={id}] Stopping SharedServer"));
+        print_line(as_json, &format!("[SharedServer id={id}] Stopping SharedServer"));
     }
     code
 }
 
-/// Starts the node in the background. It does not wait for it: the caller may have to start the other voters first.
+fn print_line(as_json: bool, line: &str) {
+    if as_json {
+        say(&format!("{{\"message\":\"{line}\"}}\n"));
+    } else {
+        say(&format!("{line}\n"));
+    }
+}
+
+/// Starts the node in the background, and returns the exit code.
+///
+/// Does not wait for the node to serve: the caller may have to start the other voters first.
 fn daemon(arguments: &[String]) -> i32 {
     if let Err(stop) = server::parse(arguments) {
         return server::unparsed(stop);
@@ -67,17 +84,19 @@ fn daemon(arguments: &[String]) -> i32 {
     1
 }
 
+/// Runs this program again as `server-start`, with its output appended to `server.log` in `folder`.
 fn spawn(arguments: &[String], folder: &Path) -> Result<(), Error> {
     let path = folder.join("server.log");
-    let open = || {
+    let open_log = || {
         fs::create_dir_all(folder)
             .and_then(|()| File::options().create(true).append(true).open(&path))
             .map_err(Error::io(format!("{} (LOG_DIR chooses its folder)", path.display())))
     };
+
     let program = std::env::current_exe().map_err(Error::io("the path of this program"))?;
     let mut command = Command::new(&program);
     command.arg0("vltava").arg("server-start").args(arguments);
-    command.stdin(Stdio::null()).stdout(open()?).stderr(open()?);
+    command.stdin(Stdio::null()).stdout(open_log()?).stderr(open_log()?);
     // In a group of its own, the node gets no signal from the caller's terminal.
     command.process_group(0).spawn().map(drop).map_err(Error::io(program.display()))
 }
@@ -89,6 +108,8 @@ fn log_folder() -> PathBuf {
         return folder.into();
     }
     let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
-    let bin = program.parent().filter(|it| it.ends_with("bin") && *it != Path::new("/usr/bin"));
+    let bin = program
+        .parent()
+        .filter(|folder| folder.ends_with("bin") && *folder != Path::new("/usr/bin"));
     bin.map_or_else(|| "logs".into(), |bin| bin.with_file_name("logs"))
 }

@@ -16,12 +16,16 @@ use vltava_simulator::{
 /// The number of seeds that `--plant all` tries for each deliberately injected bug.
 const SEEDS_FOR_EACH: u64 = 1_000;
 
+/// The command line of `vltava sim`.
 #[derive(Default)]
 struct Options {
+    /// The first seed.
     first: u64,
+    /// The number of seeds.
     count: u64,
     steps: usize,
     jobs: usize,
+    /// Whether each step is printed.
     is_loud: bool,
     has_mirrors: bool,
     has_switches: bool,
@@ -29,6 +33,7 @@ struct Options {
     only_disasters: bool,
     has_undo: bool,
     has_tables: bool,
+    /// The name of the bug to inject.
     planted: Option<&'static str>,
     plants_all: bool,
 }
@@ -40,14 +45,20 @@ impl Options {
     /// The runs of each seed.
     fn runs(&self) -> &'static [Run] {
         const DISASTER: Run = (run_disaster, " --disasters");
-        match (self.has_mirrors, self.only_disasters) {
-            (true, _) => &[(run_mirrors, " --mirrors")],
-            (_, true) => &[DISASTER],
-            _ if self.has_hub => &[(run_hub, " --hub")],
-            _ if self.has_switches => &[(run_switches, " --switches")],
-            _ if self.has_tables => &[(run_tables, " --tables")],
-            _ if self.has_undo => &[(run_undo, " --undo"), DISASTER],
-            _ => &[(simulate, ""), DISASTER],
+        if self.has_mirrors {
+            &[(run_mirrors, " --mirrors")]
+        } else if self.only_disasters {
+            &[DISASTER]
+        } else if self.has_hub {
+            &[(run_hub, " --hub")]
+        } else if self.has_switches {
+            &[(run_switches, " --switches")]
+        } else if self.has_tables {
+            &[(run_tables, " --tables")]
+        } else if self.has_undo {
+            &[(run_undo, " --undo"), DISASTER]
+        } else {
+            &[(simulate, ""), DISASTER]
         }
     }
 
@@ -60,11 +71,11 @@ impl Options {
 
 /// Runs the simulations and returns the exit code.
 pub(super) fn run(arguments: &[String]) -> i32 {
-    if arguments.iter().any(|one| one == "--help" || one == "-h") {
+    if arguments.iter().any(|argument| argument == "--help" || argument == "-h") {
         say(&SIM.help().to_string());
         return 0;
     }
-    if arguments.iter().any(|one| one == "--plans") {
+    if arguments.iter().any(|argument| argument == "--plans") {
         return super::plans::run();
     }
     let options = match parse(arguments) {
@@ -74,22 +85,30 @@ pub(super) fn run(arguments: &[String]) -> i32 {
             return 2;
         }
     };
+
     if std::env::var_os("RUST_LOG").is_some() {
-        let log = tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env());
-        log.without_time().with_ansi(false).with_writer(std::io::stderr).init();
+        tracing_subscriber::fmt()
+            .with_env_filter(EnvFilter::from_default_env())
+            .without_time()
+            .with_ansi(false)
+            .with_writer(std::io::stderr)
+            .init();
     }
     if options.plants_all {
         return plant_all(&options);
     }
+
     let next = AtomicU64::new(0);
     let findings = AtomicUsize::new(0);
     let mut counts = Counts::default();
     thread::scope(|scope| {
-        let spawn = |_| scope.spawn(|| work(&options, &next, &findings));
-        for job in (0..options.jobs).map(spawn).collect::<Vec<_>>() {
+        let jobs: Vec<_> =
+            (0..options.jobs).map(|_| scope.spawn(|| work(&options, &next, &findings))).collect();
+        for job in jobs {
             counts.add(&job.join().expect("a panic of a run stays in the run's own thread"));
         }
     });
+
     let findings = findings.into_inner();
     say(&format!("{counts}sim: {} seeds, {findings} findings\n", options.count));
     i32::from(findings > 0)
@@ -99,24 +118,32 @@ pub(super) fn run(arguments: &[String]) -> i32 {
 fn plant_all(options: &Options) -> i32 {
     let next = AtomicUsize::new(0);
     let missed = AtomicUsize::new(0);
-    let search = || {
-        while let Some(name) = PLANTED.get(next.fetch_add(1, Ordering::Relaxed)).copied() {
-            let seeds = (0..options.count).map(|number| options.plan(number).seed);
-            match find_planted(Plan { planted: Some(name), ..options.plan(0) }, seeds) {
-                Some(Finding { seed, findings, .. }) => {
-                    say(&format!("{name}: seed {seed}: {}\n", findings[0].trim_start()));
-                }
-                None => {
-                    missed.fetch_add(1, Ordering::Relaxed);
-                    say(&format!("{name}: NOT FOUND in {} seeds\n", options.count));
-                }
-            }
+    thread::scope(|scope| {
+        for _ in 0..options.jobs {
+            scope.spawn(|| search_planted(options, &next, &missed));
         }
-    };
-    thread::scope(|scope| (0..options.jobs).for_each(|_| drop(scope.spawn(search))));
+    });
+
     let missed = missed.into_inner();
     say(&format!("sim: {} planted mistakes, {missed} not found\n", PLANTED.len()));
     i32::from(missed > 0)
+}
+
+/// A worker thread of `--plant all`: takes the next bug until none is left, and prints the first
+/// seed that finds it. Counts the bugs that no seed finds in `missed`.
+fn search_planted(options: &Options, next: &AtomicUsize, missed: &AtomicUsize) {
+    while let Some(name) = PLANTED.get(next.fetch_add(1, Ordering::Relaxed)).copied() {
+        let seeds = (0..options.count).map(|number| options.plan(number).seed);
+        match find_planted(Plan { planted: Some(name), ..options.plan(0) }, seeds) {
+            Some(Finding { seed, findings, .. }) => {
+                say(&format!("{name}: seed {seed}: {}\n", findings[0].trim_start()));
+            }
+            None => {
+                missed.fetch_add(1, Ordering::Relaxed);
+                say(&format!("{name}: NOT FOUND in {} seeds\n", options.count));
+            }
+        }
+    }
 }
 
 /// A worker thread: simulates the next free seed until none is left. Returns the counts of its runs.
@@ -140,11 +167,19 @@ fn work(options: &Options, next: &AtomicU64, findings: &AtomicUsize) -> Counts {
     }
 }
 
+/// Describes a failed run, and the command that repeats it. `kind` is the option for its kind of run.
 fn report(finding: &Finding, kind: &str, options: &Options) -> String {
     let mut text = format!("seed {}:\n", finding.seed);
-    let steps = if options.is_loud { &[] } else { &finding.steps[..] };
-    steps.iter().for_each(|step| text += &format!("  {step}\n"));
-    finding.findings.iter().for_each(|one| text += &format!("  WRONG {one}\n"));
+    // With `--verbose` the steps have been printed already.
+    if !options.is_loud {
+        for step in &finding.steps {
+            text += &format!("  {step}\n");
+        }
+    }
+    for problem in &finding.findings {
+        text += &format!("  WRONG {problem}\n");
+    }
+
     let plant = options.planted.map(|name| format!(" --plant {name}")).unwrap_or_default();
     text + &format!(
         "  repeat: vltava sim{kind}{plant} --seed {} --steps {}\n",
@@ -152,18 +187,23 @@ fn report(finding: &Finding, kind: &str, options: &Options) -> String {
     )
 }
 
+/// Parses the command line. An option's value is the next argument, or follows `=`.
 fn parse(arguments: &[String]) -> Result<Options, String> {
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let mut options = Options { steps: 60, jobs: cores, ..Options::default() };
     let mut count = None;
+
     let mut rest = arguments.iter();
     while let Some(argument) = rest.next() {
-        let (name, given) = match argument.split_once('=') {
+        let (name, inline_value) = match argument.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),
             None => (argument.as_str(), None),
         };
         let mut value = || {
-            given.clone().or_else(|| rest.next().cloned()).ok_or(format!("{name} needs a value"))
+            inline_value
+                .clone()
+                .or_else(|| rest.next().cloned())
+                .ok_or(format!("{name} needs a value"))
         };
         let mut number = || -> Result<u64, String> {
             let value = value()?;
@@ -184,16 +224,16 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             "--disasters" => options.only_disasters = true,
             "--plant" => {
                 let wanted = value()?;
-                let found = PLANTED.iter().copied().find(|known| *known == wanted);
+                options.planted = PLANTED.iter().copied().find(|bug| *bug == wanted);
                 options.plants_all = wanted == "all" && !PLANTED.is_empty();
-                if found.is_none() && !options.plants_all {
+                if options.planted.is_none() && !options.plants_all {
                     return Err(format!("{wanted} is not a mistake that this build can plant"));
                 }
-                options.planted = found;
             }
             other => return Err(format!("there is no option {other}")),
         }
     }
+
     let kinds = [
         options.has_mirrors,
         options.has_switches,

@@ -32,19 +32,18 @@ struct Options {
     actors: bool,
 }
 
-/// Prints the status and returns the exit code.
+/// Prints the status of a node, or of a cluster if one is chosen, and returns the exit code.
 pub(super) fn run(arguments: &[String]) -> i32 {
-    if arguments.iter().any(|one| one == "--help" || one == "-h") {
+    if arguments.iter().any(|argument| argument == "--help" || argument == "-h") {
         say(&STATUS.help().to_string());
         return 0;
     }
-    let has = |names: &[&str]| {
-        arguments.iter().any(|it| names.contains(&it.split('=').next().unwrap_or(it)))
-    };
-    let names_node = has(&["--address", "--config", "-c"]);
-    let names_cluster =
-        has(&["-b", "--bootstrap-server", "--profile"]) || (profiles::is_chosen() && !names_node);
-    let of_dev = match profiles::dev::meant() {
+
+    let names_node = has_option(arguments, &["--address", "--config", "-c"]);
+    let names_cluster = has_option(arguments, &["-b", "--bootstrap-server", "--profile"])
+        || (profiles::is_chosen() && !names_node);
+    // If nothing is named, a running `vltava dev` is meant. The inner value is its endpoint.
+    let dev_endpoint = match profiles::dev::meant() {
         _ if names_node || names_cluster => None,
         Ok(dev) => dev.map(|dev| dev.status),
         Err(why) => {
@@ -52,15 +51,17 @@ pub(super) fn run(arguments: &[String]) -> i32 {
             return 2;
         }
     };
+
     // A cluster of several nodes offers no endpoint, and the default one may be another project's.
     let is_implied =
-        of_dev == Some(None) && (arguments.is_empty() || profiles::dev::running().len() > 1);
+        dev_endpoint == Some(None) && (arguments.is_empty() || profiles::dev::running().len() > 1);
     if names_cluster || is_implied {
         return super::dispatch("cluster", &[&["status".to_owned()], arguments].concat());
     }
+
     let options = match parse(arguments) {
         Ok(options) if options.config.is_some() => options,
-        Ok(options) => Options { address: options.address.or(of_dev.flatten()), ..options },
+        Ok(options) => Options { address: options.address.or(dev_endpoint.flatten()), ..options },
         Err(why) => {
             complain(&format!("vltava status: {why}\n{}", STATUS.help().usage()));
             return 2;
@@ -78,16 +79,24 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     }
 }
 
+/// Whether `arguments` have one of the options `names`, with or without `=value`.
+fn has_option(arguments: &[String], names: &[&str]) -> bool {
+    arguments.iter().any(|argument| names.contains(&argument.split('=').next().unwrap_or(argument)))
+}
+
 fn parse(arguments: &[String]) -> Result<Options, String> {
     let mut options = Options::default();
     let mut rest = arguments.iter();
     while let Some(argument) = rest.next() {
-        let (name, given) = match argument.split_once('=') {
+        let (name, inline_value) = match argument.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),
             None => (argument.as_str(), None),
         };
         let mut value = || {
-            given.clone().or_else(|| rest.next().cloned()).ok_or(format!("{name} needs a value"))
+            inline_value
+                .clone()
+                .or_else(|| rest.next().cloned())
+                .ok_or(format!("{name} needs a value"))
         };
         match name {
             "--address" => options.address = Some(value()?),
@@ -106,6 +115,7 @@ fn address(options: &Options) -> Result<String, String> {
     if let Some(address) = &options.address {
         return reachable(address);
     }
+
     let variables = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     let file = options.config.as_deref();
@@ -124,37 +134,46 @@ fn address(options: &Options) -> Result<String, String> {
 
 /// Turns a listener's address into one to connect to: a wildcard host becomes the loopback address.
 pub(super) fn reachable(listener: &str) -> Result<String, String> {
-    let unclear =
-        || format!("{} is not an address: it must be host:port", secrets::in_address(listener));
-    let Address { host, port, .. } = Address::of_http(listener).ok_or_else(unclear)?;
-    match port {
-        0 => Err("port 0 means a different port at each start: the node's log names it".to_owned()),
-        port => match host {
-            "" | "0.0.0.0" => Ok(format!("127.0.0.1:{port}")),
-            "::" => Ok(format!("[::1]:{port}")),
-            host => Ok(host_port(host, port)),
-        },
+    let Some(Address { host, port, .. }) = Address::of_http(listener) else {
+        return Err(format!(
+            "{} is not an address: it must be host:port",
+            secrets::in_address(listener)
+        ));
+    };
+    if port == 0 {
+        return Err(
+            "port 0 means a different port at each start: the node's log names it".to_owned()
+        );
+    }
+
+    match host {
+        "" | "0.0.0.0" => Ok(format!("127.0.0.1:{port}")),
+        "::" => Ok(format!("[::1]:{port}")),
+        host => Ok(host_port(host, port)),
     }
 }
 
-/// The text to print, and whether the command succeeds.
+/// Asks the node at `address` for its status. Returns the text to print, and whether the command
+/// succeeds: with `--json` it always does, and otherwise if the node is healthy.
 fn report(address: &str, options: &Options) -> Result<(String, bool), String> {
     let actors = fetch(address, "/status", true)?;
     if options.json {
         return Ok((actors, true));
     }
+
     let mut causes = Vec::new();
     for path in ["/healthz", "/readyz"] {
         let answer =
             serde_json::from_str::<Value>(&fetch(address, path, true)?).unwrap_or_default();
-        let found =
+        let listed =
             answer["causes"].as_array().ok_or(format!("{address} has no verdict at {path}"))?;
-        for cause in found.iter().filter_map(Value::as_str).map(str::to_owned) {
+        for cause in listed.iter().filter_map(Value::as_str).map(str::to_owned) {
             if !causes.contains(&cause) {
                 causes.push(cause);
             }
         }
     }
+
     let actors = serde_json::from_str(&actors).unwrap_or_default();
     let (mut text, is_healthy) = verdict(address, causes, &actors);
     if options.actors {
@@ -163,17 +182,20 @@ fn report(address: &str, options: &Options) -> Result<(String, bool), String> {
     Ok((text, is_healthy))
 }
 
-/// The first lines: whether the node is healthy, and the `causes` and the offline actors if it is not.
+/// Returns the first lines of the report, and whether the node is healthy.
+///
+/// It is healthy if there are no `causes` and no actor in the tree `actors` is offline.
 fn verdict(address: &str, mut causes: Vec<String>, actors: &Value) -> (String, bool) {
-    let mut open = vec![actors];
+    let mut to_visit = vec![actors];
     let mut restarts = 0;
-    while let Some(actor) = open.pop() {
+    while let Some(actor) = to_visit.pop() {
         if actor["state"] == "offline" {
             causes.push(format!("the actor {} is offline", actor["name"].as_str().unwrap_or("?")));
         }
         restarts += actor["restarts"].as_u64().unwrap_or(0);
-        open.extend(actor["children"].as_array().into_iter().flatten());
+        to_visit.extend(actor["children"].as_array().into_iter().flatten());
     }
+
     let is_healthy = causes.is_empty();
     let state = if is_healthy { "healthy" } else { "not healthy" };
     let restarts = match restarts {
@@ -184,6 +206,8 @@ fn verdict(address: &str, mut causes: Vec<String>, actors: &Value) -> (String, b
     (format!("The node at {address} is {state}.{restarts}\n{causes}"), is_healthy)
 }
 
+/// Returns the page at `path` of the node's endpoint. The health checks answer 503 when they fail,
+/// which is no error here.
 fn fetch(address: &str, path: &str, json: bool) -> Result<String, String> {
     let answer = tool::run(exchange(address, path, json)).map_err(|error| {
         format!(
@@ -213,7 +237,7 @@ pub(super) async fn exchange(address: &str, path: &str, json: bool) -> Result<Re
         body: None,
         answer_max: ANSWER_BYTES_MAX,
     };
-    endpoint.call(&message, [CONNECT_TIMEOUT, ANSWER_TIMEOUT]).await.map_err(|it| it.why)
+    endpoint.call(&message, [CONNECT_TIMEOUT, ANSWER_TIMEOUT]).await.map_err(|failure| failure.why)
 }
 
 #[cfg(test)]

@@ -11,8 +11,10 @@ const BLOCK: usize = 512;
 /// The folder that unpacking makes.
 const FOLDER: &str = "vltava-report";
 
+/// A `.tar.gz` that is being written.
 pub(super) struct Archive {
     out: GzEncoder<File>,
+    /// The modification time of each entry, in seconds since 1970.
     time_s: i64,
 }
 
@@ -23,7 +25,7 @@ impl Archive {
         Ok(Self { out: GzEncoder::new(file, Compression::default()), time_s })
     }
 
-    /// Adds a file. Its name is short and in ASCII: a header has room for 100 bytes.
+    /// Adds a file. `name` must be short and in ASCII, because a tar header has room for 100 bytes.
     pub(super) fn add(&mut self, name: &str, text: &str) -> io::Result<()> {
         let path = format!("{FOLDER}/{name}");
         // Name, mode, user, group, size and time; after the checksum come type, link and format.
@@ -35,11 +37,13 @@ impl Archive {
             self.time_s
         );
         let end = format!("{:\0<101}ustar\0{:\0<249}", "0", "00");
+        // The checksum is the sum of the header's bytes, with spaces in its own place.
         let sum: u32 = start.bytes().chain([b' '; 8]).chain(end.bytes()).map(u32::from).sum();
         write!(self.out, "{start}{sum:06o}\0 {end}{text}")?;
         self.out.write_all(&[0; BLOCK][..text.len().next_multiple_of(BLOCK) - text.len()])
     }
 
+    /// Ends the archive with two empty blocks, and syncs the file.
     pub(super) fn finish(mut self) -> io::Result<()> {
         self.out.write_all(&[0; 2 * BLOCK])?;
         self.out.finish()?.sync_all()

@@ -38,6 +38,7 @@ const PART_MAX: Duration = Duration::from_secs(60);
 struct Report {
     /// The archive, or the first error in writing it.
     archive: io::Result<Archive>,
+    /// The number of files that were added.
     files: usize,
     /// A line for each program with its version.
     versions: String,
@@ -46,34 +47,40 @@ struct Report {
 }
 
 impl Report {
+    /// Adds a text file, with its secrets hidden.
     fn text(&mut self, name: &str, text: &str) {
         self.write(name, &secrets::in_text(text));
     }
 
+    /// Adds a JSON file, with the secrets in its strings hidden.
     fn json(&mut self, name: &str, mut value: Value) {
-        hide(&mut value);
+        hide_secrets(&mut value);
         self.write(name, &format!("{value:#}\n"));
     }
 
     fn write(&mut self, name: &str, text: &str) {
         self.files += 1;
-        if let Ok(Err(error)) = self.archive.as_mut().map(|archive| archive.add(name, text)) {
+        if let Ok(archive) = &mut self.archive
+            && let Err(error) = archive.add(name, text)
+        {
             self.archive = Err(error);
         }
     }
 
+    /// Notes that the part `what` is missing, and why.
     fn miss(&mut self, what: &str, why: impl Display) {
         self.missing += &secrets::in_text(&format!("  {what}: {why}\n"));
     }
 
-    /// The result of `asking`; none if it fails or takes too long, which is noted.
+    /// Waits for `asking`, which gets the part `what`. If it fails or takes too long, notes the part as
+    /// missing and returns `None`.
     async fn get<T, E: Display>(
         &mut self,
         what: &str,
         asking: impl Future<Output = Result<T, E>>,
     ) -> Option<T> {
         match tokio::time::timeout(PART_MAX, Box::pin(asking)).await {
-            Ok(Ok(found)) => return Some(found),
+            Ok(Ok(part)) => return Some(part),
             Ok(Err(why)) => self.miss(what, why),
             Err(_) => self.miss(what, format!("no answer in {} s", PART_MAX.as_secs())),
         }
@@ -81,17 +88,17 @@ impl Report {
     }
 }
 
-fn hide(value: &mut Value) {
+fn hide_secrets(value: &mut Value) {
     match value {
         Value::String(text) => *text = secrets::in_text(text),
-        Value::Array(all) => all.iter_mut().for_each(hide),
-        Value::Object(all) => all.values_mut().for_each(hide),
+        Value::Array(items) => items.iter_mut().for_each(hide_secrets),
+        Value::Object(fields) => fields.values_mut().for_each(hide_secrets),
         _ => {}
     }
 }
 
-/// The value of a setting in the report.
-fn shown(name: &str, value: &str) -> String {
+/// Returns the value of a setting as the report shows it, with secrets hidden.
+fn redacted(name: &str, value: &str) -> String {
     secrets::in_setting(name, secrets::kind_of(name), value)
 }
 
@@ -101,12 +108,15 @@ pub(super) fn run(arguments: &[String]) -> i32 {
         Ok(parsed) => parsed,
         Err(stop) => return stop.report(2),
     };
+
     let now = Clock::System.now();
     let Some(age) = parsed.value("since").map_or(Some(now), parse_span) else {
         return BUG_REPORT.wrong("--since takes a span of time, such as 12h").report(2);
     };
-    let usual = format!("vltava-report-{}.tar.gz", calendar::iso(now / 1000).replace(':', ""));
-    let path = parsed.value("output").unwrap_or(&usual);
+    let default_path =
+        format!("vltava-report-{}.tar.gz", calendar::iso(now / 1000).replace(':', ""));
+    let path = parsed.value("output").unwrap_or(&default_path);
+
     let written = Archive::create(path, now / 1000).and_then(|archive| {
         // Half an archive must not be taken for a report.
         write(archive, &parsed, now - age).inspect_err(|_| drop(std::fs::remove_file(path)))
@@ -128,13 +138,15 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     }
 }
 
-/// Fills the archive. Returns the number of its files and what is missing, for people.
+/// Fills the archive, with the events since the time `since`. Returns a summary for the user: the
+/// number of files, and what is missing.
 fn write(archive: Archive, parsed: &Parsed, since: Millis) -> io::Result<String> {
     let system = rustix::system::uname();
     let system =
-        [system.sysname(), system.release(), system.machine()].map(|it| it.to_string_lossy());
+        [system.sysname(), system.release(), system.machine()].map(|part| part.to_string_lossy());
     let versions = format!("this command: {}, on {}\n", super::version(), system.join(" "));
     let mut report = Report { archive: Ok(archive), files: 0, versions, missing: String::new() };
+
     let is_whole = tool::run(async {
         tokio::select! {
             () = gather(&mut report, parsed, since) => true,
@@ -144,6 +156,7 @@ fn write(archive: Archive, parsed: &Parsed, since: Millis) -> io::Result<String>
     if !is_whole {
         report.miss("the rest", "the command was interrupted");
     }
+
     let missing = match report.missing.as_str() {
         "" => "Nothing is missing.\n".to_owned(),
         lines => format!("Missing:\n{lines}"),
@@ -155,6 +168,8 @@ fn write(archive: Archive, parsed: &Parsed, since: Millis) -> io::Result<String>
     Ok(format!("{}. {missing}", counted(report.files, "file")))
 }
 
+/// Adds each part to `report`: the files and endpoints that the command line names, then what the
+/// brokers know, then the controllers that are not brokers.
 async fn gather(report: &mut Report, parsed: &Parsed, since: Millis) {
     for (number, file) in (1..).zip(parsed.values("node-config")) {
         nodes::file(report, number, file);
@@ -163,6 +178,7 @@ async fn gather(report: &mut Report, parsed: &Parsed, since: Millis) {
         nodes::monitoring(report, &format!("endpoint-{number}"), super::status::reachable(address))
             .await;
     }
+
     let file = parsed.value("command-config");
     let mut seen = nodes::Seen::default();
     let mut controllers = parsed.value("controllers").map(str::to_owned);
@@ -175,6 +191,7 @@ async fn gather(report: &mut Report, parsed: &Parsed, since: Millis) {
             controllers = report.get("the list of controllers", others).await.flatten();
         }
     }
+
     if controllers.is_some() {
         let asking =
             connect(controllers.as_deref(), true, parsed.value("controller-config").or(file));
@@ -185,13 +202,14 @@ async fn gather(report: &mut Report, parsed: &Parsed, since: Millis) {
     }
 }
 
+/// Connects to the brokers or the controllers at `addresses`, with the client properties in `file`.
 async fn connect(
     addresses: Option<&str>,
-    of_controllers: bool,
+    to_controllers: bool,
     file: Option<&str>,
 ) -> Result<Cluster, String> {
     let addresses = addresses.ok_or("no cluster is named; add -b HOST:PORT or --profile NAME")?;
-    let cluster = tool::admin(addresses, of_controllers, file).map_err(|thrown| {
+    let cluster = tool::admin(addresses, to_controllers, file).map_err(|thrown| {
         // The error may quote the client's settings, so it stays out of the archive.
         complain(&format!("vltava bug-report: {}\n", thrown.message));
         "the address or the properties of the client cannot be used"

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use serde_json::{Value, json};
 
 use super::cluster::described;
-use super::{Report, shown};
+use super::{Report, redacted};
 use crate::cli::{complain, status, tool};
 use vltava_client::admin::quorum;
 use vltava_client::admin::settings::{self, Scope, Setting};
@@ -25,41 +25,57 @@ const SOURCES: [(i8, &str); 4] = [
     (5, "defaults"),
 ];
 
-/// The nodes that the report has. A combined node is both among the brokers and among the controllers.
+/// The nodes that are in the report already. A combined node is both among the brokers and among the
+/// controllers.
 #[derive(Default)]
 pub(super) struct Seen {
     cluster_id: Option<String>,
     nodes: BTreeSet<NodeId>,
 }
 
-/// Adds the brokers or the controllers of `cluster`.
+/// Adds the version, the settings and the monitoring pages of each broker or controller of `cluster`
+/// that is not in `seen` yet.
 pub(super) async fn gather(report: &mut Report, cluster: &mut Cluster, seen: &mut Seen) {
-    let found = if cluster.is_of_controllers() {
+    let description = if cluster.is_of_controllers() {
         report.get("the controllers", cluster.describe(true, false)).await
     } else {
         report.get("the brokers", cluster.registered()).await
     };
-    let Some(found) = found else { return };
-    if *seen.cluster_id.get_or_insert_with(|| found.cluster_id.clone()) != found.cluster_id {
+    let Some(description) = description else { return };
+    if *seen.cluster_id.get_or_insert_with(|| description.cluster_id.clone())
+        != description.cluster_id
+    {
         return report.miss("the controllers", "from here their address leads to another cluster");
     }
-    for node in found.brokers.iter().filter(|node| seen.nodes.insert(node.broker_id)) {
+
+    for node in &description.brokers {
+        if !seen.nodes.insert(node.broker_id) {
+            continue;
+        }
         let name = format!("node-{}", node.broker_id);
-        let Some((version, all)) = report.get(&name, describe(cluster, node.broker_id)).await
+        let Some((version, settings)) = report.get(&name, describe(cluster, node.broker_id)).await
         else {
             continue;
         };
         report.versions += &format!("{name}: {version}\n");
-        let of_source = |(source, title): (i8, &str)| {
-            let some = all.iter().filter(|it| it.config_source == source);
-            (
-                title.to_owned(),
-                Value::from_iter(some.map(|it| (shown_name(&it.name, HIDDEN), described(it)))),
-            )
-        };
-        report.json(&format!("{name}/settings.json"), SOURCES.into_iter().map(of_source).collect());
-        monitoring(report, &name, endpoint(node, &all)).await;
+        report.json(&format!("{name}/settings.json"), group_by_source(&settings));
+        monitoring(report, &name, endpoint(node, &settings)).await;
     }
+}
+
+/// Returns a JSON object with the `settings` of a node under the titles of their [`SOURCES`].
+fn group_by_source(settings: &[Setting]) -> Value {
+    SOURCES
+        .into_iter()
+        .map(|(source, title)| {
+            let group: Value = settings
+                .iter()
+                .filter(|setting| setting.config_source == source)
+                .map(|setting| (redacted_name(&setting.name, HIDDEN), described(setting)))
+                .collect();
+            (title.to_owned(), group)
+        })
+        .collect()
 }
 
 /// The addresses of the controllers that are no brokers, if there are any.
@@ -68,14 +84,23 @@ pub(super) async fn other_controllers(
     seen: &Seen,
 ) -> Result<Option<String>, ClientError> {
     let answer = brokers.ask(&quorum::request()).await?;
-    let others = answer.nodes.iter().filter(|node| !seen.nodes.contains(&node.node_id));
-    let listeners = others.filter_map(|node| node.listeners.first());
-    let addresses = Vec::from_iter(listeners.map(|it| host_port(&it.host, it.port))).join(",");
+    let addresses = answer
+        .nodes
+        .iter()
+        .filter(|node| !seen.nodes.contains(&node.node_id))
+        .filter_map(|node| node.listeners.first())
+        .map(|listener| host_port(&listener.host, listener.port))
+        .collect::<Vec<_>>()
+        .join(",");
     let voters = quorum::described(answer)?.current_voters;
-    if addresses.is_empty() && voters.iter().any(|it| !seen.nodes.contains(&it.replica_id)) {
+
+    if !addresses.is_empty() {
+        return Ok(Some(addresses));
+    }
+    if voters.iter().any(|voter| !seen.nodes.contains(&voter.replica_id)) {
         return Err(ClientError::Protocol("it has no addresses; add --controllers".to_owned()));
     }
-    Ok(Some(addresses).filter(|it| !it.is_empty()))
+    Ok(None)
 }
 
 /// The version and the settings of a node.
@@ -89,6 +114,7 @@ async fn describe(
     if is_vltava {
         request.unknown_tags.push(tag::RELEASE, &[]);
     }
+
     let answer = node.ask(&request).await?;
     let version = match answer.unknown_tags.get(tag::RELEASE) {
         Some(release) => format!("Vltava {}", String::from_utf8_lossy(release)),
@@ -100,20 +126,21 @@ async fn describe(
 
 /// The address at which this machine reaches a node's endpoint for monitoring.
 fn endpoint(node: &DescribeClusterBroker, settings: &[Setting]) -> Result<String, String> {
-    let is_local =
-        |host: &str| host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
     let listener = settings
         .iter()
-        .find(|it| it.name == status::KEY)
-        .and_then(|it| Address::of_http(it.value.as_ref()?));
+        .find(|setting| setting.name == status::KEY)
+        .and_then(|setting| Address::of_http(setting.value.as_ref()?));
     let Address { host, port, .. } =
         listener.ok_or_else(|| format!("it has no {}", status::KEY))?;
     let host = if matches!(host, "" | "0.0.0.0" | "::") { &node.host } else { host };
+
+    // A node of `vltava dev` has recorded its real address.
     let devs = profiles::dev::running();
-    let own = devs.iter().find(|dev| dev.brokers == host_port(&node.host, node.port));
-    if let Some(address) = own.and_then(|dev| dev.status.clone()) {
+    let same_dev = devs.iter().find(|dev| dev.brokers == host_port(&node.host, node.port));
+    if let Some(address) = same_dev.and_then(|dev| dev.status.clone()) {
         return Ok(address);
     }
+
     // On this machine that port would be another node's.
     let is_taken = devs.iter().any(|dev| dev.status == Some(host_port("127.0.0.1", port)));
     if port == 0 || (is_local(host) && (is_taken || !is_local(&node.host))) {
@@ -122,6 +149,10 @@ fn endpoint(node: &DescribeClusterBroker, settings: &[Setting]) -> Result<String
         ));
     }
     Ok(host_port(host, port))
+}
+
+fn is_local(host: &str) -> bool {
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
 /// Adds the pages of an endpoint for monitoring, in the folder `name`.
@@ -143,9 +174,11 @@ pub(super) async fn monitoring(report: &mut Report, name: &str, address: Result<
 /// Adds the settings in a `server.properties`, without its comments. References to secrets are not followed.
 pub(super) fn file(report: &mut Report, number: usize, path: &str) {
     match tool::properties_of(path) {
-        Ok(all) => {
-            let all = all.iter().map(|(name, value)| (shown_name(name, value), shown(name, value)));
-            let content = json!({"file": path, "settings": Value::from_iter(all)});
+        Ok(properties) => {
+            let settings = properties
+                .iter()
+                .map(|(name, value)| (redacted_name(name, value), redacted(name, value)));
+            let content = json!({"file": path, "settings": Value::from_iter(settings)});
             report.json(&format!("file-{number}.json"), content);
         }
         Err(thrown) => {
@@ -156,8 +189,8 @@ pub(super) fn file(report: &mut Report, number: usize, path: &str) {
     }
 }
 
-/// The name of a setting, unless it may be a line of a secret.
-fn shown_name(name: &str, value: &str) -> String {
+/// Returns the name of a setting, or a placeholder if the "name" may be a line of a secret.
+fn redacted_name(name: &str, value: &str) -> String {
     let is_name = secrets::kind_of(name).is_some()
         || (name.contains('.') && secrets::is_setting(name, value));
     (if is_name { name } else { HIDDEN }).to_owned()

@@ -41,9 +41,10 @@ pub(super) fn check(
             ),
         }
     }
-    identity(config, &formatted, findings);
-    unformatted(config, file, &empty, !formatted.is_empty(), findings);
-    let running = directories.iter().find(|it| machine.is_locked(&it.join(LOCK)));
+    check_identity(config, &formatted, findings);
+    report_unformatted(config, file, &empty, !formatted.is_empty(), findings);
+
+    let running = directories.iter().find(|directory| machine.is_locked(&directory.join(LOCK)));
     if let Some(directory) = running {
         findings.warning(
             format!(
@@ -53,13 +54,18 @@ pub(super) fn check(
             "stop it before the start, if it is not this very node",
         );
     }
-    volumes(&directories, machine, findings);
-    clock(&formatted, machine, findings);
+
+    check_volumes(&directories, machine, findings);
+    check_clock(&formatted, machine, findings);
     running.is_some()
 }
 
-/// All directories must belong to this node, and to one cluster.
-fn identity(config: &Config, formatted: &[(&PathBuf, MetaProperties)], findings: &mut Findings) {
+/// Checks that all directories belong to this node, and to one cluster.
+fn check_identity(
+    config: &Config,
+    formatted: &[(&PathBuf, MetaProperties)],
+    findings: &mut Findings,
+) {
     let id = config.node_id();
     for (directory, properties) in formatted {
         let shown = directory.display();
@@ -69,14 +75,14 @@ fn identity(config: &Config, formatted: &[(&PathBuf, MetaProperties)], findings:
                 "correct node.id, or name this node's own directory",
             );
         }
-        let Some((first, of_first)) = formatted.first() else { continue };
-        if properties.cluster_id != of_first.cluster_id {
-            let cluster = |of: &MetaProperties| of.cluster_id.clone().unwrap_or_default();
-            let one = cluster(of_first);
-            let other = cluster(properties);
+
+        let Some((first, first_properties)) = formatted.first() else { continue };
+        if properties.cluster_id != first_properties.cluster_id {
+            let first_cluster = first_properties.cluster_id.as_deref().unwrap_or_default();
+            let cluster = properties.cluster_id.as_deref().unwrap_or_default();
             findings.error(
                 format!(
-                    "log.dirs: {shown} belongs to the cluster {other}, and {} to {one}",
+                    "log.dirs: {shown} belongs to the cluster {cluster}, and {} to {first_cluster}",
                     first.display()
                 ),
                 "leave out the directory of the other cluster",
@@ -85,7 +91,9 @@ fn identity(config: &Config, formatted: &[(&PathBuf, MetaProperties)], findings:
     }
 }
 
-fn unformatted(
+/// Reports each directory in `empty`, which has no `meta.properties`, with the command that formats
+/// it, unless the node formats it itself. `has_others` says whether another directory is formatted.
+fn report_unformatted(
     config: &Config,
     file: &str,
     empty: &[&PathBuf],
@@ -100,20 +108,23 @@ fn unformatted(
         if config.controller_quorum_auto_format_enable() {
             continue;
         }
+
         let what = if directory.exists() { "is not formatted" } else { "does not exist" };
         let is_dynamic = config.is_controller() && config.controller_quorum_voters().is_empty();
-        let format = match (has_others, is_dynamic) {
-            (true, _) => format!(
+        let format = if has_others {
+            format!(
                 "vltava storage format -t CLUSTER_ID --ignore-formatted --no-initial-controllers -c {file}"
-            ),
-            (false, true) => format!(
+            )
+        } else if is_dynamic {
+            format!(
                 "vltava storage format --standalone -t \"$(vltava storage random-uuid)\" -c {file}, or with \
                  --no-initial-controllers and the cluster's id if there are controllers already"
-            ),
-            (false, false) => format!(
+            )
+        } else {
+            format!(
                 "vltava storage format -t CLUSTER_ID -c {file}, with the same id on all nodes (`vltava storage \
                  random-uuid` makes one)"
-            ),
+            )
         };
         // Formatting an empty mount point whose disk is missing would start a new, empty cluster.
         let next = format!("mount its disk if it has one; if it is new: {format}");
@@ -122,15 +133,17 @@ fn unformatted(
 }
 
 /// The directory itself, or the closest one above it that exists.
-fn existing(directory: &Path) -> &Path {
+fn nearest_existing(directory: &Path) -> &Path {
     directory.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."))
 }
 
-fn volumes(directories: &[PathBuf], machine: &dyn Host, findings: &mut Findings) {
+/// Checks that each directory can be written, has a disk of its own, and lies on a suitable file
+/// system.
+fn check_volumes(directories: &[PathBuf], machine: &dyn Host, findings: &mut Findings) {
     let mut devices: BTreeMap<u64, &PathBuf> = BTreeMap::new();
     for directory in directories {
         let shown = directory.display();
-        let place = existing(directory);
+        let place = nearest_existing(directory);
         if !place.is_dir() {
             let next = "name a directory, or remove the file";
             findings.error(format!("log.dirs: {} is not a directory", place.display()), next);
@@ -142,6 +155,7 @@ fn volumes(directories: &[PathBuf], machine: &dyn Host, findings: &mut Findings)
                 format!("chown the directory to the user of the node: {shown}"),
             );
         }
+
         let Ok(volume) = machine.volume(place) else { continue };
         if let Some(other) = devices.insert(volume.device, directory) {
             findings.warning(
@@ -149,8 +163,9 @@ fn volumes(directories: &[PathBuf], machine: &dyn Host, findings: &mut Findings)
                 "use one directory for each disk: two on one are neither faster nor safer",
             );
         }
-        volume_itself(directory, &volume, findings);
-        // A directory that is read-only or full has been reported.
+        check_durability_and_space(directory, &volume, findings);
+
+        // The trial fails in a directory that is read-only or full, which was reported above.
         for lack in machine.try_volume(place).unwrap_or_default() {
             let next = "use a local volume with ext4, XFS or btrfs, unless you can do without that";
             findings
@@ -173,9 +188,10 @@ const fn consequence(lack: Lack) -> &'static str {
     }
 }
 
-fn volume_itself(directory: &Path, volume: &Volume, findings: &mut Findings) {
+/// Warns if the volume of `directory` may lose its files or stall, or is nearly full.
+fn check_durability_and_space(directory: &Path, volume: &Volume, findings: &mut Findings) {
     let shown = directory.display();
-    let until = match volume.kind {
+    let risk = match volume.kind {
         FileSystem::Memory => Some("is in memory, and is lost when the machine stops"),
         FileSystem::Container => Some("is in the container, and is lost with it"),
         FileSystem::Network => Some("is on a network file system, whose stalls stop this node"),
@@ -184,48 +200,55 @@ fn volume_itself(directory: &Path, volume: &Volume, findings: &mut Findings) {
         }
         FileSystem::Disk => None,
     };
-    if let Some(why) = until {
+    if let Some(why) = risk {
         findings.warning(
             format!("log.dirs: {shown} {why}"),
             "keep records that matter on a local disk, or on a volume of the container",
         );
     }
+
     let free = volume.free_bytes;
-    let all = volume.bytes;
+    let total = volume.bytes;
     // Some file systems do not tell their size.
-    if all > 0 && (free < FREE_BYTES_MIN || free < all / 20) {
-        let free = free >> 20;
-        let all = all >> 20;
+    if total > 0 && (free < FREE_BYTES_MIN || free < total / 20) {
+        let free_mib = free >> 20;
+        let total_mib = total >> 20;
         findings.warning(
-            format!("log.dirs: the disk of {shown} is nearly full: {free} of {all} MiB are free"),
+            format!("log.dirs: the disk of {shown} is nearly full: {free_mib} of {total_mib} MiB are free"),
             "free up space, or set log.retention.bytes: writes are refused when it is full",
         );
     }
 }
 
 /// Checks the system clock. If it is behind the times of the node's files, it was ahead before, or has stopped.
-fn clock(formatted: &[(&PathBuf, MetaProperties)], machine: &dyn Host, findings: &mut Findings) {
+fn check_clock(
+    formatted: &[(&PathBuf, MetaProperties)],
+    machine: &dyn Host,
+    findings: &mut Findings,
+) {
     const NEXT: &str = "let the system set its clock (chrony, systemd-timesyncd): retention, sessions and \
                         certificates depend on it";
     let now = machine.now();
-    let written = formatted.iter().flat_map(|(directory, _)| {
-        [META_PROPERTIES, "recovery-point-offset-checkpoint", "replication-offset-checkpoint"]
-            .map(|name| directory.join(name))
-    });
-    let late = written.filter_map(|path| Some((Disk.modified(&path).ok()?, path))).max();
-    match late.filter(|(written, _)| *written > now + CLOCK_MARGIN_MS) {
-        _ if now < EARLIEST => findings.error("the clock is years behind", NEXT),
-        Some((written, path)) => {
-            let path = path.display();
-            let seconds = (written - now) / 1000;
-            findings.warning(
-                format!("the clock is {seconds} s behind: {path} was written later"),
-                NEXT,
-            );
-        }
-        None if machine.is_clock_set() == Some(false) => {
-            findings.warning("the clock of this machine is not synchronized yet", NEXT);
-        }
-        None => {}
+
+    let newest_file = formatted
+        .iter()
+        .flat_map(|(directory, _)| {
+            [META_PROPERTIES, "recovery-point-offset-checkpoint", "replication-offset-checkpoint"]
+                .map(|name| directory.join(name))
+        })
+        .filter_map(|path| Some((Disk.modified(&path).ok()?, path)))
+        .max();
+
+    if now < EARLIEST {
+        findings.error("the clock is years behind", NEXT);
+    } else if let Some((written, path)) = newest_file
+        && written > now + CLOCK_MARGIN_MS
+    {
+        let path = path.display();
+        let seconds = (written - now) / 1000;
+        findings
+            .warning(format!("the clock is {seconds} s behind: {path} was written later"), NEXT);
+    } else if machine.is_clock_set() == Some(false) {
+        findings.warning("the clock of this machine is not synchronized yet", NEXT);
     }
 }

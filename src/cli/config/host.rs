@@ -25,11 +25,11 @@ pub(super) struct Volume {
     pub(super) free_bytes: u64,
 }
 
-/// Something that most file systems do, and the one under a directory does not.
+/// A capability that most file systems have, and the one under a directory lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lack {
     HardLinks,
-    /// It takes names that differ by case for the same.
+    /// The file system treats names that differ only by case as the same.
     Case,
     /// A file that is removed while it is open keeps a hidden name, or cannot be read any more.
     RemovingOpenFiles,
@@ -37,7 +37,7 @@ pub(super) enum Lack {
 
 /// A machine on which a node is about to start.
 pub(super) trait Host {
-    /// The addresses of a host; none if its name is unknown here.
+    /// The addresses of a host. The list is empty if the name does not resolve here.
     fn addresses(&self, host: &str) -> Vec<IpAddr>;
     /// The name that a node advertises where its configuration has none.
     fn own_name(&self) -> String;
@@ -46,7 +46,7 @@ pub(super) trait Host {
     /// The most files that a process may open.
     fn open_files_max(&self) -> u64;
     fn now(&self) -> Millis;
-    /// Whether the system clock is synchronised; none if the system does not say.
+    /// Whether the system clock is synchronised, or `None` if the system does not say.
     fn is_clock_set(&self) -> Option<bool>;
     /// The file system of an existing directory.
     fn volume(&self, directory: &Path) -> io::Result<Volume>;
@@ -63,8 +63,10 @@ pub(super) struct System;
 
 impl Host for System {
     fn addresses(&self, host: &str) -> Vec<IpAddr> {
-        let found = (host, 0).to_socket_addrs();
-        found.map(|all| all.map(|address| address.ip()).collect()).unwrap_or_default()
+        match (host, 0).to_socket_addrs() {
+            Ok(addresses) => addresses.map(|address| address.ip()).collect(),
+            Err(_) => Vec::new(),
+        }
     }
 
     fn own_name(&self) -> String {
@@ -108,25 +110,29 @@ impl Host for System {
         let name = format!(".vltava-check-{}", std::process::id());
         let path = directory.join(&name);
         let link = directory.join(format!("{name}-link"));
-        let hidden = || {
-            let is_hidden =
-                |name: &str| name.starts_with(".nfs") || name.starts_with(".fuse_hidden");
-            Disk.list(directory).map(|all| all.iter().filter(|it| is_hidden(&it.name)).count())
-        };
-        let hidden_before = hidden()?;
+        let hidden_before = count_hidden_files(directory)?;
+
         let file = Disk.create(&path)?;
         let written = file.write_at(&[1], 0);
         let has_links = Disk.link(&path, &link).and_then(|()| Disk.remove(&link)).is_ok();
         let ignores_case = directory.join(name.to_uppercase()).exists();
+
+        // The file is still open after its removal, and must stay readable.
         Disk.remove(&path).and(written)?;
         let is_readable =
             file.len().is_ok() && file.read_at(&mut [0], 0).is_ok_and(|read| read == 1);
-        let lacks = [
-            (!has_links).then_some(Lack::HardLinks),
-            ignores_case.then_some(Lack::Case),
-            (!is_readable || hidden()? > hidden_before).then_some(Lack::RemovingOpenFiles),
-        ];
-        Ok(lacks.into_iter().flatten().collect())
+
+        let mut lacks = Vec::new();
+        if !has_links {
+            lacks.push(Lack::HardLinks);
+        }
+        if ignores_case {
+            lacks.push(Lack::Case);
+        }
+        if !is_readable || count_hidden_files(directory)? > hidden_before {
+            lacks.push(Lack::RemovingOpenFiles);
+        }
+        Ok(lacks)
     }
 
     fn may_write(&self, directory: &Path) -> bool {
@@ -136,4 +142,13 @@ impl Host for System {
     fn is_locked(&self, path: &Path) -> bool {
         path.exists() && matches!(Disk.lock(path), Ok(None))
     }
+}
+
+/// Counts the hidden names under which NFS and FUSE keep files that were removed while open.
+fn count_hidden_files(directory: &Path) -> io::Result<usize> {
+    let entries = Disk.list(directory)?;
+    Ok(entries
+        .iter()
+        .filter(|entry| entry.name.starts_with(".nfs") || entry.name.starts_with(".fuse_hidden"))
+        .count())
 }

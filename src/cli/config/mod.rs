@@ -30,6 +30,15 @@ enum Level {
     Warning,
 }
 
+impl Level {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Error => "error",
+            Self::Warning => "warning",
+        }
+    }
+}
+
 /// A problem that a check has found, and how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Finding {
@@ -56,27 +65,30 @@ impl Findings {
         self.0.iter().filter(|finding| finding.level == level).count()
     }
 
+    /// Formats the findings for people, with a last line that counts them.
     fn text(&self, file: &str) -> String {
         let mut text = String::new();
         for Finding { level, cause, next } in &self.0 {
-            let level = if *level == Level::Error { "error" } else { "warning" };
+            let level = level.name();
             text.push_str(&format!("{level}: {cause}\n  next: {next}\n"));
         }
-        let counted = |level, name: &str| {
-            let count = self.count(level);
-            format!("{count} {name}{}", if count == 1 { "" } else { "s" })
-        };
-        let errors = counted(Level::Error, "error");
-        let warnings = counted(Level::Warning, "warning");
+        let errors = self.count_in_words(Level::Error);
+        let warnings = self.count_in_words(Level::Warning);
         text + &format!("{file}: {errors}, {warnings}\n")
     }
 
+    /// Returns a text such as `1 error` or `2 warnings`.
+    fn count_in_words(&self, level: Level) -> String {
+        let count = self.count(level);
+        format!("{count} {}{}", level.name(), if count == 1 { "" } else { "s" })
+    }
+
     fn json(&self) -> String {
-        let finding = |finding: &Finding| {
-            let level = if finding.level == Level::Error { "error" } else { "warning" };
-            json!({"level": level, "cause": finding.cause, "next": finding.next})
-        };
-        let findings: Vec<_> = self.0.iter().map(finding).collect();
+        let findings: Vec<_> = self
+            .0
+            .iter()
+            .map(|finding| json!({"level": finding.level.name(), "cause": finding.cause, "next": finding.next}))
+            .collect();
         format!("{:#}\n", json!({"ok": self.count(Level::Error) == 0, "findings": findings}))
     }
 }
@@ -93,10 +105,12 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     }
 }
 
+/// Runs `vltava config check`: prints the findings, errors first, and returns 1 if there are errors.
 fn check(parsed: &Parsed) -> i32 {
     let [file] = parsed.arguments.as_slice() else {
         return server::unparsed(CONFIG.wrong("name one server.properties"));
     };
+
     let mut findings = Findings::default();
     let sources = server::variables()
         .map(|variables| Sources {
@@ -109,9 +123,12 @@ fn check(parsed: &Parsed) -> i32 {
         Ok(config) => examine(&config, file, &System, &mut findings),
         Err(errors) => {
             let next = "fix this and check again: the other checks need valid settings";
-            errors.into_iter().for_each(|error| findings.error(error, next));
+            for error in errors {
+                findings.error(error, next);
+            }
         }
     }
+
     findings.0.sort_by_key(|finding| finding.level);
     say(&if parsed.has("json") { findings.json() } else { findings.text(file) });
     i32::from(findings.count(Level::Error) > 0)
@@ -125,45 +142,49 @@ fn examine(config: &Config, file: &str, machine: &dyn Host, findings: &mut Findi
             "correct it or leave it out; `vltava config docs` explains all settings",
         );
     }
+
     let is_running = disks::check(config, file, machine, findings);
-    network::ports(config, is_running, machine, findings);
-    network::limited_hosts(config, machine, findings);
-    network::addresses(config, machine, findings);
-    network::quorum(config, machine, findings);
-    network::replicas(config, findings);
-    safety_settings(config, findings);
-    parts(config, machine, findings);
-    limits(machine, findings);
+    network::check_ports(config, is_running, machine, findings);
+    network::check_limited_hosts(config, machine, findings);
+    network::check_advertised_hosts(config, machine, findings);
+    network::check_quorum(config, machine, findings);
+    network::check_replication(config, findings);
+    check_safety_settings(config, findings);
+    check_startup(config, machine, findings);
+    check_limits(machine, findings);
 }
 
-/// Finds the safety settings that have no effect in this file, by the node's own copy of the cluster's settings.
-fn safety_settings(config: &Config, findings: &mut Findings) {
+/// Warns of safety settings in the file that have no effect. The cluster's settings, which may
+/// replace them, are read from the node's own copy of the metadata.
+fn check_safety_settings(config: &Config, findings: &mut Findings) {
     // Without readable metadata, the file is judged as before the first start.
     let stored = vltava_own_tools::stored_image(&config.metadata_log_dir()).unwrap_or_default();
-    let of_cluster = stored.configs.get(ResourceType::BROKER, "").map(|all| &**all);
-    let config = config.with_overlay(Overlay::new(of_cluster, None));
-    for found in safety::replaced(&config).into_iter().chain(safety::of_other_role(&config)) {
-        findings.warning(found.cause, found.remedy);
+    let cluster_settings = stored.configs.get(ResourceType::BROKER, "").map(|settings| &**settings);
+    let config = config.with_overlay(Overlay::new(cluster_settings, None));
+    for problem in safety::replaced(&config).into_iter().chain(safety::of_other_role(&config)) {
+        findings.warning(problem.cause, problem.remedy);
     }
 }
 
-/// Loads all that the settings name, as the node does at startup.
-fn parts(config: &Config, machine: &dyn Host, findings: &mut Findings) {
-    let found = rehearse(config, &|host| machine.addresses(host).first().copied());
-    protection::check(config, &found, machine, findings);
-    for error in found.errors {
+/// Loads everything that the settings name, such as certificates and keys, as the node does at
+/// startup, and reports what fails.
+fn check_startup(config: &Config, machine: &dyn Host, findings: &mut Findings) {
+    let rehearsal = rehearse(config, &|host| machine.addresses(host).first().copied());
+    protection::check(config, &rehearsal, machine, findings);
+
+    for error in rehearsal.errors {
         findings.error(error, "correct it: the node does not start");
     }
-    for key in found.invalid_topics {
+    for key in rehearsal.invalid_topics {
         findings.warning(
             format!("{key} is not a valid name, so its topic cannot be created"),
             "use only letters, digits, dots, hyphens and underscores",
         );
     }
-    for problem in found.missing_keys {
+    for problem in rehearsal.missing_keys {
         findings.error(problem, "look at Vault and the settings vault.*: see docs/vault.md");
     }
-    match found.directory {
+    match rehearsal.directory {
         Some((true, why)) => findings.error(why, "correct the settings ldap.*: see docs/ldap.md"),
         Some((false, why)) => findings.warning(
             format!("the directory does not answer: {why}"),
@@ -171,7 +192,7 @@ fn parts(config: &Config, machine: &dyn Host, findings: &mut Findings) {
         ),
         None => {}
     }
-    for warning in found.warnings {
+    for warning in rehearsal.warnings {
         findings.warning(warning, "correct it or leave it out: see docs/tiered-storage.md");
     }
 }
@@ -179,7 +200,7 @@ fn parts(config: &Config, machine: &dyn Host, findings: &mut Findings) {
 /// The number of open files that leaves room for a few thousand connections and logs.
 const OPEN_FILES_MIN: u64 = 10_000;
 
-fn limits(machine: &dyn Host, findings: &mut Findings) {
+fn check_limits(machine: &dyn Host, findings: &mut Findings) {
     let files = machine.open_files_max();
     if files < OPEN_FILES_MIN {
         findings.warning(

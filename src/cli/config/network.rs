@@ -10,35 +10,42 @@ use super::host::Host;
 use vltava_config::Config;
 use vltava_protocol::types::{host_port, without_brackets};
 
-/// Tries every port that the node will listen on. While it `is_running`, those that are taken may be its own.
-pub(super) fn ports(
+/// Tries to bind every port that the node will listen on.
+///
+/// If the node `is_running`, a port that is taken is not reported, because it may be the node's own.
+pub(super) fn check_ports(
     config: &Config,
     is_running: bool,
     machine: &dyn Host,
     findings: &mut Findings,
 ) {
-    let listeners = config.listeners().iter();
-    let mut wanted: Vec<_> =
-        listeners.map(|one| (format!("listeners: {one}"), &*one.host, one.port)).collect();
+    let mut wanted: Vec<_> = config
+        .listeners()
+        .iter()
+        .map(|listener| (format!("listeners: {listener}"), &*listener.host, listener.port))
+        .collect();
     for (key, (host, port)) in config.http_listeners() {
         let name = format!("{key}: {}", host_port(host, port));
-        let same = wanted
-            .iter()
-            .find(|(_, other, taken)| port != 0 && *taken == port && overlap(host, other));
-        match same.map(|(other, ..)| format!("{name} has the port of {other}")) {
-            Some(cause) => findings.error(cause, "choose another port"),
-            None => wanted.push((name, host, port)),
+        let conflict = wanted.iter().find(|(_, other_host, other_port)| {
+            port != 0 && *other_port == port && overlap(host, other_host)
+        });
+        if let Some((other, ..)) = conflict {
+            findings.error(format!("{name} has the port of {other}"), "choose another port");
+        } else {
+            wanted.push((name, host, port));
         }
     }
+
     for (name, host, port) in wanted {
-        if let Some((cause, next)) = refusal(machine, host, port, is_running) {
+        if let Some((cause, next)) = bind_problem(machine, host, port, is_running) {
             findings.error(format!("{name} cannot be opened: {cause}"), next);
         }
     }
 }
 
-/// Finds the hosts whose own limit of connections the node would leave out.
-pub(super) fn limited_hosts(config: &Config, machine: &dyn Host, findings: &mut Findings) {
+/// Warns of hosts in `max.connections.per.ip.overrides` that do not resolve, because the node would
+/// ignore their limits.
+pub(super) fn check_limited_hosts(config: &Config, machine: &dyn Host, findings: &mut Findings) {
     for (host, _) in config.max_connections_per_ip_overrides() {
         if machine.addresses(without_brackets(&host)).is_empty() {
             findings.warning(
@@ -54,8 +61,9 @@ fn overlap(one: &str, other: &str) -> bool {
     one == other || [one, other].iter().any(|host| matches!(*host, "" | "0.0.0.0"))
 }
 
-/// Why a port cannot be bound, and what the operator should do about it.
-fn refusal(
+/// Returns why a port cannot be bound and what the operator should do about it, or `None` if there
+/// is nothing to report.
+fn bind_problem(
     machine: &dyn Host,
     host: &str,
     port: u16,
@@ -74,11 +82,15 @@ fn refusal(
             "write an address of this machine, or nothing for all of them".to_owned(),
         ));
     };
+
     let mut tried = machine.try_port((*first, port).into());
-    if first.is_unspecified() && tried.as_ref().is_err_and(|it| it.kind() != ErrorKind::AddrInUse) {
+    if first.is_unspecified()
+        && tried.as_ref().is_err_and(|error| error.kind() != ErrorKind::AddrInUse)
+    {
         // The machine may lack IPv6: retry on the IPv4 wildcard address.
         tried = machine.try_port((Ipv4Addr::UNSPECIFIED, port).into());
     }
+
     let error = tried.err()?;
     Some(match error.kind() {
         // The node may also have a capability that this user lacks.
@@ -123,16 +135,22 @@ fn is_alone(config: &Config) -> bool {
     config.is_broker() && config.is_controller() && voters.max(servers) < 2
 }
 
-pub(super) fn addresses(config: &Config, machine: &dyn Host, findings: &mut Findings) {
-    let is_spread = controllers(config).iter().any(|host| !is_loopback(host));
+/// Checks that the hosts which the node advertises resolve, and are not loopback addresses.
+pub(super) fn check_advertised_hosts(config: &Config, machine: &dyn Host, findings: &mut Findings) {
+    let has_remote_controllers = controllers(config).iter().any(|host| !is_loopback(host));
     let is_alone = is_alone(config);
-    let brokers = config.advertised_broker_listeners().filter(|_| config.is_broker());
-    let has_voters = !config.controller_quorum_voters().is_empty();
-    let controllers = config
-        .advertised_controller_listeners()
-        .filter(|_| config.is_controller() && !has_voters && !is_alone);
+
+    let mut advertised = Vec::new();
+    if config.is_broker() {
+        advertised.extend(config.advertised_broker_listeners());
+    }
+    // With static voters, other nodes take a controller's address from their own settings.
+    if config.is_controller() && config.controller_quorum_voters().is_empty() && !is_alone {
+        advertised.extend(config.advertised_controller_listeners());
+    }
+
     let mut seen = BTreeSet::new();
-    for listener in brokers.chain(controllers) {
+    for listener in advertised {
         let is_unnamed = matches!(&*listener.host, "" | "0.0.0.0");
         let host = if is_unnamed { machine.own_name() } else { listener.host.clone() };
         let name = &listener.name;
@@ -141,7 +159,7 @@ pub(super) fn addresses(config: &Config, machine: &dyn Host, findings: &mut Find
                 "advertised.listeners: {name} is {host}, a loopback address that other machines cannot use"
             );
             let next = "write the name of this machine that others know";
-            if is_spread && !is_alone {
+            if has_remote_controllers && !is_alone {
                 findings.error(cause, next)
             } else {
                 findings.warning(cause, format!("if clients run on other machines, {next}"))
@@ -156,8 +174,9 @@ pub(super) fn addresses(config: &Config, machine: &dyn Host, findings: &mut Find
     }
 }
 
-/// Checks the voters that the configuration names.
-pub(super) fn quorum(config: &Config, machine: &dyn Host, findings: &mut Findings) {
+/// Checks the controllers that the configuration names: their hosts resolve, their addresses differ,
+/// their number is odd, and this controller listens on the port that the list gives it.
+pub(super) fn check_quorum(config: &Config, machine: &dyn Host, findings: &mut Findings) {
     let voters = config.controller_quorum_voters();
     let key = if voters.is_empty() {
         "controller.quorum.bootstrap.servers"
@@ -171,16 +190,19 @@ pub(super) fn quorum(config: &Config, machine: &dyn Host, findings: &mut Finding
             "correct the name, or add it to DNS or /etc/hosts: the node looks for controllers there",
         );
     }
-    for (at, voter) in voters.iter().enumerate() {
-        let same =
-            |other: &&vltava_config::Voter| (&other.host, other.port) == (&voter.host, voter.port);
-        if let Some(other) = voters.iter().take(at).find(same) {
+
+    for (index, voter) in voters.iter().enumerate() {
+        let duplicate = voters[..index]
+            .iter()
+            .find(|other| other.host == voter.host && other.port == voter.port);
+        if let Some(other) = duplicate {
             findings.error(
                 format!("{key}: {} and {} have the same address", other.id, voter.id),
                 "give each controller its own host or port",
             );
         }
     }
+
     if !voters.is_empty() && voters.len().is_multiple_of(2) {
         let count = voters.len();
         let fewer = voters.len() - 1;
@@ -189,12 +211,14 @@ pub(super) fn quorum(config: &Config, machine: &dyn Host, findings: &mut Finding
             "use an odd number: 3, or 5",
         );
     }
-    let own = voters.iter().find(|voter| config.is_controller() && voter.id == config.node_id());
-    if let Some(own) = own {
+
+    if config.is_controller()
+        && let Some(this_voter) = voters.iter().find(|voter| voter.id == config.node_id())
+    {
         let ports: Vec<_> = config.controller_listeners().map(|listener| listener.port).collect();
-        if !ports.contains(&own.port) && !ports.contains(&0) {
+        if !ports.contains(&this_voter.port) && !ports.contains(&0) {
             let ports = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(", ");
-            let port = own.port;
+            let port = this_voter.port;
             findings.warning(
                 format!("{key}: others look for this controller at port {port}, and it listens on {ports}"),
                 "use the same port, unless something forwards the one to the other",
@@ -204,22 +228,21 @@ pub(super) fn quorum(config: &Config, machine: &dyn Host, findings: &mut Finding
 }
 
 /// Checks that the replication settings are consistent, and that a single node can satisfy them.
-pub(super) fn replicas(config: &Config, findings: &mut Findings) {
-    for (key, factor) in config
-        .coordinator_factors()
-        .into_iter()
-        .filter(|(_, factor)| is_alone(config) && *factor > 1)
-    {
-        findings.warning(
-            format!("{key} is {factor}, and this node looks like the only one: its clients will wait for more brokers"),
-            format!("set {key}=1, or start {factor} brokers"),
-        );
+pub(super) fn check_replication(config: &Config, findings: &mut Findings) {
+    for (key, factor) in config.coordinator_factors() {
+        if is_alone(config) && factor > 1 {
+            findings.warning(
+                format!("{key} is {factor}, and this node looks like the only one: its clients will wait for more brokers"),
+                format!("set {key}=1, or start {factor} brokers"),
+            );
+        }
     }
+
     let factor = config.default_replication_factor();
-    let least = config.min_insync_replicas();
-    if config.is_broker() && least > factor {
+    let min_isr = config.min_insync_replicas();
+    if config.is_broker() && min_isr > factor {
         findings.warning(
-            format!("min.insync.replicas is {least} and default.replication.factor {factor}: nobody can write to new topics with acks=all"),
+            format!("min.insync.replicas is {min_isr} and default.replication.factor {factor}: nobody can write to new topics with acks=all"),
             "make min.insync.replicas smaller than default.replication.factor",
         );
     }

@@ -14,20 +14,20 @@ const SOON_DAYS: Millis = 30;
 /// Checks the security settings of all listeners, and their certificates.
 pub(super) fn check(
     config: &Config,
-    found: &Rehearsal,
+    rehearsal: &Rehearsal,
     machine: &dyn Host,
     findings: &mut Findings,
 ) {
-    let mut is_whole = true;
-    for (listener, security) in config.listeners().iter().zip(&found.listeners) {
+    let mut are_listeners_ok = true;
+    for (listener, security) in config.listeners().iter().zip(&rehearsal.listeners) {
         match security {
             Ok(security) => {
                 if let Some(server) = &security.tls {
-                    certificates(config, &listener.name, server, machine, findings);
+                    check_certificates(config, &listener.name, server, machine, findings);
                 }
             }
             Err(why) => {
-                is_whole = false;
+                are_listeners_ok = false;
                 findings.error(
                     format!("the listener {} cannot be protected: {why}", listener.name),
                     "docs/security.md has a working example; `vltava dev --secure` makes one",
@@ -35,9 +35,10 @@ pub(super) fn check(
             }
         }
     }
+
     // Report the outbound security error only if no listener has failed: the same settings give the same message.
-    if let Some(why) = found.outbound.as_ref()
-        && is_whole
+    if let Some(why) = rehearsal.outbound.as_ref()
+        && are_listeners_ok
     {
         findings.error(
             format!("this node cannot connect to others: {why}"),
@@ -46,7 +47,9 @@ pub(super) fn check(
     }
 }
 
-fn certificates(
+/// Checks that no certificate of `listener` has expired or expires soon, and that the certificates
+/// fit the hosts that the listener advertises.
+fn check_certificates(
     config: &Config,
     listener: &str,
     server: &tls::Server,
@@ -72,10 +75,11 @@ fn certificates(
             );
         }
     }
+
     let advertised =
         config.advertised_broker_listeners().chain(config.advertised_controller_listeners());
-    for told in advertised.filter(|told| told.name == listener) {
-        let host = if told.host.is_empty() { machine.own_name() } else { told.host.clone() };
+    for entry in advertised.filter(|entry| entry.name == listener) {
+        let host = if entry.host.is_empty() { machine.own_name() } else { entry.host.clone() };
         if let Err(why) = server.check_host(&host) {
             findings.warning(
                 format!("{listener}: {why}, which advertised.listeners names"),

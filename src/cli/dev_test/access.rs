@@ -26,37 +26,55 @@ pub(super) const LOGINS: [&str; 5] = [
 /// Refuses overrides with which nobody would log in by SCRAM.
 pub(super) fn check_logins(config: &Config) -> Result<(), Error> {
     let mechanisms = config.of_listener(CLIENTS, None, "sasl.enabled.mechanisms");
-    let has_sasl = config.security_protocol(CLIENTS).is_some_and(|it| it.has_sasl());
+    let has_sasl = config.security_protocol(CLIENTS).is_some_and(|protocol| protocol.has_sasl());
     if has_sasl && mechanisms.is_some_and(|names| names.contains("SCRAM-")) {
         return Ok(());
     }
     refuse(format!("--user needs SASL and a SCRAM mechanism on the listener {CLIENTS}"))
 }
 
-/// Gives a user its password for both mechanisms, and waits until all nodes know that.
+/// Creates the user in `user`, which is `NAME=PASSWORD`, for both SCRAM mechanisms, and waits until
+/// all nodes know the password.
 pub(super) async fn create_user(nodes: &[Node], user: &str) -> Result<(), Error> {
     let parts =
         user.split_once('=').filter(|(name, secret)| !name.is_empty() && !secret.is_empty());
     let Some((name, password)) = parts else { return refuse("write: --user NAME=PASSWORD") };
-    let first = topics::first(nodes)?;
+
+    let first = topics::first_running(nodes)?;
     for mechanism in MECHANISMS {
-        let knows = async |node: &Node| {
-            let all = users::all(&mut node.client()).await.map_err(failed)?;
-            Ok::<_, Error>(all.iter().any(|(user, has)| user == name && has.contains(&mechanism)))
-        };
-        let change = async |deleted: &[Mechanism], set: &[(Mechanism, &str, i32)]| {
-            users::alter(&mut first.client(), name, deleted, set).await.map_err(failed)?;
-            for node in nodes {
-                until(async || Ok((knows(node).await? == deleted.is_empty()).then_some(())))
-                    .await?;
-            }
-            Ok::<_, Error>(())
-        };
-        // No answer tells a saved password from the new one, so the saved one goes first.
-        if knows(first).await? {
-            change(&[mechanism], &[]).await?;
+        // A saved cluster may have the user already. No answer tells the saved password from the new
+        // one, so delete the saved one first.
+        if has_credential(first, name, mechanism).await? {
+            users::alter(&mut first.client(), name, &[mechanism], &[]).await.map_err(failed)?;
+            await_credential(nodes, name, mechanism, false).await?;
         }
-        change(&[], &[(mechanism, password, ITERATIONS)]).await?;
+
+        let credential = (mechanism, password, ITERATIONS);
+        users::alter(&mut first.client(), name, &[], &[credential]).await.map_err(failed)?;
+        await_credential(nodes, name, mechanism, true).await?;
+    }
+    Ok(())
+}
+
+/// Whether `node` knows a password of the user `name` for `mechanism`.
+async fn has_credential(node: &Node, name: &str, mechanism: Mechanism) -> Result<bool, Error> {
+    let users = users::all(&mut node.client()).await.map_err(failed)?;
+    Ok(users.iter().any(|(user, mechanisms)| user == name && mechanisms.contains(&mechanism)))
+}
+
+/// Waits until every node has the credential, or if `is_wanted` is false, until none has it.
+async fn await_credential(
+    nodes: &[Node],
+    name: &str,
+    mechanism: Mechanism,
+    is_wanted: bool,
+) -> Result<(), Error> {
+    for node in nodes {
+        until(async || {
+            let is_there = has_credential(node, name, mechanism).await?;
+            Ok((is_there == is_wanted).then_some(()))
+        })
+        .await?;
     }
     Ok(())
 }

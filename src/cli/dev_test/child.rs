@@ -29,11 +29,13 @@ const QUESTIONS_MAX: usize = 64;
 
 /// The cluster's directory, its id, and the node's settings.
 pub(super) type Setup = (PathBuf, String, Vec<String>);
-/// A number that the reply repeats, and words.
+/// A number that the reply repeats, and the words of a request.
 pub(super) type Question = (u64, Vec<String>);
+/// The number of the question, and its outcome.
 pub(super) type Reply = (u64, Outcome);
 
-/// Runs a child of `vltava dev --test` and returns its exit code; none if `arguments` are not those of one.
+/// Runs a child of `vltava dev --test`, a node or the remover, and returns its exit code. Returns
+/// `None` if `arguments` are not those of such a child.
 pub(in crate::cli) fn run(arguments: &[String]) -> Option<i32> {
     match arguments {
         [role, dir] if role == directory::REMOVER => Some(directory::remove_at_end(Path::new(dir))),
@@ -45,32 +47,41 @@ pub(in crate::cli) fn run(arguments: &[String]) -> Option<i32> {
     }
 }
 
+/// Reads the [`Setup`], formats the node's directory if it is new, and runs the node.
 fn run_node() -> Result<i32, Error> {
     if !dev_cluster::end_with_parent() {
         return Ok(1);
     }
+
     let mut line = String::new();
     io::stdin().read_line(&mut line)?;
     let (dir, cluster_id, settings): Setup =
         serde_json::from_str(&line).map_err(io::Error::from)?;
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-    let questions = questions();
+    let questions = read_questions();
+
     let config = settings::load(&settings)?;
-    let mut data = config.log_dirs().into_iter().chain([config.metadata_log_dir()]);
-    if !directory::is_temporary(&dir) || !data.all(|one| one.starts_with(&dir)) {
+    let is_data_inside = config
+        .log_dirs()
+        .into_iter()
+        .chain([config.metadata_log_dir()])
+        .all(|data| data.starts_with(&dir));
+    if !directory::is_temporary(&dir) || !is_data_inside {
         return refuse("a test node keeps its data only in the directory of vltava dev --test");
     }
     Disk::treat_as_temporary();
     injected::enable(Rules::new(&dir));
-    let formatted = format_if_new(&config, Some(&cluster_id), Clock::System.now());
-    formatted.map_err(|failure| Error::Config(failure.to_string()))?;
+
+    format_if_new(&config, Some(&cluster_id), Clock::System.now())
+        .map_err(|failure| Error::Config(failure.to_string()))?;
     let ready = move |running: &Running| {
-        task::spawn(attend(running.controls(), questions, Rc::new(socket)));
+        task::spawn(answer_questions(running.controls(), questions, Rc::new(socket)));
     };
     Ok(server::serve(config, Default::default(), server::LOG, ready))
 }
 
-fn questions() -> mpsc::Receiver<Question> {
+/// Returns a channel of the parent's questions. Ends the process when the parent closes the socket.
+fn read_questions() -> mpsc::Receiver<Question> {
     let (sender, questions) = mpsc::channel(QUESTIONS_MAX);
     std::thread::spawn(move || {
         let lines = io::stdin().lines().map_while(Result::ok);
@@ -83,7 +94,7 @@ fn questions() -> mpsc::Receiver<Question> {
     questions
 }
 
-async fn attend(
+async fn answer_questions(
     controls: Controls,
     mut questions: mpsc::Receiver<Question>,
     socket: Rc<UnixStream>,
@@ -93,7 +104,7 @@ async fn attend(
         let socket = socket.clone();
         // A question whose command has timed out must not hold up the next.
         task::spawn(async move {
-            let reply: Reply = (number, obey(&controls, &words).await);
+            let reply: Reply = (number, execute(&controls, &words).await);
             let line = format!("{}\n", serde_json::json!(reply));
             // After an error the parent is gone, and this process ends.
             let _ = (&*socket).write_all(line.as_bytes());
@@ -101,7 +112,7 @@ async fn attend(
     }
 }
 
-async fn obey(controls: &Controls, words: &[String]) -> Outcome {
+async fn execute(controls: &Controls, words: &[String]) -> Outcome {
     match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["serve"] => Ok(true),
         ["fence"] => controls.fence_broker().await,

@@ -17,10 +17,14 @@ use vltava_protocol::error::Error;
 use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::messages::metadata::{MetadataResponse, MetadataResponsePartition};
 
-/// How long one node is waited for before all are checked: it may be waiting for another that has ended.
+/// How long to wait for one node to serve before checking that all nodes still run. The node may be
+/// waiting for another that has ended.
 const SERVE_CHECK: Duration = Duration::from_millis(200);
 
-/// The nodes come before the directory, so that they are dropped first: its removal waits for their end.
+/// A running test cluster.
+///
+/// `nodes` comes before `directory`, so that it is dropped first: the removal of the directory waits
+/// for the nodes to end.
 pub(super) struct TestCluster {
     nodes: Vec<Node>,
     directory: Directory,
@@ -44,14 +48,17 @@ impl TestCluster {
                 "the cluster was saved with --nodes {saved}; leave --nodes out"
             ));
         }
+
         let directory = Directory::create()?;
         let Plan { nodes, registry, advertised_registry, ports } =
             settings::plan(options, identity.nodes, directory.path())?;
         if let Some(dir) = &options.from {
             identity.load(dir, directory.path())?;
         }
-        let node = |(id, plan)| Node::new(id, plan, &directory, options.log);
-        let nodes = (1..).zip(nodes).map(node).collect();
+        let nodes = (1..)
+            .zip(nodes)
+            .map(|(id, plan)| Node::new(id, plan, &directory, options.log))
+            .collect();
         let faults = Faults::new(directory.path());
         let mut cluster = Self {
             nodes,
@@ -62,10 +69,11 @@ impl TestCluster {
             faults,
             _ports: ports,
         };
+
         cluster.start_all().await?;
         if options.from.is_some() {
             opening::open(&mut cluster.nodes).await?;
-            // Followers of the partitions that have just got a leader.
+            // Wait for the followers of the partitions that have just got a leader.
             cluster.settle().await?;
         }
         for user in &options.users {
@@ -74,7 +82,7 @@ impl TestCluster {
         Ok(cluster)
     }
 
-    /// The fields of the first line.
+    /// Returns the fields of the first line of output, which tells the test where the cluster is.
     pub(super) fn description(&self) -> Value {
         let addresses: Vec<_> = self.nodes.iter().map(|node| &*node.plan.address).collect();
         let advertised: Option<Vec<_>> =
@@ -85,7 +93,7 @@ impl TestCluster {
             "bootstrap_servers": addresses.join(","),
             "cluster_id": self.identity.cluster_id,
             "schema_registry": self.registry,
-            "advertised_servers": advertised.map(|all| all.join(",")),
+            "advertised_servers": advertised.map(|servers| servers.join(",")),
             "advertised_schema_registry": self.advertised_registry,
             "directory": self.directory.path(),
             "nodes": self.node_list(),
@@ -96,9 +104,11 @@ impl TestCluster {
         self.nodes.iter().map(Node::description).collect()
     }
 
-    /// Runs a command, and returns the fields of its answer.
-    pub(super) async fn obey(&mut self, command: Command) -> Result<Value, Error> {
+    /// Runs a command until it has taken effect, and returns the fields of its answer. The commands
+    /// about nodes answer with the list of nodes.
+    pub(super) async fn execute(&mut self, command: Command) -> Result<Value, Error> {
         self.nodes.iter_mut().for_each(Node::refresh);
+
         let done = |()| json!({});
         match command {
             Command::Nodes => {}
@@ -128,20 +138,24 @@ impl TestCluster {
             Command::ListRules => return self.faults.list(),
             Command::UnusedRules => return Ok(json!({ "unused": self.faults.unused()? })),
             Command::RemoveRules => return self.faults.clear().map(done),
-            Command::Topic(topic) => return topics::create(self.usable()?, *topic).await.map(done),
+            Command::Topic(topic) => {
+                return topics::create(self.nodes_with_quorum()?, *topic).await.map(done);
+            }
             Command::Leader(partition) => {
-                return Ok(json!({ "leader": topics::leader(self.usable()?, &partition).await? }));
+                return Ok(
+                    json!({ "leader": topics::leader(self.nodes_with_quorum()?, &partition).await? }),
+                );
             }
             Command::Lead(partition, id) => {
                 find(&mut self.nodes, id)?.require(&[State::Running])?;
-                return topics::lead(self.usable()?, &partition, id).await.map(done);
+                return topics::lead(self.nodes_with_quorum()?, &partition, id).await.map(done);
             }
             Command::ExpireGroup(name) => return self.ask_any(&["group", &name]).await.map(done),
             Command::ExpireTransaction(id) => {
                 return self.ask_any(&["transaction", &id]).await.map(done);
             }
             Command::ExpireTopic(name, time) => {
-                return topics::expire(self.usable()?, &name, &time).await.map(done);
+                return topics::expire(self.nodes_with_quorum()?, &name, &time).await.map(done);
             }
             Command::Save(dir) => return self.save(&dir).await.map(done),
         }
@@ -166,12 +180,14 @@ impl TestCluster {
     }
 
     /// All nodes, if enough of them run to change the cluster's metadata.
-    fn usable(&mut self) -> Result<&mut [Node], Error> {
+    fn nodes_with_quorum(&mut self) -> Result<&mut [Node], Error> {
+        if self.has_quorum() {
+            return Ok(&mut self.nodes);
+        }
         match self.controllers().len() {
-            _ if self.has_quorum() => Ok(&mut self.nodes),
             1 => refuse("node 1 does not run; start or resume it first"),
-            all => refuse(format!(
-                "the cluster has no quorum; two of the nodes 1 to {all} must run for this command"
+            count => refuse(format!(
+                "the cluster has no quorum; two of the nodes 1 to {count} must run for this command"
             )),
         }
     }
@@ -182,8 +198,9 @@ impl TestCluster {
         if !self.has_quorum() {
             return Ok(());
         }
+
         let running: Vec<_> =
-            self.nodes.iter().filter(|it| it.is_running()).map(|it| it.id).collect();
+            self.nodes.iter().filter(|node| node.is_running()).map(|node| node.id).collect();
         for &id in &running {
             until(async || {
                 self.check_alive(&running)?;
@@ -192,17 +209,19 @@ impl TestCluster {
             })
             .await?;
         }
+
         for &id in &running {
             until(async || {
                 self.check_alive(&running)?;
                 let metadata = find(&mut self.nodes, id)?.client().metadata(None, false).await;
-                Ok(metadata.is_ok_and(|it| is_settled(&it, &running)).then_some(()))
+                Ok(metadata.is_ok_and(|metadata| is_settled(&metadata, &running)).then_some(()))
             })
             .await?;
         }
         Ok(())
     }
 
+    /// Fails if any of the nodes `ids` does not run.
     fn check_alive(&mut self, ids: &[NodeId]) -> Result<(), Error> {
         self.nodes.iter_mut().for_each(Node::refresh);
         let ended = self.nodes.iter().find(|node| ids.contains(&node.id) && !node.is_running());
@@ -211,7 +230,7 @@ impl TestCluster {
 
     /// Asks the running nodes in turn until one has done the work: the coordinator, which may be moving.
     async fn ask_any(&mut self, words: &[&str]) -> Result<(), Error> {
-        let nodes = self.usable()?;
+        let nodes = self.nodes_with_quorum()?;
         until(async || {
             for node in nodes.iter_mut().filter(|node| node.is_running()) {
                 if node.ask(words).await? {
@@ -223,14 +242,18 @@ impl TestCluster {
         .await
     }
 
+    /// Stops all nodes, copies their data to `target`, and starts them again.
     async fn save(&mut self, target: &Path) -> Result<(), Error> {
         self.nodes.iter().try_for_each(|node| node.require(&[State::Running]))?;
         self.directory.prepare_copy(target)?;
-        // All brokers are fenced while there is a quorum. One that the saved metadata showed as a leader would make a
-        // copy's followers fetch from its old port, where this cluster may still be running.
+
+        // Fence all brokers while there is still a quorum. If the saved metadata showed a broker as a
+        // leader, the followers in a copy would fetch from its old port, where this cluster may still
+        // be running.
         for node in &mut self.nodes {
             until(async || Ok(node.ask(&["fence"]).await?.then_some(()))).await?;
         }
+
         self.nodes.iter_mut().try_for_each(Node::begin_stop)?;
         for node in &mut self.nodes {
             node.await_end().await?;
@@ -241,28 +264,40 @@ impl TestCluster {
 }
 
 fn find(nodes: &mut [Node], id: NodeId) -> Result<&mut Node, Error> {
-    let all = if nodes.len() == 1 {
+    let existing = if nodes.len() == 1 {
         "only node 1".to_owned()
     } else {
         format!("nodes 1 to {}", nodes.len())
     };
     let node = nodes.iter_mut().find(|node| node.id == id);
-    node.ok_or_else(|| Error::Config(format!("there is no node {id}; the cluster has {all}")))
+    node.ok_or_else(|| Error::Config(format!("there is no node {id}; the cluster has {existing}")))
 }
 
-/// Whether `metadata` has all `running` brokers, each in sync wherever one of them leads or is about to.
+/// Whether `metadata` lists all `running` brokers, and each partition is settled.
 fn is_settled(metadata: &MetadataResponse, running: &[NodeId]) -> bool {
-    let is_in_sync = |partition: &MetadataResponsePartition| {
-        // After a crash of all replicas, the controller compares their logs before it elects one.
-        if partition.leader_id < 0 && partition.offline_replicas.is_empty() {
-            return !partition.replica_nodes.iter().all(|id| running.contains(id));
-        }
-        let mut replicas = partition.replica_nodes.iter().filter(|id| running.contains(id));
-        !running.contains(&partition.leader_id)
-            || replicas.all(|id| partition.isr_nodes.contains(id))
-    };
     running.iter().all(|id| metadata.brokers.iter().any(|broker| broker.node_id == *id))
-        && metadata.topics.iter().flat_map(|topic| &topic.partitions).all(is_in_sync)
+        && metadata
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .all(|partition| is_partition_settled(partition, running))
+}
+
+/// Whether there is nothing to wait for in `partition`: no election is due, and if its leader runs,
+/// all running replicas are in sync.
+fn is_partition_settled(partition: &MetadataResponsePartition, running: &[NodeId]) -> bool {
+    // After a crash of all replicas, the controller compares their logs before it elects one.
+    if partition.leader_id < 0 && partition.offline_replicas.is_empty() {
+        return !partition.replica_nodes.iter().all(|id| running.contains(id));
+    }
+    if !running.contains(&partition.leader_id) {
+        return true;
+    }
+    partition
+        .replica_nodes
+        .iter()
+        .filter(|id| running.contains(id))
+        .all(|id| partition.isr_nodes.contains(id))
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ const FORMS: [&str; 14] = [
     "save DIR",
 ];
 
+/// A line of input. docs/test-commands.md describes each command.
 #[derive(Debug)]
 pub(super) enum Command {
     Nodes,
@@ -48,12 +49,16 @@ pub(super) enum Command {
 }
 
 impl Command {
-    /// Parses words, or a JSON array of them. None for an empty line. The error says what is right.
+    /// Parses a line of words, or a JSON array of words. Returns `None` for an empty line.
+    ///
+    /// # Errors
+    /// The message says how the command must be written.
     pub(super) fn parse(line: &str) -> Result<Option<Self>, String> {
         let line = line.trim();
         if line.is_empty() {
             return Ok(None);
         }
+
         let owned: Vec<String> = if line.starts_with(['[', '{']) {
             serde_json::from_str(line).map_err(
                 |_| r#"a command in JSON must be an array of strings, such as ["kill","1"]"#,
@@ -62,6 +67,7 @@ impl Command {
             line.split_whitespace().map(str::to_owned).collect()
         };
         let words: Vec<_> = owned.iter().map(String::as_str).collect();
+
         Ok(Some(match words[..] {
             ["nodes"] => Self::Nodes,
             ["kill", id] => Self::Kill(node(id)?),
@@ -91,6 +97,7 @@ impl Command {
     }
 }
 
+/// Returns the message for a command that is not understood: its forms, or else all commands.
 fn usage(verb: &str) -> String {
     let forms = FORMS.into_iter().filter(|form| form.split(' ').next() == Some(verb));
     match &forms.collect::<Vec<_>>()[..] {
@@ -104,15 +111,17 @@ fn node(id: &str) -> Result<NodeId, String> {
 }
 
 fn partition(text: &str) -> Result<TopicPartition, String> {
-    let parts = text.rsplit_once('-').filter(|(topic, _)| !topic.is_empty());
-    let parsed =
-        parts.and_then(|(topic, index)| Some(TopicPartition::new(topic, index.parse().ok()?)));
-    parsed.ok_or_else(|| {
-        format!("'{text}' is not a partition; write TOPIC-PARTITION, such as orders-0")
-    })
+    if let Some((topic, index)) = text.rsplit_once('-')
+        && !topic.is_empty()
+        && let Ok(index) = index.parse()
+    {
+        return Ok(TopicPartition::new(topic, index));
+    }
+    Err(format!("'{text}' is not a partition; write TOPIC-PARTITION, such as orders-0"))
 }
 
 fn topic(name: &str, options: &[&str]) -> Result<CreatableTopic, String> {
+    // -1 stands for the broker's default.
     let mut partitions = -1;
     let mut replicas = -1;
     let mut settings = Vec::new();

@@ -22,12 +22,13 @@ const PREFIX: &str = "vltava-test-";
 /// The temporary directory. It is removed when this is dropped, after the nodes have ended.
 pub(super) struct Directory {
     path: PathBuf,
-    /// None only while this is dropped.
+    /// The pipe that the remover reads. It is `None` only while the directory is being dropped.
     pipe: Option<PipeWriter>,
     remover: Child,
 }
 
 impl Directory {
+    /// Starts the remover, and creates the directory.
     pub(super) fn create() -> Result<Self, Error> {
         let temporary = std::env::temp_dir();
         let place = format!("the temporary directory {} (TMPDIR)", temporary.display());
@@ -36,6 +37,7 @@ impl Directory {
         if temporary.to_str().is_none_or(|text| text.contains(',')) {
             return refuse(format!("the name of {place} must be UTF-8 without a comma"));
         }
+
         let path = temporary.join(format!("{PREFIX}{}", Uuid::random()));
         let (reader, pipe) = io::pipe()?;
         let mut command = own_command()?;
@@ -52,7 +54,8 @@ impl Directory {
         &self.path
     }
 
-    /// The standard output for a node, which keeps the directory until the node has ended.
+    /// Returns a copy of the remover's pipe. As the standard output of a node, it keeps the directory
+    /// from being removed until the node has ended.
     pub(super) fn keeper(&self) -> io::Result<PipeWriter> {
         self.pipe.as_ref().ok_or(io::ErrorKind::BrokenPipe)?.try_clone()
     }
@@ -89,8 +92,12 @@ pub(super) fn is_temporary(path: &Path) -> bool {
 
 /// The remover: waits for the end of its input, and removes the directory. Returns the exit code.
 pub(super) fn remove_at_end(path: &Path) -> i32 {
-    let has_ended = is_temporary(path) && io::copy(&mut io::stdin(), &mut io::sink()).is_ok();
-    i32::from(!(has_ended && fs::remove_dir_all(path).is_ok()))
+    if !is_temporary(path) {
+        return 1;
+    }
+    let removed =
+        io::copy(&mut io::stdin(), &mut io::sink()).and_then(|_| fs::remove_dir_all(path));
+    i32::from(removed.is_err())
 }
 
 /// The directory of one node's data and log.

@@ -1,4 +1,4 @@
-//! The command `fail`: keeps the rules, and remembers those that a test has asked for in vain.
+//! The command `fail`: keeps the rules that inject errors, and remembers those that never applied.
 
 use std::path::Path;
 
@@ -10,6 +10,7 @@ use vltava_requests::api::injected::{Rule, Rules};
 /// The most unused rules that are remembered after their removal.
 const REMOVED_MAX: usize = 256;
 
+/// The rules of a test cluster.
 pub(super) struct Faults {
     rules: Rules,
     /// The id of the newest rule.
@@ -33,12 +34,13 @@ impl Faults {
 
     pub(super) fn list(&mut self) -> Result<Value, Error> {
         self.listed = self.newest;
-        let rules = self
+        let rules: Vec<_> = self
             .rules
             .list()?
             .into_iter()
-            .map(|it| json!({ "id": it.id, "rule": it.text, "hits": it.hits }));
-        Ok(json!({ "rules": rules.collect::<Vec<_>>() }))
+            .map(|rule| json!({ "id": rule.id, "rule": rule.text, "hits": rule.hits }))
+            .collect();
+        Ok(json!({ "rules": rules }))
     }
 
     pub(super) fn clear(&mut self) -> Result<(), Error> {
@@ -47,10 +49,10 @@ impl Faults {
         Ok(self.rules.clear()?)
     }
 
-    /// The rules that have no hit, and were never listed.
+    /// Returns the text of each rule, present or removed, that has no hit and was never listed.
     pub(super) fn unused(&self) -> Result<Vec<String>, Error> {
         let unused =
-            self.rules.list()?.into_iter().filter(|it| it.hits == 0 && it.id > self.listed);
-        Ok(self.removed.iter().cloned().chain(unused.map(|it| it.text)).collect())
+            self.rules.list()?.into_iter().filter(|rule| rule.hits == 0 && rule.id > self.listed);
+        Ok(self.removed.iter().cloned().chain(unused.map(|rule| rule.text)).collect())
     }
 }

@@ -1,11 +1,13 @@
-//! `vltava dev --test`: a cluster for the tests of an application, which obeys lines of its standard input.
+//! `vltava dev --test`: a cluster for the tests of an application, controlled by commands on its
+//! standard input.
 //!
 //! Standard output has one line of JSON when the cluster serves, and one for each command. Nothing else is printed.
 //! docs/test-commands.md is the reference.
 //!
-//! `command` parses a line. `cluster` runs it, with `topics` for those about topics. `process` is one node as seen from
-//! here, `child` the other side of it. `settings` has the nodes' ports and configuration, `directory` their files.
-//! `faults` keeps the rules, `access` has users and the listener for containers, and `saved` the copies of a cluster.
+//! * `command` parses a line, and `cluster` runs it, with `topics` for the commands about topics.
+//! * `process` is one node as its parent sees it, and `child` is the node's own process.
+//! * `settings` has the nodes' ports and configuration, and `directory` their files.
+//! * `faults` keeps the rules of `fail`, `access` creates users, and `saved` copies a cluster.
 //!
 //! # Nothing is left behind
 //!
@@ -45,6 +47,7 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 /// The backoff between two checks of a condition that a command waits for.
 const POLL: Backoff = Backoff::new(1, 50);
 
+/// The command line of `vltava dev --test`.
 pub(super) struct Options {
     /// The number of nodes, if it was given.
     pub(super) nodes: Option<u16>,
@@ -75,8 +78,9 @@ pub(super) fn run(options: &Options) -> i32 {
     })
 }
 
+/// Starts the cluster, then answers each command until the input ends. Returns the exit code.
 async fn serve(options: &Options) -> i32 {
-    let mut cluster = match in_time(TestCluster::start(options)).await {
+    let mut cluster = match with_timeout(TestCluster::start(options)).await {
         Ok(cluster) => cluster,
         Err(error) => {
             answer(Err(error));
@@ -84,22 +88,23 @@ async fn serve(options: &Options) -> i32 {
         }
     };
     answer(Ok(cluster.description()));
+
     let mut lines = lines_of_input();
     while let Some(line) = lines.recv().await {
         match line.and_then(|line| Command::parse(&line)) {
             Ok(None) => {}
-            Ok(Some(command)) => answer(in_time(cluster.obey(command)).await),
+            Ok(Some(command)) => answer(with_timeout(cluster.execute(command)).await),
             Err(why) => answer(Err(Error::Config(why))),
         }
     }
     0
 }
 
-async fn in_time<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    let done = tokio::time::timeout(TIMEOUT, work).await;
-    done.unwrap_or_else(|_| {
-        refuse(format!("not done after {TIMEOUT:?}; --log shows the nodes' logs"))
-    })
+async fn with_timeout<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    match tokio::time::timeout(TIMEOUT, work).await {
+        Ok(outcome) => outcome,
+        Err(_) => refuse(format!("not done after {TIMEOUT:?}; --log shows the nodes' logs")),
+    }
 }
 
 /// Prints the fields of a result, or an error, as one line.
@@ -122,7 +127,7 @@ fn failed(error: vltava_client::ClientError) -> Error {
     Error::Config(error.to_string())
 }
 
-/// Repeats `check` until it has a result. The timeout of the command ends the wait.
+/// Repeats `check` until it returns `Some` or fails. Only the timeout of the command ends the wait.
 async fn until<T>(mut check: impl AsyncFnMut() -> Result<Option<T>, Error>) -> Result<T, Error> {
     let mut backoff = POLL;
     loop {
@@ -133,7 +138,8 @@ async fn until<T>(mut check: impl AsyncFnMut() -> Result<Option<T>, Error>) -> R
     }
 }
 
-/// The lines of standard input. One that is too long, or is not text, becomes an error.
+/// Returns a channel of the lines of standard input. A line that is too long, or is not UTF-8,
+/// becomes an error.
 fn lines_of_input() -> mpsc::Receiver<Result<String, String>> {
     let (sender, lines) = mpsc::channel(1);
     std::thread::spawn(move || {

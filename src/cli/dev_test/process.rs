@@ -40,6 +40,7 @@ impl State {
     }
 }
 
+/// A node of the cluster, whether or not its process runs.
 pub(super) struct Node {
     pub(super) id: NodeId,
     pub(super) plan: NodePlan,
@@ -93,8 +94,10 @@ impl Node {
     pub(super) fn require(&self, allowed: &[State]) -> Result<(), Error> {
         let id = self.id;
         let state = self.state();
+        if allowed.contains(&state) {
+            return Ok(());
+        }
         match state {
-            _ if allowed.contains(&state) => Ok(()),
             State::Running => refuse(format!("node {id} is already running")),
             State::Paused => refuse(format!("node {id} is paused; first: resume {id}")),
             State::Down => refuse(format!("node {id} is down; first: start {id}")),
@@ -105,6 +108,7 @@ impl Node {
     pub(super) fn start(&mut self, directory: &Directory, cluster_id: &str) -> Result<(), Error> {
         self.require(&[State::Down])?;
         std::fs::create_dir_all(&self.dir)?;
+
         let (mut socket, theirs) = std::os::unix::net::UnixStream::pair()?;
         let mut command = own_command()?;
         command.args(["dev", child::NODE]).stdin(OwnedFd::from(theirs)).stdout(directory.keeper()?);
@@ -112,7 +116,9 @@ impl Node {
             command.stderr(log_file(&self.dir)?);
         }
         let child = command.spawn()?;
+        // Close the child's end of the socket here, so that reading ends when the child does.
         drop(command);
+
         let setup: Setup =
             (directory.path().to_owned(), cluster_id.to_owned(), self.plan.settings.clone());
         // If the process has ended already, the first question reports that.
@@ -169,13 +175,15 @@ impl Node {
         Ok(pid)
     }
 
-    /// Asks the node, which replies once it serves. False means that it cannot do the work, or not yet.
+    /// Sends a question to the node, which replies once it serves. Returns `false` if the node cannot
+    /// do the work, or not yet.
     pub(super) async fn ask(&mut self, words: &[&str]) -> Result<bool, Error> {
         let Some(process) = &mut self.process else { return self.ended() };
         process.asked += 1;
         let question = format!("{}\n", json!([process.asked, words]));
         // After an error the process has ended, and there is no line to read.
         let _ = process.socket.get_mut().write_all(question.as_bytes()).await;
+
         while let Ok(Some(line)) = process.socket.next_line().await {
             // Replies to commands that have timed out are skipped.
             if let Ok((number, outcome)) = serde_json::from_str::<Reply>(&line)
@@ -198,7 +206,8 @@ impl Node {
         refuse(format!("node {} has ended: {why}", self.id))
     }
 
-    /// A client for one request to this node. A second could go to another node, which may be paused.
+    /// Returns a client for a single request to this node. A second request could go to another node,
+    /// which may be paused.
     pub(super) fn client(&self) -> Cluster {
         Cluster::new(&self.plan.internal_address, Settings::default(), RETRY_MAX)
     }

@@ -76,8 +76,10 @@ pub(super) struct Plan {
     pub(super) ports: Ports,
 }
 
-/// Sockets that are bound and never listen. The system gives their ports to nobody who asks for a free one, while a
-/// node can still listen on them. So no other test takes the port of a node that starts, or is down.
+/// Reserved ports, as sockets that are bound and never listen.
+///
+/// The system does not hand out such a port as a free one, but a node can still listen on it. So no
+/// other test takes the port of a node that is starting or down.
 #[derive(Default)]
 pub(super) struct Ports(Vec<Socket>);
 
@@ -98,12 +100,16 @@ impl Ports {
     }
 }
 
-/// Plans `count` nodes with their data in `root`.
+/// Reserves the ports of `count` nodes, and builds their settings, with their data in `root`.
+///
+/// The first nodes are also the controllers, and the very first runs the schema registry.
 pub(super) fn plan(options: &Options, count: u16, root: &Path) -> Result<Plan, Error> {
     check(options, count)?;
+
     let mut ports = Ports::default();
-    let wanted = |at| if options.port == 0 { 0 } else { options.port + at };
-    let clients = (0..count).map(|at| ports.reserve(wanted(at))).collect::<Result<Vec<_>, _>>()?;
+    let clients = (0..count)
+        .map(|index| ports.reserve(if options.port == 0 { 0 } else { options.port + index }))
+        .collect::<Result<Vec<_>, _>>()?;
     let controllers =
         (0..count.min(CONTROLLERS_MAX)).map(|_| ports.reserve(0)).collect::<Result<Vec<_>, _>>()?;
     let voters = (1..)
@@ -113,6 +119,7 @@ pub(super) fn plan(options: &Options, count: u16, root: &Path) -> Result<Plan, E
         .join(",");
     let host = options.advertise.as_deref();
     let bound = host.map_or(Ok(Ipv4Addr::LOCALHOST), bound_for)?;
+
     let mut nodes = Vec::new();
     let mut registry = None;
     let mut advertised_registry = None;
@@ -136,27 +143,35 @@ pub(super) fn plan(options: &Options, count: u16, root: &Path) -> Result<Plan, E
             ],
             None => ["process.roles=broker".to_owned(), listeners],
         });
+
         settings.push(format!("controller.quorum.voters={voters}"));
         settings.push(format!("log.dirs={}/node-{id}/data", root.display()));
         if id == 1 {
             let port = ports.reserve_at(bound, 0)?;
             settings.push(format!("schema.registry.listener={bound}:{port}"));
         }
-        let overrides = options.overrides.iter().filter(|one| id == 1 || !is_for_first_node(one));
+        let overrides =
+            options.overrides.iter().filter(|setting| id == 1 || !is_for_first_node(setting));
         settings.extend(overrides.cloned());
         if host.is_some() {
             settings.extend(same_security(&settings));
         }
+
+        // Only the first node's settings are checked here.
         if id == 1 {
             let config = load(&settings)?;
             check_loaded(options, &config)?;
             registry = registry_url(&config, &mut settings);
-            let listener = registry.as_ref().and(config.schema_registry_listener());
-            let outside = host.zip(listener.map(|(_, port)| port));
-            advertised_registry = url(outside, config.schema_registry_security_protocol());
+            if registry.is_some() {
+                let port = config.schema_registry_listener().map(|(_, port)| port);
+                advertised_registry =
+                    url(host.zip(port), config.schema_registry_security_protocol());
+            }
         }
         nodes.push(NodePlan { address, internal_address, advertised, settings });
     }
+
+    // On some systems a node cannot listen on a port that is reserved, so release the ports there.
     if !system().shares_bound_ports() {
         ports = Ports::default();
     }
@@ -168,11 +183,13 @@ pub(super) fn load(settings: &[String]) -> Result<Config, Error> {
     Sources { file: None, variables: BTreeMap::new(), overrides: settings.to_vec() }.load()
 }
 
+/// Refuses a port range that does not fit, and overrides of the [`FIXED`] settings.
 fn check(options: &Options, count: u16) -> Result<(), Error> {
     if options.port.checked_add(count - 1).is_none() {
         return refuse(format!("there are no {count} ports from {} on", options.port));
     }
-    let mut keys = options.overrides.iter().filter_map(|one| Some(one.split_once('=')?.0.trim()));
+    let mut keys =
+        options.overrides.iter().filter_map(|setting| Some(setting.split_once('=')?.0.trim()));
     match keys.find(|key| FIXED.contains(key)) {
         Some(key) => refuse(format!(
             "{key} cannot be overridden with --test, which chooses ids, ports and directories; see --nodes and --port"
@@ -181,18 +198,21 @@ fn check(options: &Options, count: u16) -> Result<(), Error> {
     }
 }
 
+/// Checks the loaded `config` against the options, and prints its warnings.
 fn check_loaded(options: &Options, config: &Config) -> Result<(), Error> {
     if let Some(warning) = config.mistyped()
         && options.refuses_unknown
     {
         return refuse(warning);
     }
-    for warning in config.warnings() {
-        // A mistyped setting must not be reported only in a file that is about to be removed.
-        if !options.log {
+
+    // A mistyped setting must not be reported only in a log file that is about to be removed.
+    if !options.log {
+        for warning in config.warnings() {
             complain(&format!("vltava: {warning}\n"));
         }
     }
+
     if options.users.is_empty() { Ok(()) } else { access::check_logins(config) }
 }
 
@@ -205,6 +225,8 @@ fn registry_url(config: &Config, settings: &mut Vec<String>) -> Option<String> {
     url(config.schema_registry_listener(), config.schema_registry_security_protocol())
 }
 
+/// Returns the settings of the node `id` in a cluster of `count` nodes, apart from its addresses and
+/// directories.
 fn defaults(id: u16, count: u16, options: &Options) -> Vec<String> {
     let factor = count.min(3);
     let min_isr = if count >= 3 { 2 } else { 1 };
@@ -223,6 +245,7 @@ fn defaults(id: u16, count: u16, options: &Options) -> Vec<String> {
     ];
     settings.extend(dev::coordinator_settings(factor, min_isr));
     settings.extend(DEFAULTS.map(str::to_owned));
+
     if !options.users.is_empty() {
         settings.extend(access::LOGINS.map(str::to_owned));
     }

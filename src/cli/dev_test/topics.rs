@@ -20,37 +20,44 @@ const TIMEOUT_MS: i32 = 20_000;
 pub(super) async fn create(nodes: &[Node], topic: CreatableTopic) -> Result<(), Error> {
     let name = topic.name.clone();
     let request = topics::create_request(vec![topic], TIMEOUT_MS);
-    first(nodes)?.client().call(&request).await.map_err(failed)?;
+    first_running(nodes)?.client().call(&request).await.map_err(failed)?;
     await_shown(nodes, &name, |_| true).await
 }
 
-/// The leader of a partition, once the cluster has noticed which nodes are down.
+/// Returns the leader of a partition, or `None` if it has none. Waits until the cluster has noticed
+/// that a leader is down.
 pub(super) async fn leader(
     nodes: &[Node],
     place: &TopicPartition,
 ) -> Result<Option<NodeId>, Error> {
     until(async || {
         let leader = partition(nodes, place).await?.leader_id;
-        Ok((!is_down(nodes, leader)).then_some((leader >= 0).then_some(leader)))
+        if is_down(nodes, leader) {
+            return Ok(None);
+        }
+        Ok(Some((leader >= 0).then_some(leader)))
     })
     .await
 }
 
-/// Makes the node `id` the preferred leader, and elects it. If it has no replica, it gets that of the last node.
+/// Makes the node `id` the preferred leader, elects it, and waits until all nodes show that. If the
+/// node has no replica of the partition, it takes the place of the last replica.
 pub(super) async fn lead(nodes: &[Node], place: &TopicPartition, id: NodeId) -> Result<(), Error> {
     let before = partition(nodes, place).await?;
     if before.leader_id < 0 {
         return refuse(format!("{place} has no leader; start a node that has its records first"));
     }
+
     let others = before.replica_nodes.iter().copied().filter(|other| *other != id);
     let replicas: Vec<_> =
         [id].into_iter().chain(others).take(before.replica_nodes.len()).collect();
-    let node = first(nodes)?;
+    let node = first_running(nodes)?;
     let target = vec![(place, Some(replicas.clone()))];
     let refused = partitions::reassign(&mut node.client(), target, false, TIMEOUT_MS).await;
     if let Some((_, error)) = refused.map_err(failed)?.pop() {
         return Err(failed(error));
     }
+
     let places = BTreeSet::from([place.clone()]);
     let is_done = |now: &MetadataResponsePartition| {
         now.partition_index == place.partition
@@ -60,9 +67,9 @@ pub(super) async fn lead(nodes: &[Node], place: &TopicPartition, id: NodeId) -> 
     until(async || {
         // The election is refused while the node is not in sync, and when it leads already.
         let mut client = node.client();
-        let elected =
-            partitions::elect(&mut client, Election::Preferred, Some(&places), TIMEOUT_MS);
-        elected.await.map_err(failed)?;
+        partitions::elect(&mut client, Election::Preferred, Some(&places), TIMEOUT_MS)
+            .await
+            .map_err(failed)?;
         Ok(is_done(&partition(nodes, place).await?).then_some(()))
     })
     .await?;
@@ -73,7 +80,9 @@ pub(super) async fn lead(nodes: &[Node], place: &TopicPartition, id: NodeId) -> 
 pub(super) async fn expire(nodes: &mut [Node], name: &str, time: &str) -> Result<(), Error> {
     let is_running = |id| nodes.iter().any(|node| node.id == id && node.is_running());
     let topic = after_elections(nodes, name).await?;
-    if let Some(partition) = topic.partitions.iter().find(|one| !is_running(one.leader_id)) {
+    if let Some(partition) =
+        topic.partitions.iter().find(|partition| !is_running(partition.leader_id))
+    {
         let index = partition.partition_index;
         return refuse(format!("{name}-{index} has no leader that runs; start or resume it first"));
     }
@@ -83,11 +92,11 @@ pub(super) async fn expire(nodes: &mut [Node], name: &str, time: &str) -> Result
     Ok(())
 }
 
-/// A topic, once the cluster has noticed which of its leaders are down.
+/// Returns a topic once the cluster has noticed which of its leaders are down.
 async fn after_elections(nodes: &[Node], name: &str) -> Result<MetadataResponseTopic, Error> {
     until(async || {
         let topic = existing(nodes, name).await?;
-        let is_stale = topic.partitions.iter().any(|one| is_down(nodes, one.leader_id));
+        let is_stale = topic.partitions.iter().any(|partition| is_down(nodes, partition.leader_id));
         Ok((!is_stale).then_some(topic))
     })
     .await
@@ -97,22 +106,23 @@ fn is_down(nodes: &[Node], id: NodeId) -> bool {
     nodes.iter().any(|node| node.id == id && node.state() == State::Down)
 }
 
-pub(super) fn first(nodes: &[Node]) -> Result<&Node, Error> {
+pub(super) fn first_running(nodes: &[Node]) -> Result<&Node, Error> {
     nodes.iter().find(|node| node.is_running()).map_or_else(|| refuse("no node runs"), Ok)
 }
 
-/// A topic in the metadata of `node`; none if it is not there.
-async fn shown(node: &Node, name: &str) -> Result<Option<MetadataResponseTopic>, Error> {
+/// Returns the topic `name` from the metadata of `node`, or `None` if it is not there.
+async fn find_topic(node: &Node, name: &str) -> Result<Option<MetadataResponseTopic>, Error> {
     match topics::find(&mut node.client(), name).await {
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => Ok(None),
         found => found.map(Some).map_err(failed),
     }
 }
 
-/// A topic that some running node knows: a client may just have created it through any of them.
+/// Returns a topic from the first running node that knows it. A client may just have created it
+/// through any of them.
 async fn existing(nodes: &[Node], name: &str) -> Result<MetadataResponseTopic, Error> {
     for node in nodes.iter().filter(|node| node.is_running()) {
-        if let Some(topic) = shown(node, name).await? {
+        if let Some(topic) = find_topic(node, name).await? {
             return Ok(topic);
         }
     }
@@ -123,16 +133,18 @@ async fn partition(
     nodes: &[Node],
     place: &TopicPartition,
 ) -> Result<MetadataResponsePartition, Error> {
-    let all = existing(nodes, &place.topic).await?.partitions;
-    let last = all.len().saturating_sub(1);
-    let found = all.into_iter().find(|one| one.partition_index == place.partition);
-    found.map_or_else(|| refuse(format!("there is no {place}; the last partition is {last}")), Ok)
+    let partitions = existing(nodes, &place.topic).await?.partitions;
+    let last = partitions.len().saturating_sub(1);
+    match partitions.into_iter().find(|partition| partition.partition_index == place.partition) {
+        Some(partition) => Ok(partition),
+        None => refuse(format!("there is no {place}; the last partition is {last}")),
+    }
 }
 
 /// Refuses a partition that its topic lacks. A topic that does not exist may still be created.
 pub(super) async fn check_partition(nodes: &[Node], place: &TopicPartition) -> Result<(), Error> {
     let mut outcome = Ok(());
-    // One node is enough: the others may not know of new partitions yet.
+    // It is enough that one node knows the partition: the others may not know of it yet.
     for node in nodes.chunks(1) {
         if existing(node, &place.topic).await.is_ok() {
             outcome = partition(node, place).await.map(drop);
@@ -144,13 +156,14 @@ pub(super) async fn check_partition(nodes: &[Node], place: &TopicPartition) -> R
     outcome
 }
 
+/// Waits until every running node has the topic `name` in a state for which `is_done` holds.
 async fn await_shown(
     nodes: &[Node],
     name: &str,
     is_done: impl Fn(&MetadataResponseTopic) -> bool,
 ) -> Result<(), Error> {
     for node in nodes.iter().filter(|node| node.is_running()) {
-        until(async || Ok(shown(node, name).await?.filter(&is_done))).await?;
+        until(async || Ok(find_topic(node, name).await?.filter(&is_done))).await?;
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ const ABOUT: &str = "Vltava is a streaming platform. It speaks the protocol of A
 /// Runs the command and returns the exit code.
 pub(super) fn run(args: &[String]) -> i32 {
     match args {
-        [one] if one == "--help" || one == "-h" => {
+        [word] if word == "--help" || word == "-h" => {
             super::say(&MAN.help().to_string());
             0
         }
@@ -54,9 +54,11 @@ fn program() -> Page {
     page.section("DESCRIPTION");
     page.paragraph(ABOUT);
     page.verbatim(super::USAGE);
+
     page.section("SIGNALS");
     page.entry("SIGTERM, SIGINT", "A node hands over its work, closes its logs and exits.");
     page.entry("SIGQUIT", "A node writes the state of all its actors to its log.");
+
     page.section("ENVIRONMENT");
     page.entry("RUST_LOG", "The levels of a node's log, such as info,vltava::group=debug.");
     page.entry("VLTAVA_PROFILE", "The profile of tools whose command line names no cluster.");
@@ -69,6 +71,7 @@ fn program() -> Page {
         "VLTAVA_NUM_PARTITIONS",
         "Sets num.partitions. Every other setting has such a variable too.",
     );
+
     page.section("SEE ALSO");
     page.paragraph("vltava.properties(5), and vltava-COMMAND(1) for each command");
     page
@@ -77,18 +80,28 @@ fn program() -> Page {
 /// The page of one command, with a section for each sub-command.
 fn command(name: &str, program: &Program) -> Page {
     let mut page = Page::new(&format!("vltava-{name}"), 1, program.purpose.trim_end_matches('.'));
-    for (at, help) in program.helps().enumerate() {
-        page.section(&if at == 0 { "DESCRIPTION".to_owned() } else { help.name().to_uppercase() });
+    for (index, help) in program.helps().enumerate() {
+        // The first help is that of the command itself.
+        page.section(&if index == 0 {
+            "DESCRIPTION".to_owned()
+        } else {
+            help.name().to_uppercase()
+        });
         page.paragraph(help.program.purpose);
         page.verbatim(&help.usage());
         page.subsection("Examples");
         page.verbatim(&help.examples());
         for (title, entries) in help.lists() {
             page.subsection(title);
-            entries.iter().for_each(|(term, text)| page.entry(term, text));
+            for (term, text) in &entries {
+                page.entry(term, text);
+            }
         }
-        help.program.notes.lines().for_each(|note| page.paragraph(note));
+        for note in help.program.notes.lines() {
+            page.paragraph(note);
+        }
     }
+
     page.section("SEE ALSO");
     page.paragraph("vltava(1)");
     page

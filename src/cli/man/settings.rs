@@ -9,6 +9,7 @@ const SYNTAX: &str = "The file that `vltava server` reads has a line for each se
 const SECRETS: &str = "A value may refer to a secret elsewhere: ${file:PATH:KEY} is a setting of another file, \
                        ${dir:DIRECTORY:FILE} the content of a file, and ${env:NAME} a variable of the environment.";
 
+/// Builds the manual page `vltava.properties(5)`.
 pub(super) fn page() -> Page {
     let mut page = Page::new("vltava.properties", 5, "settings of a Vltava node");
     page.section("DESCRIPTION");
@@ -50,6 +51,7 @@ fn facts(key: &Key) -> String {
     format!("({})", facts.join("; "))
 }
 
+/// Describes the values that `validator` allows, if there is a short way to say it.
 fn allowed(validator: &Validator) -> Option<String> {
     match validator {
         Validator::AtLeast(least) => Some(format!("at least {least}")),

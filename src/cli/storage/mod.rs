@@ -51,6 +51,7 @@ fn failed_write(error: io::Error) -> Failure {
     Failure::Other(error.into())
 }
 
+/// Runs the sub-command, and returns the exit code.
 fn execute(parsed: &Parsed, out: &mut dyn Write) -> Result<i32, Failure> {
     match parsed.command {
         "info" => info(&load(parsed)?, out).map_err(failed_write),
@@ -65,6 +66,7 @@ fn execute(parsed: &Parsed, out: &mut dyn Write) -> Result<i32, Failure> {
     }
 }
 
+/// Loads the configuration from the file that `--config` names and from the environment.
 fn load(parsed: &Parsed) -> Result<Config, Failure> {
     let path = Path::new(parsed.value("config").unwrap_or_default());
     if !path.exists() {
@@ -78,6 +80,8 @@ fn load(parsed: &Parsed) -> Result<Config, Failure> {
     })
 }
 
+/// Runs `storage format`. A controller of a dynamic quorum must be told how its first voters are
+/// chosen, and a node of a static quorum must not be.
 fn format(parsed: &Parsed, config: &Config, out: &mut dyn Write) -> Result<(), Failure> {
     let now = Clock::System.now();
     let mut request = Request::new(config, parsed.value("cluster-id").unwrap_or_default(), now);
@@ -90,6 +94,7 @@ fn format(parsed: &Parsed, config: &Config, out: &mut dyn Write) -> Result<(), F
         let (name, level) = name_and_level(text)?;
         request.feature_levels.insert(name, level);
     }
+
     let initial = parsed.value("initial-controllers");
     if !request.has_dynamic_quorum && (initial.is_some() || parsed.has("standalone")) {
         return Err(terse(
@@ -103,8 +108,10 @@ fn format(parsed: &Parsed, config: &Config, out: &mut dyn Write) -> Result<(), F
     if parsed.has("standalone") {
         request.initial_voters = Some(standalone(config)?);
     }
-    let chosen = parsed.has("no-initial-controllers") || request.initial_voters.is_some();
-    if !chosen && config.is_controller() && request.has_dynamic_quorum {
+
+    let are_voters_chosen =
+        parsed.has("no-initial-controllers") || request.initial_voters.is_some();
+    if !are_voters_chosen && config.is_controller() && request.has_dynamic_quorum {
         return Err(terse(
             "This controller has no controller.quorum.voters, so it must be told its first voters: add --standalone, \
              --initial-controllers, or --no-initial-controllers.",
@@ -113,6 +120,7 @@ fn format(parsed: &Parsed, config: &Config, out: &mut dyn Write) -> Result<(), F
     request.run(&Disk, out)
 }
 
+/// Parses a value of `--feature`, such as `group.version=1`, with Kafka's error messages.
 fn name_and_level(text: &str) -> Result<(String, i16), Failure> {
     let Some((name, level)) = text.split_once('=') else {
         return Err(Failure::new(format!(
@@ -136,7 +144,7 @@ fn info(config: &Config, out: &mut dyn Write) -> io::Result<i32> {
     let directories = BTreeSet::from_iter(config.all_log_dirs());
     let mut found = Vec::new();
     let mut problems = Vec::new();
-    let mut first = None;
+    let mut first_properties = None;
     for directory in &directories {
         let name = directory.display();
         if let Some(advice) = misread::advice(&Disk, directory) {
@@ -150,7 +158,9 @@ fn info(config: &Config, out: &mut dyn Write) -> io::Result<i32> {
             found.push(name.to_string());
             match MetaProperties::read(&Disk, directory) {
                 Ok(None) => problems.push(format!("{name} is not formatted.")),
-                Ok(Some(properties)) => compare(directory, properties, &mut first, &mut problems),
+                Ok(Some(properties)) => {
+                    compare_with_first(directory, properties, &mut first_properties, &mut problems)
+                }
                 Err(error) => {
                     let path = directory.join("meta.properties");
                     problems.push(format!("Error loading {}: {error}", path.display()));
@@ -158,15 +168,18 @@ fn info(config: &Config, out: &mut dyn Write) -> io::Result<i32> {
             }
         }
     }
-    list(out, ("Found log directory:", "Found log directories:"), &found)?;
-    if let Some(properties) = first {
-        writeln!(out, "Found metadata: {}\n", shown(&properties))?;
+
+    print_list(out, "Found log directory:", "Found log directories:", &found)?;
+    if let Some(properties) = first_properties {
+        writeln!(out, "Found metadata: {}\n", format_properties(&properties))?;
     }
-    list(out, ("Found problem:", "Found problems:"), &problems)?;
+    print_list(out, "Found problem:", "Found problems:", &problems)?;
     Ok(i32::from(!problems.is_empty()))
 }
 
-fn compare(
+/// Keeps the `meta.properties` of the first directory in `first`. For each later directory, adds a
+/// problem if they differ in anything but the directory id.
+fn compare_with_first(
     directory: &Path,
     found: MetaProperties,
     first: &mut Option<MetaProperties>,
@@ -176,30 +189,38 @@ fn compare(
         *first = Some(found);
         return;
     };
+
     let same = MetaProperties { directory_id: first.directory_id, ..found.clone() };
     if same != *first {
         let path = directory.join("meta.properties");
         let path = path.display();
-        let found = shown(&found);
-        let first = shown(first);
+        let found = format_properties(&found);
+        let first = format_properties(first);
         problems.push(format!(
             "Metadata for {path} was {found}, but other directories featured {first}"
         ));
     }
 }
 
-fn list(out: &mut dyn Write, (one, several): (&str, &str), lines: &[String]) -> io::Result<()> {
+/// Prints `lines`, if there are any, under the title `singular` or `plural`.
+fn print_list(
+    out: &mut dyn Write,
+    singular: &str,
+    plural: &str,
+    lines: &[String],
+) -> io::Result<()> {
     if lines.is_empty() {
         return Ok(());
     }
-    writeln!(out, "{}", if lines.len() == 1 { one } else { several })?;
+    writeln!(out, "{}", if lines.len() == 1 { singular } else { plural })?;
     for line in lines {
         writeln!(out, "  {line}")?;
     }
     writeln!(out)
 }
 
-fn shown(properties: &MetaProperties) -> String {
+/// Formats the content of a `meta.properties` as Kafka's tool prints it.
+fn format_properties(properties: &MetaProperties) -> String {
     let mut parts = BTreeMap::from([("version", properties.version.to_string())]);
     if let Some(id) = &properties.cluster_id {
         parts.insert("cluster.id", id.clone());
@@ -223,6 +244,7 @@ fn feature_dependencies(parsed: &Parsed, out: &mut dyn Write) -> Result<(), Fail
     Ok(())
 }
 
+/// Describes what the feature level in `text`, written as `NAME=LEVEL`, requires.
 fn dependencies(text: &str) -> Result<String, Failure> {
     let parts: Vec<_> = text.split('=').collect();
     let &[name, level] = parts.as_slice() else {
@@ -230,26 +252,29 @@ fn dependencies(text: &str) -> Result<String, Failure> {
             "Invalid feature format: {text}. Write NAME=LEVEL, such as group.version=1."
         )));
     };
+
     let name = name.trim();
     let level = level.trim();
     let parsed: i16 = level
         .parse()
         .map_err(|_| terse(format!("Invalid version format: {level} for feature {name}")))?;
+
     if name == METADATA_VERSION {
-        let known = MetadataVersion::all(MetadataVersion::LATEST_TESTING)
-            .find(|version| version.level() == parsed);
-        let Some(version) = known else {
+        let Some(version) = MetadataVersion::all(MetadataVersion::LATEST_TESTING)
+            .find(|version| version.level() == parsed)
+        else {
             return Err(terse(format!("Unknown metadata.version {parsed}")));
         };
         return Ok(format!("{name}={parsed} ({version}) has no dependencies."));
     }
+
     let Some(feature) = Feature::find(name) else {
         return Err(terse(format!("Unknown feature: {name}")));
     };
-    let Some(known) = feature.level(parsed) else {
+    let Some(feature_level) = feature.level(parsed) else {
         return Err(terse(format!("Feature level {parsed} is not supported for feature {name}")));
     };
-    Ok(requirements(name, parsed, known))
+    Ok(requirements(name, parsed, feature_level))
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ const EXCLUDED: [(&str, &[&str]); 2] = [
 
 pub(super) fn run(parsed: &Parsed, out: &mut dyn Write) -> Result<i32, Failure> {
     dispatch(parsed, out)
-        .map_err(|error| super::terse(format!("vltava storage recover: {}", text_of(error))))
+        .map_err(|error| super::terse(format!("vltava storage recover: {}", error_text(error))))
 }
 
 fn load(path: &str) -> Result<Config, Error> {
@@ -32,7 +32,8 @@ fn load(path: &str) -> Result<Config, Error> {
     Sources { file: Some(Path::new(path)), variables, overrides: Vec::new() }.load()
 }
 
-/// The copies that a value of `--from` names: itself, or the folders in it if it is a collection.
+/// Returns the copies of the metadata that a value of `--from` names: the folders in it, if any of
+/// them has a metadata log, or else the value itself.
 fn copies(value: &str) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(value).into_iter().flatten().flatten();
     let mut inner: Vec<_> =
@@ -45,46 +46,59 @@ fn copies(value: &str) -> Vec<PathBuf> {
     }
 }
 
-fn text_of(error: Error) -> String {
+fn error_text(error: Error) -> String {
     match error {
         Error::Config(text) | Error::Corrupt(text) => text,
         other => other.to_string(),
     }
 }
 
+/// Inspects or recovers, as the options say, and returns the exit code.
 fn dispatch(parsed: &Parsed, out: &mut dyn Write) -> Result<i32, Error> {
     for (option, others) in EXCLUDED {
-        if let Some(other) = others.iter().find(|other| parsed.has(option) && parsed.has(other)) {
+        if parsed.has(option)
+            && let Some(other) = others.iter().find(|other| parsed.has(other))
+        {
             return Err(Error::Config(format!("--{option} cannot go with --{other}")));
         }
     }
+
     let from: Vec<_> = parsed.values("from").iter().flat_map(|value| copies(value)).collect();
-    match &parsed.value("config").map(load).transpose()? {
-        _ if parsed.has("inspect") && !from.is_empty() => inspect(&from, out),
-        Some(config) if parsed.has("inspect") => inspect(&[config.metadata_log_dir()], out),
-        Some(config) => recover(parsed, config, from, out).map(|()| 0),
-        None => Err(Error::Config("name the node's settings with --config".to_owned())),
+    let config = parsed.value("config").map(load).transpose()?;
+    if parsed.has("inspect") && !from.is_empty() {
+        return inspect(&from, out);
     }
+
+    let Some(config) = config else {
+        return Err(Error::Config("name the node's settings with --config".to_owned()));
+    };
+    if parsed.has("inspect") {
+        return inspect(&[config.metadata_log_dir()], out);
+    }
+    recover(parsed, &config, from, out)?;
+    Ok(0)
 }
 
-/// Prints each copy. Returns 1 if one of them cannot be used.
+/// Prints the state of the copy in each of `dirs`. Returns 1 if any copy cannot be used.
 fn inspect(dirs: &[PathBuf], out: &mut dyn Write) -> Result<i32, Error> {
-    let mut found = Vec::new();
+    let mut usable = Vec::new();
     for dir in dirs {
         match Survivor::read(&Disk, dir) {
-            Ok(one) => {
-                writeln!(out, "{one}")?;
-                found.push(one);
+            Ok(copy) => {
+                writeln!(out, "{copy}")?;
+                usable.push(copy);
             }
-            Err(error) => writeln!(out, "{}", text_of(error))?,
+            Err(error) => writeln!(out, "{}", error_text(error))?,
         }
     }
     if dirs.len() > 1 {
-        writeln!(out, "The newest is {}.", newest(&found)?.path.display())?;
+        writeln!(out, "The newest is {}.", newest(&usable)?.path.display())?;
     }
-    Ok(i32::from(found.len() < dirs.len()))
+    Ok(i32::from(usable.len() < dirs.len()))
 }
 
+/// Prints the plan of the recovery. With `--execute`, carries it out, or with `--at-next-start`
+/// leaves it for the node's next start.
 fn recover(
     parsed: &Parsed,
     config: &Config,
@@ -99,13 +113,15 @@ fn recover(
         rejoin: parsed.has("rejoin"),
     };
     let environment = Environment::default();
-    // Looked at first: a node that stops during the checks may write more than the plan has read.
-    let runs = is_in_use(&Disk, config);
+
+    // Ask this first: a node that stops during the checks may write more than the plan has read.
+    let is_running = is_in_use(&Disk, config);
     let checked = actix_rt::System::new().block_on(Checked::new(config, &environment, &request))?;
     write!(out, "{}", checked.text)?;
     if !parsed.has("execute") {
         return Ok(writeln!(out, "Nothing was changed. Add --execute to do this.")?);
     }
+
     out.flush()?;
     check_user(config)?;
     crate::cli::container::share_with_group();
@@ -116,7 +132,8 @@ fn recover(
             "The node does this at its next start. Restart it within an hour."
         )?);
     }
-    if runs {
+
+    if is_running {
         return Err(Error::Config("the node runs. Stop it, or add --at-next-start".to_owned()));
     }
     if let Some(saved) = checked.execute(config, &environment)? {
@@ -125,10 +142,12 @@ fn recover(
     Ok(writeln!(out, "Done. The node can be started.")?)
 }
 
-/// Refuses to leave files of root among those of a service, which could not open them.
+/// Refuses to run as root if the node's files belong to another user, who could not open the files
+/// that root leaves behind.
 fn check_user(config: &Config) -> Result<(), Error> {
     let dir = config.metadata_log_dir();
-    let owner = dir.ancestors().find_map(|dir| dir.metadata().ok()).map_or(0, |found| found.uid());
+    let owner =
+        dir.ancestors().find_map(|dir| dir.metadata().ok()).map_or(0, |metadata| metadata.uid());
     let node = dir.join(".lock").metadata().map_or(owner, |lock| lock.uid());
     if rustix::process::geteuid().is_root() && node != 0 {
         Err(Error::Config(format!(

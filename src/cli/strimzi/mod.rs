@@ -45,45 +45,48 @@ pub(super) fn run() -> i32 {
     }
 }
 
+/// Builds the configuration from the files that the operator mounts, starts the log, and prepares
+/// the volumes.
 fn prepare() -> Result<Config, Error> {
     let variables = server::variables()?;
     let home = variables.get("KAFKA_HOME").map_or("/opt/kafka", String::as_str);
-    let given = PathBuf::from(home).join("custom-config");
-    let mut settings = properties(&given.join("server.config"))?;
-    let agent = Some(given.join("agent.config"))
-        .filter(|file| file.exists())
-        .map(|file| properties(&file))
-        .transpose()?;
+    let mounted = PathBuf::from(home).join("custom-config");
+    let mut settings = properties(&mounted.join("server.config"))?;
+    let agent_file = mounted.join("agent.config");
+    let agent = if agent_file.exists() { Some(properties(&agent_file)?) } else { None };
     let mut warnings =
         strimzi::complete(&mut settings, &variables, agent).map_err(Error::Config)?;
     opa_trust::prepare(&mut settings, Path::new(home), &std::env::temp_dir())?;
+
     // The log starts first: the API server may keep the node waiting.
     start_logging(
         server::LOG,
-        settings.get("logging.format").is_some_and(|it| it.trim() == "json"),
+        settings.get("logging.format").is_some_and(|format| format.trim() == "json"),
     );
-    log_levels::follow(given.join("log4j2.properties"));
+    log_levels::follow(mounted.join("log4j2.properties"));
+
     warnings.extend(server::resolve(&mut settings, &variables)?);
     for warning in warnings {
         tracing::warn!("{warning}");
     }
     let config = Config::from_map(settings)?;
-    let line = |name: &str| {
-        let path = given.join(name);
-        let text = std::fs::read_to_string(&path).map_err(Error::io(path.display()))?;
-        Ok::<_, Error>(text.trim().to_owned())
-    };
-    volumes::prepare(&config, &line("cluster.id")?, &line("metadata.version")?)?;
+
+    let cluster_id = read_trimmed(&mounted.join("cluster.id"))?;
+    let version = read_trimmed(&mounted.join("metadata.version"))?;
+    volumes::prepare(&config, &cluster_id, &version)?;
     Ok(config)
+}
+
+fn read_trimmed(path: &Path) -> Result<String, Error> {
+    let text = std::fs::read_to_string(path).map_err(Error::io(path.display()))?;
+    Ok(text.trim().to_owned())
 }
 
 fn properties(path: &Path) -> Result<Map, Error> {
     let bytes = std::fs::read(path).map_err(Error::io(path.display()))?;
-    let pairs = parse_properties(&bytes);
-    Ok(pairs
-        .map_err(|why| Error::Config(format!("{}: {why}", path.display())))?
-        .into_iter()
-        .collect_map())
+    let pairs = parse_properties(&bytes)
+        .map_err(|why| Error::Config(format!("{}: {why}", path.display())))?;
+    Ok(pairs.into_iter().collect_map())
 }
 
 /// Reads a Secret or a ConfigMap for a reference in a setting. `path` is `NAMESPACE/NAME`, or a name in the pod's own
@@ -97,6 +100,7 @@ pub(super) fn read_object(
     static HAS_FAILED: AtomicBool = AtomicBool::new(false);
     let api = Api::of_pod(variables)?;
     let api = if HAS_FAILED.load(Ordering::Relaxed) { api.without_retries() } else { api };
+
     let (namespace, name) = match path.split_once('/') {
         Some(both) => both,
         None => {

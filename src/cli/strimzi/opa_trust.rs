@@ -1,4 +1,5 @@
-//! The authorities for Open Policy Agent in a pod of Strimzi. Kafka's image makes a trust store of them at its start.
+//! The CA certificates for Open Policy Agent in a pod of Strimzi. Kafka's image makes a trust store
+//! of them at its start.
 
 use std::path::{Path, PathBuf};
 
@@ -16,6 +17,7 @@ pub(super) fn prepare(settings: &mut Map, home: &Path, temporary: &Path) -> Resu
     if settings.get(PATH).is_none_or(|path| path != STORE) {
         return Ok(());
     }
+
     let mut pem = Vec::new();
     for secret in entries(&home.join(MOUNTED))? {
         for file in entries(&secret)? {
@@ -25,6 +27,7 @@ pub(super) fn prepare(settings: &mut Map, home: &Path, temporary: &Path) -> Resu
     }
     let store = temporary.join("vltava-opa-trust.pem");
     std::fs::write(&store, pem).map_err(Error::io(store.display()))?;
+
     settings.insert(PATH.to_owned(), store.display().to_string());
     settings.insert("opa.authorizer.truststore.type".to_owned(), "PEM".to_owned());
     settings.remove("opa.authorizer.truststore.password");
@@ -33,12 +36,14 @@ pub(super) fn prepare(settings: &mut Map, home: &Path, temporary: &Path) -> Resu
 
 /// The entries of a folder, without the hidden ones that Kubernetes adds to a volume.
 fn entries(folder: &Path) -> Result<Vec<PathBuf>, Error> {
-    let all = std::fs::read_dir(folder)
+    let entries = std::fs::read_dir(folder)
         .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-        .map_err(Error::io(folder.display()))?
-        .into_iter();
-    let shown = all.filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
-    Ok(shown.map(|entry| entry.path()).collect())
+        .map_err(Error::io(folder.display()))?;
+    Ok(entries
+        .into_iter()
+        .filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."))
+        .map(|entry| entry.path())
+        .collect())
 }
 
 #[cfg(test)]

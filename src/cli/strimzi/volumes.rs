@@ -26,6 +26,8 @@ const METADATA_LOG: &str = "__cluster_metadata-0";
 /// The only file that formatting puts into the metadata log.
 const FIRST_SNAPSHOT: &str = "00000000000000000000-0000000000.checkpoint";
 
+/// Makes the log directories ready for the node. New ones are formatted with `cluster_id` and the
+/// metadata version `version`.
 pub(super) fn prepare(config: &Config, cluster_id: &str, version: &str) -> Result<(), Error> {
     share_with_group();
     let dirs = config.all_log_dirs();
@@ -37,6 +39,7 @@ pub(super) fn prepare(config: &Config, cluster_id: &str, version: &str) -> Resul
             rustix::process::getuid().as_raw(),
         )));
     }
+
     let mut request = Request::new(config, cluster_id, Clock::System.now());
     let version = release(version, MetadataVersion::LATEST);
     request.release_version =
@@ -44,6 +47,7 @@ pub(super) fn prepare(config: &Config, cluster_id: &str, version: &str) -> Resul
     request.ignore_formatted = true;
     // This also refuses the directories of another node or cluster, before anything moves.
     request.run(&Disk, &mut io::sink()).map_err(|failure| Error::Config(failure.to_string()))?;
+
     let new = config.metadata_log_dir();
     for old in dirs.iter().filter(|dir| **dir != new && dir.join(METADATA_LOG).is_dir()) {
         let what =
@@ -54,15 +58,20 @@ pub(super) fn prepare(config: &Config, cluster_id: &str, version: &str) -> Resul
     Ok(())
 }
 
-/// The first file of another user, up to `depth` levels below `path`, that may not be written, with its owner.
+/// Returns the first file of another user that may not be written, with its owner. Searches `path`
+/// and up to `depth` levels below it.
 fn unwritable(path: &Path, depth: usize) -> Option<(PathBuf, u32)> {
     if rustix::fs::access(path, Access::WRITE_OK) == Err(rustix::io::Errno::ACCESS) {
         let owner = path.metadata().ok()?.uid();
         return (owner != rustix::process::getuid().as_raw()).then(|| (path.to_owned(), owner));
     }
+
     let depth = depth.checked_sub(1)?;
-    let mut entries = path.read_dir().ok()?.flatten().filter(|it| it.file_name() != "lost+found");
-    entries.find_map(|entry| unwritable(&entry.path(), depth))
+    path.read_dir()
+        .ok()?
+        .flatten()
+        .filter(|entry| entry.file_name() != "lost+found")
+        .find_map(|entry| unwritable(&entry.path(), depth))
 }
 
 /// Moves the metadata log between two log directories. After a crash at any step, the next call finishes the move.
@@ -74,9 +83,11 @@ fn move_metadata(old_dir: &Path, new_dir: &Path) -> io::Result<()> {
         Disk.lock(&dir.join(LOCK))?.ok_or_else(|| io::Error::other("another process uses them"))
     };
     let _locks = (lock(old_dir)?, lock(new_dir)?);
+
     let old = old_dir.join(METADATA_LOG);
     let new = new_dir.join(METADATA_LOG);
     if !new.exists() || !is_copied(&old, &new)? {
+        // What formatting has put there may be replaced, but a log that was in use may not.
         if new.exists() && names(&new)?.iter().any(|name| name != FIRST_SNAPSHOT) {
             return Err(io::Error::other(
                 "both have a metadata log, and they differ: move the one that is out of date off its volume",
@@ -87,10 +98,12 @@ fn move_metadata(old_dir: &Path, new_dir: &Path) -> io::Result<()> {
         remove_if_there(&new)?;
         fs::rename(&partial, &new)?;
     }
+
     Disk.fsync_dir(new_dir)?;
     if !is_copied(&old, &new)? {
         return Err(io::Error::other("the copy differs from the original, which is kept"));
     }
+
     // A rename first, so that no half of a log is ever left under its name.
     let aside = cleared_beside(old_dir)?;
     fs::rename(&old, &aside)?;
@@ -98,7 +111,8 @@ fn move_metadata(old_dir: &Path, new_dir: &Path) -> io::Result<()> {
     fs::remove_dir_all(aside)
 }
 
-/// A free path on the volume of a log directory. It is outside of that, where Kafka takes each folder for a partition.
+/// Returns a free path on the volume of the log directory `dir`. The path lies beside `dir`, because
+/// Kafka takes each folder inside it for a partition.
 fn cleared_beside(dir: &Path) -> io::Result<PathBuf> {
     let path = dir.with_extension("moving-metadata");
     remove_if_there(&path).map(|()| path)
@@ -137,17 +151,18 @@ fn is_copied(original: &Path, copy: &Path) -> io::Result<bool> {
     if !copy.is_file() {
         return Ok(false);
     }
-    let mut one = BufReader::new(File::open(original)?);
-    let mut other = BufReader::new(File::open(copy)?);
+
+    let mut original_reader = BufReader::new(File::open(original)?);
+    let mut copy_reader = BufReader::new(File::open(copy)?);
     loop {
-        let left = one.fill_buf()?;
-        let right = other.fill_buf()?;
+        let left = original_reader.fill_buf()?;
+        let right = copy_reader.fill_buf()?;
         let length = left.len().min(right.len());
         if length == 0 || left[..length] != right[..length] {
             return Ok(left.is_empty() && right.is_empty());
         }
-        one.consume(length);
-        other.consume(length);
+        original_reader.consume(length);
+        copy_reader.consume(length);
     }
 }
 

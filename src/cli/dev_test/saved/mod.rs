@@ -25,7 +25,8 @@ const SAVED: &str = "saved.json";
 /// The size of the blocks that a checksum is chained over. It is part of the format.
 const BLOCK_BYTES: u64 = 1 << 20;
 
-/// A file's size, and the CRC-32C of its last block behind the checksum of the earlier ones.
+/// A file's size and checksum. The checksum is chained: the CRC-32C of each block covers the checksum
+/// of the blocks before it.
 type Digest = (u64, u32);
 type Files = BTreeMap<PathBuf, Digest>;
 
@@ -33,6 +34,7 @@ type Files = BTreeMap<PathBuf, Digest>;
 pub(super) struct Saved {
     pub(super) cluster_id: String,
     pub(super) nodes: u16,
+    /// The saved files, relative to the cluster's directory. `None` if there is no list.
     files: Option<Files>,
 }
 
@@ -49,6 +51,8 @@ impl Saved {
         Self::parse(&bytes).map_or_else(|| refuse(format!("{unusable}: {SAVED} is damaged")), Ok)
     }
 
+    /// Parses a description. Returns `None` if it is damaged, lists a file outside the nodes' data
+    /// directories, or lacks the `meta.properties` of a node.
     fn parse(bytes: &[u8]) -> Option<Self> {
         let value: Value = serde_json::from_slice(bytes).ok()?;
         let nodes = u16::try_from(value["nodes"].as_u64()?).ok();
@@ -57,15 +61,17 @@ impl Saved {
             nodes: nodes.filter(|nodes| (1..=NODES_MAX).contains(nodes))?,
             files: serde_json::from_value(value["files"].clone()).ok()?,
         };
-        let is_inside = |name: &PathBuf| {
-            name.components().all(|part| matches!(part, Component::Normal(_)))
-                && saved.data_dirs().any(|dir| name.starts_with(dir))
-        };
-        let is_valid = saved.files.as_ref().is_none_or(|files| {
-            files.keys().all(is_inside)
-                && saved.data_dirs().all(|dir| files.contains_key(&dir.join("meta.properties")))
-        });
+
+        let Some(files) = &saved.files else { return Some(saved) };
+        let is_valid = files.keys().all(|name| saved.is_in_data_dir(name))
+            && saved.data_dirs().all(|dir| files.contains_key(&dir.join("meta.properties")));
         is_valid.then_some(saved)
+    }
+
+    /// Whether the relative path `name` stays inside the data directory of a node.
+    fn is_in_data_dir(&self, name: &Path) -> bool {
+        name.components().all(|part| matches!(part, Component::Normal(_)))
+            && self.data_dirs().any(|dir| name.starts_with(dir))
     }
 
     fn data_dirs(&self) -> impl Iterator<Item = PathBuf> {
@@ -100,6 +106,7 @@ impl Saved {
                 unlisted::check(to, &dir, &files)
             });
         };
+
         for (name, digest) in files {
             // Some archives leave out empty files, and nothing is lost by that.
             if digest.0 == 0 && !from.join(name).exists() {
@@ -112,6 +119,7 @@ impl Saved {
     }
 }
 
+/// Copies the folder `dir` from below `from` to below `to`, and adds each file to `files`.
 fn copy_tree(from: &Path, to: &Path, dir: &Path, files: &mut Files) -> Result<(), Error> {
     for entry in fs::read_dir(from.join(dir)).map_err(Error::io(dir.display()))? {
         let entry = entry?;

@@ -1,5 +1,7 @@
-//! Makes a copy whose nodes run ready for a test, or refuses it. Master keys and object stores are not saved, so only a
-//! read shows that the copy was given the right ones.
+//! Makes the copy of a saved cluster ready for a test once its nodes run, or refuses it.
+//!
+//! Master keys and object stores are not saved, so only a read shows that the copy was given the
+//! right ones.
 
 use std::time::Duration;
 
@@ -19,11 +21,14 @@ const KEY: &str = "encryption.key";
 
 /// Waits until all partitions serve, and ends the sessions and transactions of the original's clients.
 pub(in crate::cli::dev_test) async fn open(nodes: &mut [Node]) -> Result<(), Error> {
-    check_reads(&mut topics::first(nodes)?.client()).await?;
+    check_reads(&mut topics::first_running(nodes)?.client()).await?;
     for node in nodes {
         until(async || {
             let topics = node.client().metadata(None, false).await.map_err(failed)?.topics;
-            let are_led = topics.iter().flat_map(|it| &it.partitions).all(|it| it.leader_id >= 0);
+            let are_led = topics
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+                .all(|partition| partition.leader_id >= 0);
             Ok((are_led && node.ask(&["clients"]).await?).then_some(()))
         })
         .await?;
@@ -31,18 +36,24 @@ pub(in crate::cli::dev_test) async fn open(nodes: &mut [Node]) -> Result<(), Err
     Ok(())
 }
 
+/// Reads the first record of each partition that is encrypted, diskless or tiered, and fails if a
+/// read does not succeed within [`READ_MAX`].
 async fn check_reads(client: &mut Cluster) -> Result<(), Error> {
     let topics = client.metadata(None, false).await.map_err(failed)?.topics;
     let names = topics.iter().filter_map(|topic| topic.name.as_deref());
     let keys = [KEY, DISKLESS_ENABLE, "remote.storage.enable"];
-    let all = settings::of_topics(client, names, &keys).await.map_err(failed)?;
+    let topic_settings = settings::of_topics(client, names, &keys).await.map_err(failed)?;
+
     for topic in &topics {
         let name = topic.name.as_deref().unwrap_or_default();
-        let found = all.get(name).into_iter().flatten().find(|(key, value)| match key.as_str() {
+        let enabled = topic_settings.get(name).into_iter().flatten().find(|(key, value)| match key
+            .as_str()
+        {
             KEY => master_key(value).is_some(),
             _ => is_true(value),
         });
-        let Some((key, value)) = found else { continue };
+        let Some((key, value)) = enabled else { continue };
+
         for partition in &topic.partitions {
             let place = TopicPartition::new(name, partition.partition_index);
             let began = Instant::now();
@@ -59,6 +70,7 @@ async fn check_reads(client: &mut Cluster) -> Result<(), Error> {
     Ok(())
 }
 
+/// Fetches from the first offset of a partition, and drops the result.
 async fn read_first(client: &mut Cluster, place: &TopicPartition) -> Result<(), ClientError> {
     client.forget_leader(place);
     let leader = client.find_leader(place).await?;

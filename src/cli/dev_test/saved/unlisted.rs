@@ -1,4 +1,5 @@
-//! Checks a saved node without a list of its files, by the traces that they leave in each other. Changes nothing.
+//! Checks a saved node that has no list of its files, by comparing the files with each other.
+//! Changes nothing.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -11,25 +12,21 @@ use vltava_protocol::error::Error;
 use vltava_protocol::types::{METADATA_TOPIC, Offset};
 use vltava_protocol::wire::records::BatchHeader;
 
-/// Checks the `files` of the log directory `dir`. All their names are relative to `root`.
+/// Checks that the log directory `dir` is complete: each index has its segment, each segment consists
+/// of whole batches, and each log reaches its recovery point.
+///
+/// `dir` and the names in `files` are relative to `root`.
 pub(super) fn check(root: &Path, dir: &Path, files: &Files) -> Result<(), Error> {
-    let require = |name: &Path| {
-        if files.contains_key(name) {
-            Ok(())
-        } else {
-            refuse(format!("{} is missing", name.display()))
-        }
-    };
-    require(&dir.join("meta.properties"))?;
+    require(files, &dir.join("meta.properties"))?;
+
+    // The files are sorted, so the last segment of a log gives its end offset.
     let mut ends = BTreeMap::new();
     for (name, (size, _)) in files {
-        // The folder of a log that was deleted or set aside does not end with its partition.
-        let is_live = |log: &&Path| log.to_string_lossy().ends_with(|it: char| it.is_ascii_digit());
-        let Some(log) = name.parent().filter(is_live) else { continue };
+        let Some(log) = name.parent().filter(|log| is_live(log)) else { continue };
         match name.extension().and_then(|extension| extension.to_str()) {
-            Some("index" | "timeindex") => require(&name.with_extension("log"))?,
+            Some("index" | "timeindex") => require(files, &name.with_extension("log"))?,
             Some("log") => {
-                let Some(end) = end_of(&root.join(name), *size) else {
+                let Some(end) = end_offset(&root.join(name), *size) else {
                     return refuse(format!("{} has changed", name.display()));
                 };
                 ends.insert(log, end);
@@ -37,19 +34,12 @@ pub(super) fn check(root: &Path, dir: &Path, files: &Files) -> Result<(), Error>
             _ => {}
         }
     }
-    let flushed = fs::read(root.join(dir).join("recovery-point-offset-checkpoint"));
-    let flushed = checkpoint::decode(&flushed.unwrap_or_default(), |words| match words {
-        [topic, index, offset] => {
-            Some((format!("{topic}-{index}"), offset.parse::<Offset>().ok()?))
-        }
-        _ => None,
-    })
-    .unwrap_or_default()
-    .into_iter()
-    .filter(|(_, offset)| *offset > 0);
+
+    // The metadata log must have at least one record.
+    let flushed = recovery_points(&root.join(dir)).filter(|(_, offset)| *offset > 0);
     for (name, offset) in flushed.chain([(format!("{METADATA_TOPIC}-0"), 1)]) {
         let log = dir.join(name);
-        require(&log.join("partition.metadata"))?;
+        require(files, &log.join("partition.metadata"))?;
         if ends.get(log.as_path()).is_none_or(|end| *end < offset) {
             return refuse(format!("{} lacks records", log.display()));
         }
@@ -57,8 +47,33 @@ pub(super) fn check(root: &Path, dir: &Path, files: &Files) -> Result<(), Error>
     Ok(())
 }
 
-/// The offset after a segment; none unless it consists of whole batches.
-fn end_of(segment: &Path, size: u64) -> Option<Offset> {
+fn require(files: &Files, name: &Path) -> Result<(), Error> {
+    if files.contains_key(name) { Ok(()) } else { refuse(format!("{} is missing", name.display())) }
+}
+
+/// Whether `log` is the folder of a partition. The name of a log that was deleted or set aside does
+/// not end with the partition's number.
+fn is_live(log: &Path) -> bool {
+    log.to_string_lossy().ends_with(|letter: char| letter.is_ascii_digit())
+}
+
+/// Returns the folder name and the recovery point of each partition in the log directory `dir`. An
+/// unreadable checkpoint counts as empty.
+fn recovery_points(dir: &Path) -> impl Iterator<Item = (String, Offset)> + use<> {
+    let bytes = fs::read(dir.join("recovery-point-offset-checkpoint")).unwrap_or_default();
+    checkpoint::decode(&bytes, |words| match words {
+        [topic, index, offset] => {
+            Some((format!("{topic}-{index}"), offset.parse::<Offset>().ok()?))
+        }
+        _ => None,
+    })
+    .unwrap_or_default()
+    .into_iter()
+}
+
+/// Returns the offset after the last record of `segment`, or `None` unless the file consists of
+/// whole batches.
+fn end_offset(segment: &Path, size: u64) -> Option<Offset> {
     let file = File::open(segment).ok()?;
     let mut position = 0;
     let mut end = segment.file_stem()?.to_str()?.parse().ok()?;
