@@ -150,6 +150,8 @@ impl Paced {
 }
 
 impl AsyncRead for Paced {
+    /// Reads at most [`READ_BYTES`], starting with the byte that was read ahead if there is one, and
+    /// counts the bytes towards the pace of the connection.
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

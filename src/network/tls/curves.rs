@@ -78,6 +78,7 @@ pub(super) static P521_SHA384: Ecdsa = Ecdsa(Curve::P521, &SHA384, alg_id::ECDSA
 pub(super) static P521_SHA512: Ecdsa = Ecdsa(Curve::P521, &SHA512, alg_id::ECDSA_SHA512);
 
 impl SignatureVerificationAlgorithm for Ecdsa {
+    /// Verifies a DER-encoded ECDSA `signature` of `message` with the public key `point`.
     fn verify_signature(
         &self,
         point: &[u8],

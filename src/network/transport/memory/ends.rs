@@ -118,6 +118,7 @@ impl Drop for Reader {
 }
 
 impl AsyncWrite for Writer {
+    /// Sends as many of `bytes` as the pipe has room for. They arrive after the delay of the link.
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
