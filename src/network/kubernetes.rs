@@ -56,18 +56,20 @@ pub struct Object<'a> {
 impl Object<'_> {
     /// Returns the object's path in the API. Fails for a name that could change the path's meaning.
     fn path(&self) -> Result<String, String> {
-        let is_name = |name: &str| {
-            name.starts_with(|c: char| c.is_ascii_alphanumeric())
-                && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.'))
-        };
         if let Some(wrong) =
-            self.namespace.into_iter().chain([self.name]).find(|name| !is_name(name))
+            self.namespace.into_iter().chain([self.name]).find(|name| !Self::is_valid_name(name))
         {
             return Err(format!("'{wrong}' is not a valid name in Kubernetes"));
         }
 
         let namespace = self.namespace.map(|name| format!("namespaces/{name}/"));
         Ok(format!("/api/v1/{}{}/{}", namespace.unwrap_or_default(), self.resource, self.name))
+    }
+
+    /// Whether `name` can stand in a path as it is.
+    fn is_valid_name(name: &str) -> bool {
+        name.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.'))
     }
 }
 
@@ -113,6 +115,7 @@ impl Api {
         // The token and the authority are files of the service account, unless variables name others.
         let file = |name: &str, usual: &str| variable(name).unwrap_or(format!("{ACCOUNT}/{usual}"));
         let token = match variable("KUBERNETES_AUTH_TOKEN") {
+            // A token is never sent in clear text.
             _ if !url.origin().starts_with("https:") => Token::None,
             Some(text) => Token::Text(text),
             None => Token::File(file("KUBERNETES_AUTH_SERVICEACCOUNT_TOKEN", "token").into()),
@@ -241,11 +244,12 @@ impl Api {
 
         let mut values = BTreeMap::new();
         for (key, value) in json.get("data").and_then(Value::as_object).into_iter().flatten() {
-            let bytes = value.as_str().and_then(|text| match object.resource {
+            // Secrets have their values in base64, and ConfigMaps as they are.
+            let decoded = value.as_str().and_then(|text| match object.resource {
                 "secrets" => STANDARD.decode(text).ok(),
                 _ => Some(text.into()),
             });
-            let bytes = bytes.ok_or_else(|| format!("{key} in {object} is malformed"))?;
+            let bytes = decoded.ok_or_else(|| format!("{key} in {object} is malformed"))?;
             values.insert(key.clone(), bytes);
         }
         Ok(values)

@@ -29,12 +29,14 @@ pub async fn client(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<
     stream.read_exact(&mut start).await?;
 
     let parsed = if &start == SIGNATURE {
+        // Version 2 is binary, and announces its length.
         let command = stream.read_u8().await?;
         let family = stream.read_u8().await?;
         let mut rest = vec![0; stream.read_u16().await?.into()];
         stream.read_exact(&mut rest).await?;
         binary(command, family, &rest)
     } else if start.starts_with(b"PROXY ") {
+        // Version 1 is a line. Read it byte by byte, so that nothing behind it is consumed.
         let mut line = start.to_vec();
         while !line.ends_with(b"\r\n") && line.len() < LINE_MAX {
             line.push(stream.read_u8().await?);
@@ -72,7 +74,9 @@ fn binary(command: u8, family: u8, rest: &[u8]) -> Option<Option<SocketAddr>> {
         (PROXY, TCP_IPV6) => (IpAddr::from(*rest.first_chunk::<16>()?), rest.get(32..36)?),
         _ => return None,
     };
-    Some(Some(SocketAddr::new(ip, u16::from_be_bytes(*ports.first_chunk()?))))
+    // The client's port comes before that of the server.
+    let port = u16::from_be_bytes(*ports.first_chunk()?);
+    Some(Some(SocketAddr::new(ip, port)))
 }
 
 #[cfg(test)]

@@ -86,6 +86,12 @@ impl State {
 /// A reason with a time.
 type Event = Option<(String, Millis)>;
 
+/// Returns `summary` with the reason of `event`, if that happened within the last `age_max`.
+fn reason_if_recent(event: &Event, age_max: Millis, summary: &str, now: Millis) -> Option<String> {
+    let (why, _) = event.as_ref().filter(|(_, time)| now - time < age_max)?;
+    Some(format!("{summary}: {why}"))
+}
+
 /// The latest events of a service.
 #[derive(Default)]
 pub(super) struct Events {
@@ -108,10 +114,6 @@ impl Events {
 
     /// Returns the worst state that applies to the service, with the reasons for all that apply.
     pub(super) fn state(&self, now: Millis) -> (State, String) {
-        let recent = |event: &Event, age_max: Millis, words: &str| {
-            let (why, _) = event.as_ref().filter(|(_, time)| now - time < age_max)?;
-            Some(format!("{words}: {why}"))
-        };
         let expiry = self.near_end(now).map(|(name, time)| match (time - now) / 1_000 {
             ..0 => format!("{name} has expired"),
             seconds @ 0..7_200 => format!("{name} expires in {seconds} s"),
@@ -119,14 +121,25 @@ impl Events {
         });
 
         let worst_first = [
-            (State::Refusing, recent(&self.refused, SETBACK_MS, "it refuses this node")),
-            (State::Unavailable, recent(&self.unavailable, SETBACK_MS, "it is unavailable")),
+            (
+                State::Refusing,
+                reason_if_recent(&self.refused, SETBACK_MS, "it refuses this node", now),
+            ),
+            (
+                State::Unavailable,
+                reason_if_recent(&self.unavailable, SETBACK_MS, "it is unavailable", now),
+            ),
             (State::Expiring, expiry),
-            (State::Erring, recent(&self.failed, FAILURE_MS, "a request has failed")),
+            (
+                State::Erring,
+                reason_if_recent(&self.failed, FAILURE_MS, "a request has failed", now),
+            ),
         ];
         let worst = worst_first.iter().find(|(_, why)| why.is_some()).map(|(state, _)| *state);
         let reasons: Vec<_> = worst_first.into_iter().filter_map(|(_, why)| why).collect();
 
+        // A refusal or an outage that is too old to report leaves the service idle: nothing has
+        // shown since that it works.
         let is_working = self.has_answered && self.refused.is_none() && self.unavailable.is_none();
         let otherwise = if is_working { State::Working } else { State::Idle };
         (worst.unwrap_or(otherwise), reasons.join("; "))

@@ -53,6 +53,10 @@ pub(crate) fn now() -> Millis {
     Clock::System.monotonic()
 }
 
+fn millis(duration: Duration) -> Millis {
+    Millis::try_from(duration.as_millis()).unwrap_or(Millis::MAX)
+}
+
 impl Fingerprint {
     /// The fingerprint of a secret together with its account and its server.
     pub fn of(parts: &[impl AsRef<[u8]>]) -> Self {
@@ -151,8 +155,10 @@ impl Dependency {
     /// Sets the name and the remaining time of a credential that the node cannot replace by itself.
     /// `None` means that it does not expire. Warns once when the end comes near.
     pub fn expires(&self, end: Option<(&str, Duration)>) {
-        let millis = |left: Duration| Millis::try_from(left.as_millis()).unwrap_or(Millis::MAX);
-        let expiry = end.map(|(name, left)| (name.to_owned(), now().saturating_add(millis(left))));
+        let expiry = end.map(|(name, left)| {
+            let ends_at = now().saturating_add(millis(left));
+            (name.to_owned(), ends_at)
+        });
 
         let mut events = self.events.lock();
         let has_warned = events.near_end(now()).is_some();

@@ -1,8 +1,10 @@
 //! Makes sure that a whole cluster sends a wrong secret only once, where failures lock an account.
 //!
-//! A node that wants to send such a secret makes an [`Attempt`], and asks the active controller for the account's turn.
-//! Every question and answer carries the sender's whole `ledger`, so the next node knows of a refusal before its turn.
-//! Each node keeps its ledger in a file, which covers restarts. If no controller answers, it goes by that alone.
+//! Each node has a *ledger*: the list of the secrets that a service has refused lately. Before a node
+//! sends such a secret it makes an [`Attempt`], and asks the active controller for the account's
+//! *turn*, which only one attempt in the cluster has at a time. Every question and answer carries
+//! the sender's whole ledger, so the next node knows of a refusal before its turn. Each node keeps
+//! its ledger in a file, which covers restarts. If no controller answers, it goes by that alone.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -87,26 +89,28 @@ fn merge(text: &str) -> String {
 /// The file is not synced: a lost entry costs only one more failure.
 fn keep_file(path: &Path) {
     let mut written = String::new();
-    let mut exists = false;
+    let mut file_exists = false;
     loop {
-        if exists && matches!(path.try_exists(), Ok(false)) {
+        if file_exists && matches!(path.try_exists(), Ok(false)) {
             tracing::info!("{FILE} was deleted, so refused credentials may be sent again");
             update(|ledger| ledger.end(ALL, Clock::System.now()));
             written = String::new();
-            exists = false;
+            file_exists = false;
         }
 
+        // Merging an empty text drops the expired entries, and returns the ledger's text.
         let text = merge("");
-        if text.is_empty() && exists {
-            exists = std::fs::remove_file(path).is_err();
+        if text.is_empty() && file_exists {
+            file_exists = std::fs::remove_file(path).is_err();
         } else if text != written {
             let temporary = path.with_extension("tmp");
-            exists |= std::fs::write(&temporary, &text)
+            file_exists |= std::fs::write(&temporary, &text)
                 .and_then(|()| std::fs::rename(&temporary, path))
                 .is_ok();
         }
         written = text;
 
+        // Sleep, unless the ledger has changed while the file was written.
         let mut ledger = LEDGER.lock();
         if ledger.text() == written {
             CHANGED.wait_for(&mut ledger, INTERVAL);
@@ -144,11 +148,12 @@ pub fn answer_node(question: &str) -> String {
     let (request, their_ledger) = question.split_once('\n').unwrap_or((question, ""));
     let mut words = request.split(' ');
     let verb = words.next();
-    let mut number = || u64::from_str_radix(words.next()?, 16).ok();
+    let account = words.next().and_then(|word| u64::from_str_radix(word, 16).ok());
+    let holder = words.next().and_then(|word| u64::from_str_radix(word, 16).ok());
 
     // Held during the merge: a turn must not pass on before its refusal is known.
     let mut turns = TURNS.lock();
-    let is_granted = match (verb, number().zip(number())) {
+    let is_granted = match (verb, account.zip(holder)) {
         (Some("take"), Some((account, holder))) => turns.take(account, holder, now()),
         (Some("give"), Some((account, holder))) => {
             turns.give_back(account, holder);

@@ -28,16 +28,15 @@ impl Head {
     /// a `Sec-` header. Node's `fetch` sends a language too, but unlike any browser it sends `Sec-Fetch-Mode` without
     /// `Sec-Fetch-Site`.
     fn is_from_browser(&self) -> bool {
-        let has = |name: &'static str| self.header(name).is_some();
         // PowerShell and many health checkers use a browser-like `User-Agent`.
         let has_browser_agent = self.header("User-Agent").is_some_and(|agent| {
             agent.starts_with("Mozilla/")
                 && !["PowerShell/", "compatible;"].iter().any(|word| agent.contains(word))
         });
         has_browser_agent
-            || has("Sec-Fetch-Site")
-            || has("Origin")
-            || (has("Accept-Language") && !has("Sec-Fetch-Mode"))
+            || self.header("Sec-Fetch-Site").is_some()
+            || self.header("Origin").is_some()
+            || (self.header("Accept-Language").is_some() && self.header("Sec-Fetch-Mode").is_none())
     }
 
     /// Whether a browser uses a host name that a foreign page may control. Other clients may use any name.

@@ -122,11 +122,13 @@ impl Endpoint {
     /// A server that is reached through the proxy of the environment, if that has one. `options` has the `ssl.…`
     /// settings for it.
     pub fn new(url: Url, options: &BTreeMap<String, String>) -> Result<Self, String> {
-        let tls = url
-            .is_secure
-            .then(|| tls::Client::for_https(&|key| options.get(key).cloned()))
-            .transpose()?
-            .map(|tls| tls.watched(format!("connections to {}", url.host), tls::Role::Outbound));
+        let tls = if url.is_secure {
+            let client = tls::Client::for_https(&|key| options.get(key).cloned())?;
+            Some(client.watched(format!("connections to {}", url.host), tls::Role::Outbound))
+        } else {
+            None
+        };
+
         let proxies = Proxies::read(&java_switch, &|name| std::env::var(name).ok());
         if let Err(why) = proxies.choose(&url) {
             tracing::warn!("{why}");
@@ -159,11 +161,12 @@ impl Endpoint {
     pub async fn send(
         &self,
         request: &Request<'_>,
-        times: [Duration; 2],
+        timeouts: [Duration; 2],
     ) -> Result<Response, String> {
         let mut url = self.url.clone();
         let mut headers = request.headers.to_vec();
         let body = request.body.map(Bytes::copy_from_slice);
+
         for _ in 0..=REDIRECTIONS_MAX {
             let message = Message {
                 method: if body.is_some() { "POST" } else { "GET" },
@@ -172,7 +175,8 @@ impl Endpoint {
                 body: body.clone(),
                 answer_max: ANSWER_MAX,
             };
-            let response = self.call_at(&url, &message, times).await.map_err(|error| error.why)?;
+            let response =
+                self.call_at(&url, &message, timeouts).await.map_err(|error| error.why)?;
 
             if !matches!(response.status, 301..=303 | 307 | 308) {
                 return Ok(response);
@@ -201,9 +205,9 @@ impl Endpoint {
     pub async fn call(
         &self,
         message: &Message<'_>,
-        times: [Duration; 2],
+        timeouts: [Duration; 2],
     ) -> Result<Response, NoResponse> {
-        self.call_at(&self.url, message, times).await
+        self.call_at(&self.url, message, timeouts).await
     }
 
     /// Sends a request to the server of `url`, through the proxy that the settings choose for it. An
@@ -212,11 +216,11 @@ impl Endpoint {
         &self,
         url: &Url,
         message: &Message<'_>,
-        times: [Duration; 2],
+        timeouts: [Duration; 2],
     ) -> Result<Response, NoResponse> {
         let proxy = self.proxies.choose(url);
         let usable = proxy.as_ref().ok().and_then(Option::as_ref);
-        self.call_through(usable, url, message, times).await.map_err(|error| {
+        self.call_through(usable, url, message, timeouts).await.map_err(|error| {
             let why = match &proxy {
                 Ok(None) => return error,
                 Ok(Some(Proxy { url, setting, .. })) => {
@@ -240,15 +244,15 @@ impl Endpoint {
         // HTTPS goes through a proxy tunnel, so the request is addressed to the server, not to the proxy.
         let forwarding_proxy = if url.is_secure { None } else { proxy };
         // Connections are kept only for the endpoint's own URL, and not for that of a redirection.
-        let kept = if *url == self.url { self.kept.as_ref() } else { None };
+        let idle_connections = if *url == self.url { self.kept.as_ref() } else { None };
 
-        if let Some(connection) = kept.and_then(IdleConnections::take) {
+        if let Some(connection) = idle_connections.and_then(IdleConnections::take) {
             let request = build_request(url, message, forwarding_proxy)?;
-            let again = exchange(connection, request, message.answer_max, kept);
+            let exchanging = exchange(connection, request, message.answer_max, idle_connections);
+            let outcome =
+                timeout(answer_timeout, exchanging).await.map_err(|_| "no answer in time")?;
             // On failure, falls through to a new connection: the server may have closed the idle one.
-            if let Ok(response) =
-                timeout(answer_timeout, again).await.map_err(|_| "no answer in time")?
-            {
+            if let Ok(response) = outcome {
                 return Ok(response);
             }
         }
@@ -263,6 +267,7 @@ impl Endpoint {
             timeout(connect_timeout, connecting).await.map_err(|_| "no connection in time")?;
         let (stream, attempt) = connected.map_err(|error| error.to_string())?;
 
+        // The tunnel and the TLS handshake count towards the timeout of the answer.
         let answered = async {
             let mut stream: Box<dyn Stream> = Box::new(stream);
             if let Some(tls) = &self.tls {
@@ -273,7 +278,7 @@ impl Endpoint {
                 let secure = connector.connect(tls.server_name(&url.host)?, stream).await;
                 stream = Box::new(secure.map_err(|error| tls::explain(&error))?);
             }
-            exchange(handshake(stream).await?, request, message.answer_max, kept).await
+            exchange(handshake(stream).await?, request, message.answer_max, idle_connections).await
         };
         let response =
             timeout(answer_timeout, answered).await.map_err(|_| "no answer in time")??;
@@ -297,19 +302,19 @@ fn build_request(
     let target = format!("{origin}{}", message.path);
     let mut request = hyper::Request::builder().method(message.method).uri(target);
 
-    let is_given =
-        |name: &str| message.headers.iter().any(|(given, _)| given.eq_ignore_ascii_case(name));
     let host = url.host();
     let length = message.body.as_ref().map(|body| body.len().to_string());
-    let defaults = [
+    let proxy_authorization = proxy.and_then(|proxy| proxy.authorization.as_deref());
+    let computed_headers = [
         Some(("Host", host.as_str())),
         length.as_deref().map(|length| ("Content-Length", length)),
-        proxy.and_then(|proxy| Some(("Proxy-Authorization", proxy.authorization.as_deref()?))),
-    ]
-    .into_iter()
-    .flatten()
-    .chain(USUAL_HEADERS)
-    .filter(|(name, _)| !is_given(name));
+        proxy_authorization.map(|value| ("Proxy-Authorization", value)),
+    ];
+
+    let defaults =
+        computed_headers.into_iter().flatten().chain(USUAL_HEADERS).filter(|(name, _)| {
+            !message.headers.iter().any(|(given, _)| given.eq_ignore_ascii_case(name))
+        });
     for (name, value) in defaults.chain(message.headers.iter().copied()) {
         request = request.header(name, value);
     }
@@ -354,15 +359,16 @@ async fn tunnel(
 }
 
 /// Sends a request, and reads its response. If the connection is fit for another request, it is then
-/// put into `kept`.
+/// put into `idle_connections`.
 async fn exchange(
     open: OpenConnection,
     mut request: Outgoing,
     answer_max: usize,
-    kept: Option<&IdleConnections<OpenConnection>>,
+    idle_connections: Option<&IdleConnections<OpenConnection>>,
 ) -> Result<Response, NoResponse> {
     let (mut sender, connection) = open;
-    if kept.is_some() {
+    if idle_connections.is_some() {
+        // Without the default `Connection: close`, the server keeps the connection open.
         request.headers_mut().remove("connection");
     }
 
@@ -371,6 +377,8 @@ async fn exchange(
         sender.ready().await.map_err(|error| explain(&error))?;
         let response = sender.send_request(request).await.map_err(|error| explain(&error))?;
         let (head, mut incoming) = response.into_parts();
+
+        // Read the body, up to `answer_max` bytes.
         let announced = usize::try_from(incoming.size_hint().lower()).unwrap_or(usize::MAX);
         let mut body = Vec::with_capacity(announced.min(answer_max).min(RESERVE_MAX));
         while let Some(frame) = incoming.frame().await {
@@ -388,6 +396,8 @@ async fn exchange(
         Ok(Response { status: head.status.as_u16(), body, headers: head.headers })
     };
 
+    // hyper's connection does the actual I/O, so it must be polled beside the request. This future
+    // never completes. It leaves `None` behind if the connection has closed.
     let driving = async {
         // Ignores the connection's error: the request or its response reports every error that matters.
         if let Some(open) = &mut connection {
@@ -406,8 +416,10 @@ async fn exchange(
     // No reuse after an error: the server may not have read the whole request, and another address may do better.
     let is_fit =
         response.as_ref().is_ok_and(|response| response.status < 300 || response.status == 404);
-    if let (Some(kept), Some(connection), true) = (kept, connection, is_fit) {
-        kept.put((sender, connection));
+    if let (Some(idle_connections), Some(connection)) = (idle_connections, connection)
+        && is_fit
+    {
+        idle_connections.put((sender, connection));
     }
     response
 }

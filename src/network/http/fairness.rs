@@ -31,6 +31,9 @@ struct Turn {
 
 impl FairScheduler {
     /// Polls `work` on behalf of `user`. Between two polls for one user, every other ready task gets to run.
+    ///
+    /// If a poll takes long while other users are active, all requests of `user` then pause for as
+    /// long as that poll took.
     pub async fn take<T>(&self, user: &str, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         let turn = self
@@ -38,23 +41,24 @@ impl FairScheduler {
             .of(user, || Turn { next: Mutex::new(Instant::now()), _present: self.present.clone() });
 
         loop {
-            let next = turn.next.lock().await;
-            if *next > Instant::now() {
-                sleep_until(*next).await
+            let next_poll_at = turn.next.lock().await;
+            if *next_poll_at > Instant::now() {
+                sleep_until(*next_poll_at).await
             } else {
                 tokio::task::yield_now().await
             }
 
-            // A second poll means that `work` was woken up, and it must queue again.
-            let mut held = Some(next);
+            // Poll `work` exactly once, and release the user's lock right after. A second call of
+            // the closure means that `work` was woken up: `None` sends it to the back of the queue.
+            let mut guard = Some(next_poll_at);
             let step = poll_fn(|cx| {
-                let Some(mut next) = held.take() else { return Poll::Ready(None) };
+                let Some(mut next_poll_at) = guard.take() else { return Poll::Ready(None) };
                 let began = Instant::now();
                 let polled = work.as_mut().poll(cx);
                 let took = began.elapsed();
-                // The scheduler and this user hold two of the references.
+                // The scheduler and this user hold two of the references. Any more are other users.
                 if took >= LONG_STEP && Arc::strong_count(&self.present) > 2 {
-                    *next = began + 2 * took;
+                    *next_poll_at = began + 2 * took;
                 }
                 polled.map(Some)
             });

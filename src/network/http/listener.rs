@@ -73,11 +73,13 @@ struct Shared {
 }
 
 impl Listener {
-    /// Serves until the socket fails. The connections run in the caller's `LocalSet`, and end with this future.
+    /// Accepts connections within the listener's limits, and serves each in a task of its own, until the
+    /// socket fails. The tasks run in the caller's `LocalSet`, and end with this future.
     pub async fn run(self, service: Rc<dyn Service>) -> io::Result<()> {
         let socket = tokio::net::TcpListener::from_std(self.socket.try_clone()?)?;
         let name = self.name;
         let slots = Arc::new(Semaphore::new(self.connections_max));
+        // A pool has a share for each client address, and room for a number of such shares.
         let per_address = Pool::new(self.per_address_max, self.connections_max);
         let long_heads = Pool::new(LONG_HEADS_MAX, 2);
         let reloads = watch::Sender::new(());
@@ -88,7 +90,9 @@ impl Listener {
         tasks.spawn_local(shared.clone().reload());
 
         loop {
+            // Forget the tasks of connections that have ended.
             while tasks.try_join_next().is_some() {}
+
             let Ok(slot) = slots.clone().acquire_owned().await else { return Ok(()) };
             let (stream, peer) = match socket.accept().await {
                 Ok(accepted) => accepted,
@@ -107,7 +111,8 @@ impl Listener {
                 continue;
             }
 
-            // This connection has taken the last slot, so make room for the next one.
+            // This connection has taken the last slot. Close a connection that has not logged in, to
+            // make room for the next one.
             if slots.available_permits() == 0 {
                 unauthenticated.dismiss_one();
             }

@@ -150,12 +150,12 @@ impl Paced {
 }
 
 impl AsyncRead for Paced {
-    /// Reads at most [`READ_BYTES`], starting with the byte that was read ahead if there is one, and
-    /// counts the bytes towards the pace of the connection.
+    /// Reads at most [`READ_BYTES`], and reports the progress to the connection's timeouts. If
+    /// [`Peer::gone`] has read a byte while it watched for a disconnect, returns that byte first.
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        room: &mut ReadBuf<'_>,
+        buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         // A long head makes hyper enlarge its buffer, which only so many connections may do.
         let is_long = self.pace.lock().head_bytes >= READ_BYTES;
@@ -165,7 +165,8 @@ impl AsyncRead for Paced {
             )));
         }
 
-        let mut part = ReadBuf::new(room.initialize_unfilled_to(room.remaining().min(READ_BYTES)));
+        let mut part =
+            ReadBuf::new(buffer.initialize_unfilled_to(buffer.remaining().min(READ_BYTES)));
         let mut socket = self.peer.0.lock();
         if part.remaining() > 0
             && let Some(byte) = socket.ahead.take()
@@ -176,7 +177,7 @@ impl AsyncRead for Paced {
         }
 
         let bytes = part.filled().len();
-        room.advance(bytes);
+        buffer.advance(bytes);
         if bytes > 0 {
             self.pace.lock().received(bytes);
         }

@@ -8,10 +8,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::url::{Url, unescaped};
-use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{host_port, without_brackets};
 
-const SWITCHES: [&str; 7] = [
+const JAVA_PROPERTIES: [&str; 7] = [
     "http.proxyHost",
     "http.proxyPort",
     "https.proxyHost",
@@ -37,12 +36,21 @@ pub(super) struct Proxy {
 
 impl Proxies {
     pub(super) fn read(
-        switch: &dyn Fn(&str) -> Option<String>,
+        property: &dyn Fn(&str) -> Option<String>,
         variable: &dyn Fn(&str) -> Option<String>,
     ) -> Self {
-        let switches = SWITCHES.into_iter().filter_map(|name| Some((name, switch(name)?)));
-        let variables = VARIABLES.into_iter().filter_map(|name| Some((name, variable(name)?)));
-        Self(switches.chain(variables).collect_map())
+        let mut values = BTreeMap::new();
+        for name in JAVA_PROPERTIES {
+            if let Some(value) = property(name) {
+                values.insert(name, value);
+            }
+        }
+        for name in VARIABLES {
+            if let Some(value) = variable(name) {
+                values.insert(name, value);
+            }
+        }
+        Self(values)
     }
 
     /// Forgets the variables that name a proxy for `http:`.
@@ -52,10 +60,10 @@ impl Proxies {
 
     /// The first of these settings that is not empty, with its value.
     fn first(&self, names: &[&'static str]) -> Option<(&'static str, &str)> {
-        names
-            .iter()
-            .filter_map(|name| Some((*name, self.0.get(name)?.trim())))
-            .find(|(_, value)| !value.is_empty())
+        names.iter().find_map(|name| {
+            let value = self.0.get(name)?.trim();
+            (!value.is_empty()).then_some((*name, value))
+        })
     }
 
     /// Returns the proxy on the way to `url`, or `None` for a direct connection. Java's system
@@ -68,19 +76,16 @@ impl Proxies {
             ("http.proxyHost", "http.proxyPort", ["http_proxy", "HTTP_PROXY"])
         };
 
-        let (setting, address) = if let Some((setting, name)) =
-            self.first(&[host_property, "proxyHost"])
-        {
+        let java_proxy = self.first(&[host_property, "proxyHost"]);
+        let (setting, address) = if let Some((setting, proxy_host)) = java_proxy {
             if self.is_direct_in_java(&url.host) {
                 return Ok(None);
             }
             let default = if url.is_secure { "443" } else { "80" };
             let port = self.first(&[port_property, "proxyPort"]).map_or(default, |(_, port)| port);
-            (setting, host_port(without_brackets(name), port))
+            (setting, host_port(without_brackets(proxy_host), port))
         } else if let Some((setting, address)) = self.first(&variables) {
-            let exempt = self.first(&["no_proxy", "NO_PROXY"]).map_or("", |(_, list)| list);
-            let mut exempt = exempt.split([',', ' ']).filter(|entry| !entry.is_empty());
-            if is_local(&url.host) || exempt.any(|entry| is_exempt(entry, url)) {
+            if self.is_direct_by_variables(url) {
                 return Ok(None);
             }
             (setting, address.to_owned())
@@ -92,22 +97,34 @@ impl Proxies {
         proxy.map(Some).ok_or_else(|| format!("{setting} is ignored: it is not http://HOST:PORT"))
     }
 
+    /// Whether `url` bypasses a proxy of the environment: it is on this machine, or in `NO_PROXY`.
+    fn is_direct_by_variables(&self, url: &Url) -> bool {
+        let list = self.first(&["no_proxy", "NO_PROXY"]).map_or("", |(_, list)| list);
+        let mut entries = list.split([',', ' ']).filter(|entry| !entry.is_empty());
+        is_local(&url.host) || entries.any(|entry| is_exempt(entry, url))
+    }
+
     /// Whether Java would bypass the proxy for `host`. Java adds this machine to the bypass list, unless the list is
     /// set and empty.
     fn is_direct_in_java(&self, host: &str) -> bool {
         let Some(list) = self.0.get("http.nonProxyHosts") else { return is_local(host) };
         let host = host.to_ascii_lowercase();
-        let fits = |pattern: &str| {
-            let pattern = without_brackets(pattern.trim()).to_ascii_lowercase();
-            let bare = pattern.trim_matches('*');
-            match (pattern.starts_with('*'), pattern.ends_with('*')) {
-                (true, true) => host.contains(bare),
-                (true, false) => host.ends_with(bare),
-                (false, true) => host.starts_with(bare),
-                (false, false) => host == bare,
-            }
-        };
-        !list.is_empty() && (is_local(&host) || list.split('|').any(fits))
+        !list.is_empty()
+            && (is_local(&host)
+                || list.split('|').any(|pattern| matches_java_pattern(&host, pattern)))
+    }
+}
+
+/// Whether `host`, in lower case, matches an entry of `http.nonProxyHosts`, which may begin or end
+/// with `*`.
+fn matches_java_pattern(host: &str, pattern: &str) -> bool {
+    let pattern = without_brackets(pattern.trim()).to_ascii_lowercase();
+    let bare = pattern.trim_matches('*');
+    match (pattern.starts_with('*'), pattern.ends_with('*')) {
+        (true, true) => host.contains(bare),
+        (true, false) => host.ends_with(bare),
+        (false, true) => host.starts_with(bare),
+        (false, false) => host == bare,
     }
 }
 
@@ -139,8 +156,8 @@ fn is_exempt(entry: &str, url: &Url) -> bool {
         return is_in_network(&url.host, network, bits).unwrap_or(false);
     }
     let port = format!(":{}", url.port);
-    let name = without_brackets(entry.strip_suffix(&port).unwrap_or(entry));
-    let name = name.trim_start_matches(['*', '.']).to_ascii_lowercase();
+    let without_port = entry.strip_suffix(&port).unwrap_or(entry);
+    let name = without_brackets(without_port).trim_start_matches(['*', '.']).to_ascii_lowercase();
     let host = url.host.to_ascii_lowercase();
     entry == "*" || host == name || host.ends_with(&format!(".{name}"))
 }

@@ -138,7 +138,10 @@ impl hyper::body::Body for Sending {
         let piece = ready!((self.body.next)(cx));
         self.pause = Some(Box::pin(tokio::task::yield_now()));
         self.body.left = self.body.left.map(|left| left - piece.len());
-        Poll::Ready((!piece.is_empty()).then(|| Ok(Frame::data(piece.into()))))
+        if piece.is_empty() {
+            return Poll::Ready(None);
+        }
+        Poll::Ready(Some(Ok(Frame::data(piece.into()))))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -166,13 +169,17 @@ pub async fn serve(
     serve_within(stream, limits, Pool::new(1, 1).empty(""), handler).await
 }
 
-/// Like [`serve`], but a long request head needs a slot in `long_head`.
+/// Serves the requests of one connection until the peer leaves, is too slow, or sends no valid HTTP.
+/// Fails only if the peer was still owed a response.
+///
+/// A request with very long headers needs a larger buffer, and must get a slot in `long_head` first.
 pub(super) async fn serve_within(
     stream: Box<dyn Stream>,
     limits: Limits,
     long_head: Held,
     handler: &Handler<'_>,
 ) -> Result<(), String> {
+    // `pace` tracks the phase of the connection and its deadline. The stream and `respond` update it.
     let pace = Arc::new(Mutex::new(Pace::new(limits)));
     let peer = Peer::new(stream);
     let stream: Box<dyn Stream> =
@@ -182,12 +189,13 @@ pub(super) async fn serve_within(
     let mut builder = Builder::new();
     // Allows half-close: a peer may close its side after the request, as `nc` does.
     builder.half_close(true).keep_alive(limits.idle_max.is_some()).title_case_headers(true);
+    // hyper's own timeout for headers is turned off, because `pace` covers that phase too.
     builder.header_read_timeout(None).max_buf_size(limits.head_bytes_max);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
 
     // Drive the connection, and end it at the deadline of the phase that it is in.
     let mut alarm = pin!(sleep(Duration::ZERO));
-    let ended = poll_fn(|cx| {
+    let driving = poll_fn(|cx| {
         if let Poll::Ready(ended) = connection.as_mut().poll(cx) {
             return Poll::Ready(ended.map_err(|error| explain(&error)));
         }
@@ -195,14 +203,15 @@ pub(super) async fn serve_within(
         alarm.as_mut().reset(deadline);
         alarm.as_mut().poll(cx).map(|()| Err("the client reads the response too slowly".to_owned()))
     });
-    let ended = ended.await;
+    let ended = driving.await;
 
     // An error counts only if the peer still waits for a response.
     let owes_response = pace.lock().owes_response();
     if owes_response { ended } else { Ok(()) }
 }
 
-/// Passes a request to `handler`, and converts its reply for hyper. Tells `pace` of both phases.
+/// Passes a request to `handler`, and converts its reply for hyper. Tells `pace`, which keeps the
+/// connection's timeouts, when the handler starts and when sending starts.
 async fn respond(
     request: hyper::Request<Incoming>,
     limits: Limits,

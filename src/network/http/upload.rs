@@ -93,9 +93,11 @@ impl Upload {
             }
         };
 
+        // Fetch more compressed bytes only if the decompressor has no input and no output left.
         if gzip.packed.is_empty() && !gzip.was_full {
             match receive(&mut self.incoming).await? {
                 Some(packed) => gzip.packed = packed,
+                // The body may end between two gzip members, but not within one.
                 None if gzip.member.is_none() => return Ok(None),
                 None => return Err(NOT_GZIP),
             }
@@ -141,23 +143,24 @@ impl Upload {
         Ok(body)
     }
 
-    /// Reads and decompresses the whole body, and reserves its memory in `room`. Waiting for the
-    /// memory and reading may each take `time_max`.
+    /// Reads and decompresses the whole body, and counts its bytes in `reservation`, the request's part
+    /// of the user's memory share. Waiting for the memory and reading may each take `time_max`.
     async fn read_within(
         mut self,
-        room: &mut Held,
+        reservation: &mut Held,
         bytes_max: usize,
         time_max: Duration,
     ) -> Result<Vec<u8>, Unread> {
         let announced = usize::try_from(self.incoming.size_hint().lower()).unwrap_or(usize::MAX);
         if announced > bytes_max {
+            // Read and drop some of the body, so that a client that is still sending gets the refusal.
             self.discard(2 * bytes_max, REFUSED_MAX).await;
             return Err(Unread::TooLong);
         }
 
         // The size of a compressed body says nothing about the memory that it needs.
         let expected_bytes = if matches!(self.coding, Coding::Plain) { announced } else { 0 };
-        timeout(time_max, room.wait_for(expected_bytes)).await.map_err(|_| Unread::Busy)?;
+        timeout(time_max, reservation.wait_for(expected_bytes)).await.map_err(|_| Unread::Busy)?;
 
         let reading = async {
             let mut body = Vec::with_capacity(expected_bytes);
@@ -167,12 +170,12 @@ impl Upload {
                 if body.len() + piece.len() > bytes_max {
                     return Err(Unread::TooLong);
                 }
-                make_room(room, body.len() + piece.len(), bytes_max).await?;
+                make_room(reservation, body.len() + piece.len(), bytes_max).await?;
                 body.extend_from_slice(&piece);
             }
 
             body.shrink_to_fit();
-            room.shrink_to(body.len());
+            reservation.shrink_to(body.len());
             Ok(body)
         };
         timeout(time_max, reading).await.unwrap_or(Err(Unread::TooSlow))

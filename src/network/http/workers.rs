@@ -59,10 +59,16 @@ impl Workers {
         work: impl FnOnce(&Job) -> T + Send + 'static,
     ) -> Option<T> {
         let job = Job::lasting(time);
+        // Dropping this future drops `_waiter`, which tells the job that nobody wants its result.
         let _waiter = Waiter(job.is_dropped.clone());
-        if random::seeded(|_| ()).is_some() {
+        let is_simulated = random::seeded(|_| ()).is_some();
+        if is_simulated {
             // The deterministic simulation has only one thread, so no worker thread is started.
-            return blocking::spawn_blocking(move || (work(&job), permit).0).await.ok();
+            let task = move || {
+                let _permit = permit;
+                work(&job)
+            };
+            return blocking::spawn_blocking(task).await.ok();
         }
 
         let idle_thread = self.idle.lock().pop();
@@ -70,11 +76,11 @@ impl Workers {
 
         // The task itself puts its thread back among the idle ones, before it gives up the permit.
         let idle = self.idle.clone();
-        let own_thread = thread.clone();
+        let this_thread = thread.clone();
         let (reply, result) = oneshot::channel();
         let task = move || {
             let done = work(&job);
-            idle.lock().push(own_thread);
+            idle.lock().push(this_thread);
             drop(permit);
             drop(reply.send(done));
         };
@@ -87,7 +93,11 @@ impl Workers {
 fn start() -> Option<mpsc::SyncSender<Task>> {
     let (sender, tasks) = mpsc::sync_channel::<Task>(1);
     let thread = std::thread::Builder::new().name("http-worker".to_owned());
-    let started = thread.spawn(move || tasks.into_iter().for_each(|task| task()));
+    let started = thread.spawn(move || {
+        for task in tasks {
+            task();
+        }
+    });
     started.inspect_err(|error| tracing::warn!(%error, "a worker cannot be started")).ok()?;
     Some(sender)
 }

@@ -41,6 +41,7 @@ impl Acceptor {
     /// `options` are those of `Krb5LoginModule`.
     pub fn load(options: &Options, settings: Lookup<'_>) -> Result<Self, String> {
         let conf = Krb5Conf::load(settings)?;
+        // Only checks that a service name is configured.
         super::service_name(options, settings)?;
         let Some(principal) = options.get("principal") else {
             return Err(
@@ -61,6 +62,7 @@ impl Acceptor {
         if keys.peek().is_none() {
             return Err(format!("the keytab {path} has no key of {principal}"));
         }
+        // Keys of unsupported types do no harm, unless there is no other key.
         if let Some(cause) = keys.clone().find_map(|entry| entry.key.as_ref().err())
             && keys.all(|entry| entry.key.is_err())
         {
@@ -219,15 +221,20 @@ impl AcceptorExchange {
 /// The service's AP-REP, with the ticket's key that encrypts it.
 type Proof = (ApRep, Key);
 
-/// The security context of a valid request, and the AP-REP if the client wants mutual authentication.
+/// Builds the security context (key and sequence number) for a request that has passed its checks.
+///
+/// If the client wants mutual authentication, this also returns the service's proof: the AP-REP,
+/// and the key with which to encrypt it.
 fn establish_context(
     authenticator: Authenticator,
     ticket_key: Key,
 ) -> Result<(Context, Option<Proof>), String> {
-    /// The checksum type that holds GSS-API flags instead of a checksum, and the offset of the flags.
+    /// The checksum type that holds GSS-API flags instead of a checksum (RFC 4121, 4.1.1).
     const FLAGS: i64 = 0x8003;
+    /// The flag for mutual authentication.
     const WANTS_PROOF: u8 = 2;
     let flags = match &authenticator.checksum {
+        // The flags follow 20 bytes of channel bindings, lowest byte first.
         Some((FLAGS, bytes)) if bytes.len() >= 24 => bytes[20],
         _ => return Err("the authenticator has no flags for GSS-API".to_owned()),
     };
@@ -247,6 +254,7 @@ fn establish_context(
     }
 
     let [a, b, c, d, ..] = random::entropy();
+    // 30 random bits, since some peers read the number as signed.
     let sequence = u32::from_be_bytes([a, b, c, d]) >> 2;
     context.sequence = sequence.into();
     let proof = ApRep {
@@ -273,6 +281,8 @@ impl Service {
             return Err("the ticket is encrypted for a user, not for a service".into());
         }
 
+        // "Opening" is decrypting and checking the integrity. The server's name in a ticket is not
+        // protected, so it serves only the error message.
         let ticket =
             self.keytab.open(&self.principal, &request.ticket.sealed).map_err(|cause| {
                 if *server == self.principal {
@@ -323,6 +333,7 @@ impl Service {
             }
             Err(Refusal::TooMany) => Err(Rejection::temporary(format!(
                 "too many requests of {client} within {} s",
+                // The time for which requests are remembered: twice the skew, in seconds.
                 skew_ms / 500
             ))),
         }

@@ -46,21 +46,21 @@ pub(super) fn read_cache(path: &Path) -> Result<Credential, String> {
 /// Finds the ticket-granting ticket of the user's own realm in the contents of a ticket cache.
 pub(super) fn parse_cache(bytes: &[u8]) -> Result<Credential, String> {
     let mut rest = Fields(bytes);
-    let damaged = || "it is damaged".to_owned();
+    const DAMAGED: &str = "it is damaged";
     match rest.take(2).unwrap_or_default() {
         [5, 4] => {
             // Skips the cache file's header, which holds the KDC's clock offset.
-            rest.counted16().ok_or_else(damaged)?;
+            rest.counted16().ok_or(DAMAGED)?;
         }
         [5, 3] => {}
         _ => return Err("it is not a ticket cache of version 3 or 4".to_owned()),
     }
 
-    let user = rest.principal().ok_or_else(damaged)?;
+    let user = rest.principal().ok_or(DAMAGED)?;
     let granting = Principal::ticket_granting(&user.realm, &user.realm);
     while !rest.0.is_empty() {
         let is_version_3 = bytes[1] == 3;
-        let (server, credential) = rest.credential(is_version_3).ok_or_else(damaged)?;
+        let (server, credential) = rest.credential(is_version_3).ok_or(DAMAGED)?;
         if server == granting {
             return credential;
         }
@@ -82,12 +82,17 @@ impl Fields<'_> {
         let _kind = self.number32()?;
         let count = self.number32()?;
         let realm = self.text()?;
-        let parts = (0..count).map(|_| self.text()).collect::<Option<_>>()?;
+        let mut parts = Vec::new();
+        for _ in 0..count {
+            parts.push(self.text()?);
+        }
         Some(Principal { parts, realm })
     }
 
-    /// Reads the next ticket, and returns it with its server. The ticket is an error if its key is of
-    /// a type that is not supported. Version 3 of the cache `has_type_twice` for each key.
+    /// Reads the next entry of a ticket cache, and returns the server's name and the ticket for it.
+    ///
+    /// The ticket is an error if its key has an unsupported type. `None` means that the entry is cut off
+    /// or malformed. `has_type_twice` is set for version 3 of the format, which repeats each key's type.
     fn credential(
         &mut self,
         has_type_twice: bool,
@@ -106,7 +111,7 @@ impl Fields<'_> {
         let renewable_until_ms = self.time()?;
         // Skips the user-to-user marker and the ticket flags.
         self.take(5)?;
-        // Addresses and authorization data: a type and bytes each.
+        // Skips two lists, the addresses and the authorization data. Each item is a type and bytes.
         for _ in 0..2 {
             for _ in 0..self.number32()? {
                 self.number16()?;

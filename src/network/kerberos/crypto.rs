@@ -182,6 +182,7 @@ impl Key {
             }
             Encryption::Aes128Sha256 | Encryption::Aes256Sha384 => {
                 let bits = u32::try_from(length * 8).expect("a key has few bits").to_be_bytes();
+                // A counter of 1, the label, a separator, and the length of the key in bits.
                 let parts: [&[u8]; 4] = [&[0, 0, 0, 1], &label, &[0], &bits];
                 self.encryption.full_hash(&self.bytes, &parts).as_ref().to_vec()
             }
@@ -213,7 +214,8 @@ impl Key {
         sealed
     }
 
-    /// Decrypts the output of [`Key::encrypt`]. None if the key is wrong or the data was modified.
+    /// Decrypts the output of [`Key::encrypt`], which is the cipher text followed by a checksum. `usage`
+    /// is Kerberos' number for the kind of message. `None` if the key is wrong or the data was modified.
     pub(super) fn decrypt(&self, usage: u32, sealed: &[u8]) -> Option<Vec<u8>> {
         let length = sealed.len().checked_sub(self.encryption.checksum_length())?;
         let (sealed, checksum) = sealed.split_at(length);
@@ -244,7 +246,7 @@ impl Key {
             }
         };
 
-        // Drop the confounder.
+        // Drop the confounder: the block of random bytes with which every plain text begins.
         plain.drain(..BLOCK);
         Some(plain)
     }

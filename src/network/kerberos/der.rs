@@ -117,8 +117,10 @@ pub(super) fn sequence(parts: &[Vec<u8>]) -> Vec<u8> {
 pub(super) fn integer(number: i64) -> Vec<u8> {
     let digits = number.to_be_bytes();
     // Minimal DER integer: drops a leading 0x00 or 0xff byte that only repeats the sign of the next byte.
-    let is_extra = |pair: &[u8]| matches!((pair[0], pair[1] & 0x80), (0, 0) | (0xff, 0x80));
-    let extra = digits.windows(2).take_while(|pair| is_extra(pair)).count();
+    let extra = digits
+        .windows(2)
+        .take_while(|pair| matches!((pair[0], pair[1] & 0x80), (0, 0) | (0xff, 0x80)))
+        .count();
     value(INTEGER, &digits[extra..])
 }
 

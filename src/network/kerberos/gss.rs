@@ -87,14 +87,18 @@ pub(super) fn wrap(
 /// accepts them.
 pub(super) fn unwrap(key: &Key, sender: Sender, token: &[u8]) -> Option<Vec<u8>> {
     let (header, body) = token.split_first_chunk::<HEADER>()?;
+    // The header of a Wrap token (RFC 4121, 4.2.6.2): its id 05 04, flags, a filler, two counts of
+    // 16 bits, and the sequence number.
     let [5, 4, flags, 0xff, extra_high, extra_low, rotated_high, rotated_low, ..] = *header else {
         return None;
     };
+    // A token in the wrong direction could be our own, sent back to us.
     if (flags & FROM_ACCEPTOR != 0) != (sender == Sender::Acceptor) || body.is_empty() {
         return None;
     }
 
-    // The sender may have rotated the body to the right, and has protected a header without that count.
+    // `extra` counts the filler bytes of an encrypted message. `rotated` says how far the sender has
+    // rotated the body to the right. The header was protected with a rotation of zero.
     let extra = usize::from(u16::from_be_bytes([extra_high, extra_low]));
     let rotated = usize::from(u16::from_be_bytes([rotated_high, rotated_low]));
     let mut body = body.to_vec();

@@ -47,7 +47,8 @@ impl InitiatorExchange {
         /// The GSS-API flags for mutual authentication and integrity.
         const WANTS_PROOF_AND_INTEGRITY: u8 = 2 | 32;
 
-        // The length and content of the channel bindings, which are empty, and then the flags.
+        // 24 bytes (RFC 4121, 4.1.1): the length 16, that many zeros for "no channel bindings", and the
+        // flags. Numbers have their lowest byte first.
         let mut flags = vec![0; 24];
         flags[0] = 16;
         flags[20] = WANTS_PROOF_AND_INTEGRITY;
@@ -75,6 +76,7 @@ impl InitiatorExchange {
     /// Returns the answer to the server's message `challenge`, or `None` if the exchange is complete.
     pub(crate) fn step(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String> {
         match std::mem::replace(&mut self.state, State::Over) {
+            // The server proves that it has the ticket's key. The answer to that is empty.
             State::Asked { microseconds, subkey, sequence } => {
                 let proof = self.proof(challenge, microseconds)?;
                 let is_acceptors_key = proof.subkey.is_some();
@@ -82,6 +84,7 @@ impl InitiatorExchange {
                 self.state = State::Proven { key, is_acceptors_key, sequence };
                 Ok(Some(Vec::new()))
             }
+            // The server offers security layers: a byte of flags, and three for the largest message.
             State::Proven { key, is_acceptors_key, sequence } => {
                 let offer = gss::unwrap(&key, Sender::Acceptor, challenge)
                     .ok_or("the server's offer of security layers has a wrong checksum")?;

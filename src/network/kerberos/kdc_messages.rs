@@ -163,6 +163,7 @@ impl TicketRequest<'_> {
     /// Returns a new nonce, which the reply must repeat, and the body of the request with that nonce.
     /// Only the body of a login names the client.
     fn body(&self, is_login: bool) -> (i64, Vec<u8>) {
+        // The bits of `KDCOptions`, which RFC 4120 counts from the highest one.
         const RENEWABLE: u32 = 1 << (31 - 8);
         const MAY_BE_REFERRED: u32 = 1 << (31 - 15);
         const RENEW: u32 = 1 << (31 - 30);
@@ -180,6 +181,7 @@ impl TicketRequest<'_> {
 
         let encryptions: Vec<_> =
             self.encryptions.iter().map(|encryption| der::integer(encryption.number())).collect();
+        // The numbers are the field tags of `KDC-REQ-BODY` (RFC 4120, 5.4.1).
         let mut fields = vec![der::field(0, &der::flags(options))];
         if is_login {
             fields.push(der::field(1, &self.client.write_as_user()));
@@ -213,7 +215,8 @@ pub(super) fn microseconds(now_ms: Millis) -> i64 {
 }
 
 impl Request {
-    /// Decrypts the KDC's reply with one of `keys`, and returns its ticket.
+    /// Decrypts the KDC's reply with one of `keys`, checks that it answers this very request, and returns
+    /// its ticket with the session key.
     pub(super) fn reply(&self, reply: &[u8], keys: &[Key]) -> Result<Credential, String> {
         let malformed = |_: Malformed| "the KDC's reply is malformed".to_owned();
         let (client, ticket, sealed) = self.outer(reply).map_err(malformed)?;
@@ -270,17 +273,21 @@ impl Content {
     pub(super) fn read(bytes: &[u8]) -> Result<Self, Malformed> {
         // Some KDCs tag the encrypted part of an AS-REP as that of a TGS-REP.
         let mut fields = open(bytes, 25).or_else(|_| open(bytes, 26))?;
+        // The numbers are the tags of `EncKDCRepPart` (RFC 4120, 5.4.2). Skipped are the times of the
+        // last requests (1), the expiry of the client's key (3), and the ticket's flags (4).
         let key = RawKey::read(fields.field(0)?)?;
         fields.field(1)?;
         let nonce = fields.field(2)?.integer()?;
         fields.optional_field(3)?;
         fields.field(4)?;
+
         let authenticated_at_ms = fields.field(5)?.time()?;
         let mut optional_time =
             |number| fields.optional_field(number)?.map(|mut field| field.time()).transpose();
         let starts_at_ms = optional_time(6)?.unwrap_or(authenticated_at_ms);
         let ends_at_ms = optional_time(7)?.ok_or(Malformed)?;
         let renewable_until_ms = optional_time(8)?;
+
         let realm = fields.field(9)?.text()?;
         let server = Principal::read(fields.field(10)?, realm)?;
         Ok(Self { key, nonce, starts_at_ms, ends_at_ms, renewable_until_ms, server })

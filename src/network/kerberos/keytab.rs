@@ -26,7 +26,8 @@ pub(super) struct Entry {
     pub(super) key: Result<Key, String>,
 }
 
-/// Reads the content of a keytab.
+/// Parses a keytab: two bytes of version, and then entries that each begin with their length. A
+/// length of zero ends the list.
 pub(super) fn parse(bytes: &[u8]) -> Result<Vec<Entry>, String> {
     let mut rest = match bytes {
         [5, 2, rest @ ..] => rest,
@@ -37,18 +38,18 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vec<Entry>, String> {
     };
 
     let mut entries = Vec::new();
-    while let Some((length, behind)) = rest.split_first_chunk() {
+    while let Some((length, remainder)) = rest.split_first_chunk() {
         let length = i32::from_be_bytes(*length);
         // A negative length tells that the entry was deleted.
         let size = usize::try_from(length.unsigned_abs()).map_err(|_| "it is damaged")?;
         if size == 0 {
             break;
         }
-        let (entry, behind) = behind.split_at_checked(size).ok_or("it is cut off")?;
+        let (entry, remainder) = remainder.split_at_checked(size).ok_or("it is cut off")?;
         if length > 0 {
             entries.push(parse_entry(Fields(entry)).ok_or("it has a damaged entry")?);
         }
-        rest = behind;
+        rest = remainder;
     }
     Ok(entries)
 }
@@ -136,16 +137,20 @@ fn read(path: &Path) -> Result<(Stamp, Arc<[Entry]>), String> {
 
 /// The keys of a principal that can be used, with their versions, the newest ones first.
 fn usable<'a>(entries: &'a [Entry], principal: &Principal) -> Vec<(u32, &'a Key)> {
-    let mut keys: Vec<_> = entries
-        .iter()
-        .filter(|entry| entry.principal == *principal)
-        .filter_map(|entry| Some((entry.version, entry.key.as_ref().ok()?)))
-        .collect();
+    let mut keys = Vec::new();
+    for entry in entries {
+        if entry.principal == *principal
+            && let Ok(key) = &entry.key
+        {
+            keys.push((entry.version, key));
+        }
+    }
     keys.sort_by_key(|(version, _)| std::cmp::Reverse(*version));
     keys
 }
 
-/// Decrypts `ticket` with one of the keys of `principal` in `entries`.
+/// Decrypts `ticket` with one of the keys that the keytab's `entries` have for `principal`. The error
+/// says which key version the ticket needs, and which ones the keytab has.
 fn open(entries: &[Entry], principal: &Principal, ticket: &Sealed<'_>) -> Result<Vec<u8>, String> {
     let encryption = Encryption::from_number(ticket.encryption)?;
     let mut keys = usable(entries, principal);
@@ -153,8 +158,8 @@ fn open(entries: &[Entry], principal: &Principal, ticket: &Sealed<'_>) -> Result
 
     // Try the key version that the ticket names first, then the newest. Some KDCs send no version, or only its last
     // byte.
-    let wanted = ticket.key_version.unwrap_or_default();
-    keys.sort_by_key(|(version, _)| i64::from(*version) != wanted);
+    let ticket_version = ticket.key_version.unwrap_or_default();
+    keys.sort_by_key(|(version, _)| i64::from(*version) != ticket_version);
     for (_, key) in keys.iter().take(TRIED_KEYS_MAX) {
         if let Some(content) = ticket.open(key, usage::TICKET) {
             return Ok(content);
@@ -163,13 +168,13 @@ fn open(entries: &[Entry], principal: &Principal, ticket: &Sealed<'_>) -> Result
 
     let versions: Vec<_> = keys.iter().map(|(version, _)| version.to_string()).collect();
     let versions = versions.join(", ");
-    let has = if keys.is_empty() {
+    let available = if keys.is_empty() {
         "no such key".to_owned()
     } else {
         format!("another key version {versions}")
     };
     let name = encryption.name();
     Err(format!(
-        "the ticket needs key version {wanted} of {principal} ({name}), and the keytab has {has}"
+        "the ticket needs key version {ticket_version} of {principal} ({name}), and the keytab has {available}"
     ))
 }

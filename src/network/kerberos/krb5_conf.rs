@@ -19,27 +19,32 @@ pub(super) struct Krb5Conf {
 }
 
 impl Krb5Conf {
-    /// Reads the files that the settings or the environment name, or the system's. There need not be one.
+    /// Loads the Kerberos configuration from the files that `java.security.krb5.conf` or `KRB5_CONFIG`
+    /// name, or else from the system's file, which need not exist.
     pub(super) fn load(settings: Lookup<'_>) -> Result<Self, String> {
-        let switch = |name: &str| settings(name).or_else(|| java_switch(name));
-        let named = switch("java.security.krb5.conf");
+        let property = |name: &str| settings(name).or_else(|| java_switch(name));
+        let configured_path = property("java.security.krb5.conf");
         let mut conf = Self::default();
 
         // As in Java, the properties `java.security.krb5.realm` and `.kdc` override the file, which is then optional.
-        let given = switch("java.security.krb5.realm").zip(switch("java.security.krb5.kdc"));
-        if let Some((realm, kdcs)) = &given {
+        let realm_override =
+            property("java.security.krb5.realm").zip(property("java.security.krb5.kdc"));
+        if let Some((realm, kdcs)) = &realm_override {
             conf.add(&["libdefaults", "default_realm"], realm);
             for kdc in kdcs.split(':') {
                 conf.add(&["realms", realm, "kdc"], kdc);
             }
         }
 
-        let read = match named {
-            Some(path) => conf.read(Path::new(&path), 0),
+        let read = match configured_path {
+            Some(path) => {
+                let include_depth = 0;
+                conf.read(Path::new(&path), include_depth)
+            }
             None => conf.read_list(&env::var("KRB5_CONFIG").unwrap_or_default()),
         };
         match read {
-            Err(error) if given.is_some() => {
+            Err(error) if realm_override.is_some() => {
                 tracing::warn!(
                     "{error}; using java.security.krb5.realm and java.security.krb5.kdc instead"
                 );
@@ -70,7 +75,8 @@ impl Krb5Conf {
     }
 
     fn add(&mut self, names: &[&str], value: &str) {
-        self.values.push((names.iter().map(|name| (*name).to_owned()).collect(), value.to_owned()));
+        let names = names.iter().map(|name| (*name).to_owned()).collect();
+        self.values.push((names, value.to_owned()));
     }
 
     /// Reads a file and those that it includes. `depth` is the number of includes that led to it.
@@ -133,6 +139,7 @@ impl Krb5Conf {
             } else if names.is_empty() {
                 // Lines before the first section are skipped, as in Java and MIT's library.
             } else if line.starts_with('}') {
+                // Only the section is open, so there is no block to close.
                 if names.len() < 2 {
                     return Err(wrong());
                 }
@@ -150,6 +157,7 @@ impl Krb5Conf {
                     names.pop();
                 }
             } else if !line.starts_with("module ") {
+                // A `module` directive, which loads a plug-in, is ignored. Any other line is an error.
                 return Err(wrong());
             }
         }
@@ -223,10 +231,11 @@ impl Krb5Conf {
     /// The intermediate realms on the trust path between two realms: from `capaths`, or else from the hierarchy of
     /// their names.
     pub(super) fn realms_between(&self, from: &str, to: &str) -> Vec<String> {
-        let mut named = self.words(&["capaths", from, to]);
-        if !named.is_empty() {
-            named.retain(|realm| realm != ".");
-            return named;
+        let mut configured = self.words(&["capaths", from, to]);
+        if !configured.is_empty() {
+            // In `capaths`, a dot says that the two realms trust each other directly.
+            configured.retain(|realm| realm != ".");
+            return configured;
         }
 
         // The path goes up from `from` to the nearest ancestor of both, and down to `to`.
@@ -274,8 +283,10 @@ fn is_opening_brace(text: &str) -> bool {
 
 /// Strips a pair of double or single quotes from `value`.
 fn unquoted(value: &str) -> &str {
-    let within = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
-    within('"').or_else(|| within('\'')).unwrap_or(value)
+    ['"', '\'']
+        .into_iter()
+        .find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote))
+        .unwrap_or(value)
 }
 
 /// Returns the realms above `realm`, the nearest first: `B.C` and `C` for `A.B.C`.

@@ -116,6 +116,7 @@ impl Login {
         let host = host.trim_end_matches('.').to_ascii_lowercase();
         let cached = self.latest.lock().get(&host).cloned();
         if let Some(ticket) = cached.filter(|ticket| now_ms < ticket.ends_at_ms) {
+            // If the lock is taken, a fetch is under way, and a later connection tries again.
             if !self.is_fresh(&ticket, now_ms)
                 && let Ok(tickets) = self.tickets.clone().try_lock_owned()
             {
@@ -133,8 +134,10 @@ impl Login {
         Ok(InitiatorExchange::new(ticket, now_ms))
     }
 
-    /// Gets a ticket in a separate task. Otherwise a connection could time out before a responsive KDC is found, and
-    /// the next connection would start with the first KDC again.
+    /// Gets a ticket for the service on `host` in a separate task, and caches it for later connections.
+    ///
+    /// The task outlives its caller. Otherwise a connection could time out before a responsive KDC is
+    /// found, and the next connection would start with the first KDC again.
     fn spawn_fetch(
         self: &Arc<Self>,
         mut tickets: OwnedMutexGuard<Tickets>,
@@ -147,6 +150,7 @@ impl Login {
             match &ticket {
                 Ok(ticket) => {
                     let mut latest = login.latest.lock();
+                    // Bounds the cache in the simplest way: the tickets can be fetched again.
                     if latest.len() >= SERVICES_MAX {
                         latest.clear();
                     }
@@ -224,11 +228,13 @@ impl Login {
         tickets.paused_until_ms = now_ms + self.pause_ms;
         match &outcome {
             Ok(_) => self.dependency.accepted(),
+            // `log_in` has reported the refusal, which must not be shown as an outage.
             Err(_) if self.dependency.is_refusing() => {}
             Err(why) => self.dependency.unavailable(why),
         }
 
         match outcome {
+            // The ticket cache still has the same ticket, so the service tickets stay.
             Ok(ticket) if tickets.granting.as_ref() == Some(&ticket) => {}
             Ok(ticket) => {
                 tickets.granting = Some(ticket);
@@ -245,7 +251,8 @@ impl Login {
     /// Gets a ticket-granting ticket for `user` with the keys of `keytab`.
     ///
     /// The first request has no pre-authentication. If the KDC demands that, a second one has it.
-    /// A wrong key then counts towards locking the account, so keys that were refused are held back.
+    /// A wrong key then counts towards locking the account, so keys that the KDC has refused are not
+    /// sent again for a while: `admit` fails for them.
     async fn log_in(
         &self,
         user: &Principal,
@@ -261,7 +268,7 @@ impl Login {
         encryptions.dedup();
         let granting = Principal::ticket_granting(&user.realm, &user.realm);
         let ends_at_ms = now_ms + LIFETIME_MS;
-        let wanted = TicketRequest {
+        let request = TicketRequest {
             client: user,
             server: &granting,
             encryptions: &encryptions,
@@ -273,7 +280,8 @@ impl Login {
         let failed = |cause: String| format!("{user} cannot log in: {cause}");
         let credential = Fingerprint::of(&keys.iter().map(Key::bytes).collect::<Vec<_>>());
         self.dependency.admit(credential).map_err(failed)?;
-        let unproven = wanted.login(None, now_ms);
+
+        let unproven = request.login(None, now_ms);
         let kdc_encryptions = match self.ask(&user.realm, &unproven, &keys).await.map_err(failed)? {
             Ok(ticket) => return Ok(ticket),
             Err(refusal) if refusal.code == Refusal::PROOF_REQUIRED => refusal.encryptions,
@@ -284,7 +292,7 @@ impl Login {
         let preferred_key = kdc_encryptions
             .iter()
             .find_map(|number| keys.iter().find(|key| key.encryption().number() == *number));
-        let proven = wanted.login(preferred_key.or(keys.first()), now_ms);
+        let proven = request.login(preferred_key.or(keys.first()), now_ms);
 
         // A node has several logins with one keytab. They try it one after the other, and each
         // checks again whether the one before was refused.
@@ -359,7 +367,7 @@ impl Login {
 
     /// The principals that the service on `host` may have. The first is Java's: with the host's full name, in the realm
     /// of that name or else in the default one. The others have the name as it was given, and the client's realm.
-    async fn names_of_service(&self, host: &str, own_realm: &str) -> Vec<Principal> {
+    async fn names_of_service(&self, host: &str, client_realm: &str) -> Vec<Principal> {
         let mut hosts = vec![host.to_owned()];
         if self.conf.completes_hosts() {
             let resolve = self.full_name;
@@ -379,9 +387,10 @@ impl Login {
 
         let mut names = Vec::new();
         for host in &hosts {
+            // Always two realms. `dedup` below drops the second if they are equal.
             let realms = match self.conf.realm_of(host) {
                 Some(realm) => [realm, realm],
-                None => [self.conf.default_realm().unwrap_or(own_realm), own_realm],
+                None => [self.conf.default_realm().unwrap_or(client_realm), client_realm],
             };
             names.extend(realms.map(|realm| Principal::service(&self.service, host, realm)));
         }
@@ -403,14 +412,17 @@ impl Login {
         for _ in 0..REALMS_MAX {
             let is_in_service_realm = granting.granting_realm() == Some(service.realm.as_str());
             let ticket = if is_in_service_realm {
-                self.ticket(&granting, &service, false, now_ms).await?
+                let is_renewal = false;
+                self.ticket(&granting, &service, is_renewal, now_ms).await?
             } else {
                 self.ticket_towards(&granting, &service.realm, &trust_path, now_ms).await?
             };
             match ticket.granting_realm() {
                 // A referral: the KDC says that the service belongs to another realm.
                 Some(other) if is_in_service_realm => service.realm = other.to_owned(),
+                // A ticket-granting ticket for the next realm on the way.
                 Some(_) => {}
+                // It grants no further tickets, so it is the ticket for the service.
                 None => return Ok(ticket),
             }
             granting = ticket;
@@ -443,7 +455,8 @@ impl Login {
         direct
     }
 
-    /// Asks the KDC for which `granting` is valid for a ticket for `server`.
+    /// Uses the ticket-granting ticket `granting` to get a ticket for `server` from that ticket's KDC.
+    /// Unless this `is_renewal`, the KDC may answer with a referral: a ticket for another realm's KDC.
     async fn ticket(
         &self,
         granting: &Credential,
@@ -451,7 +464,7 @@ impl Login {
         is_renewal: bool,
         now_ms: Millis,
     ) -> Result<Credential, String> {
-        let mut wanted = TicketRequest {
+        let mut request = TicketRequest {
             client: &granting.client,
             server,
             encryptions: &self.conf.session_encryptions(),
@@ -464,10 +477,10 @@ impl Login {
         let failed = |cause: String| format!("no ticket for {server}: {cause}");
         let keys = std::slice::from_ref(&granting.key);
         loop {
-            match self.ask(realm, &wanted.ticket(granting, now_ms), keys).await.map_err(failed)? {
+            match self.ask(realm, &request.ticket(granting, now_ms), keys).await.map_err(failed)? {
                 // An old KDC knows no referrals, and refuses a request that allows them.
-                Err(refusal) if refusal.code == Refusal::BAD_OPTION && wanted.may_be_referred => {
-                    wanted.may_be_referred = false;
+                Err(refusal) if refusal.code == Refusal::BAD_OPTION && request.may_be_referred => {
+                    request.may_be_referred = false;
                 }
                 reply => return reply.map_err(|refusal| failed(refusal.to_string())),
             }
@@ -512,8 +525,10 @@ impl Source {
 
 impl Cache {
     fn load(options: &Options, conf: &Krb5Conf) -> Result<Self, String> {
-        let user = options.get("principal");
-        let user = user.map(|user| Principal::parse(user, conf.default_realm())).transpose()?;
+        let user = options
+            .get("principal")
+            .map(|user| Principal::parse(user, conf.default_realm()))
+            .transpose()?;
         Ok(Self { path: cache_path(options)?, may_renew: is_on(options, "renewTGT"), user })
     }
 }

@@ -42,11 +42,10 @@ pub(super) struct Sealed<'a> {
 impl<'a> Sealed<'a> {
     pub(super) fn read(mut part: Reader<'a>) -> Result<Self> {
         let mut fields = part.sequence()?;
-        Ok(Self {
-            encryption: fields.field(0)?.integer()?,
-            key_version: fields.optional_field(1)?.map(|mut field| field.integer()).transpose()?,
-            bytes: fields.field(2)?.octets()?,
-        })
+        let encryption = fields.field(0)?.integer()?;
+        let key_version = fields.optional_field(1)?.map(|mut field| field.integer()).transpose()?;
+        let bytes = fields.field(2)?.octets()?;
+        Ok(Self { encryption, key_version, bytes })
     }
 
     /// Decrypts the content; none if `key` is wrong.
@@ -166,9 +165,11 @@ impl Authenticator {
         Ok(Self { subkey, ..raw })
     }
 
-    /// Reads the authenticator, and returns its subkey apart, since the key's type may be unknown.
+    /// Decodes an `Authenticator` (RFC 4120, 5.5.1), whose field tags are the numbers below. The subkey
+    /// is returned separately and unchecked, since its type may be unsupported.
     fn read_raw(bytes: &[u8]) -> Result<(Self, Option<RawKey>)> {
-        let mut fields = open(bytes, 2)?;
+        let application_tag = 2;
+        let mut fields = open(bytes, application_tag)?;
         if fields.field(0)?.integer()? != VERSION {
             return Err(Malformed);
         }
@@ -203,10 +204,15 @@ impl Authenticator {
                 [der::field(0, &der::integer(*kind)), der::field(1, &der::octets(bytes))];
             fields.push(der::field(3, &der::sequence(&checksum)));
         }
+
         fields.push(der::field(4, &der::integer(self.microseconds)));
         fields.push(der::field(5, &der::time(self.time_ms)));
-        fields.extend(self.subkey.iter().map(|key| der::field(6, &write_key(key))));
-        fields.extend(self.sequence_number.map(|number| der::field(7, &der::integer(number))));
+        if let Some(subkey) = &self.subkey {
+            fields.push(der::field(6, &write_key(subkey)));
+        }
+        if let Some(number) = self.sequence_number {
+            fields.push(der::field(7, &der::integer(number)));
+        }
         der::value(application(2), &der::sequence(&fields))
     }
 }
@@ -287,8 +293,12 @@ impl ApRep {
             der::field(0, &der::time(self.time_ms)),
             der::field(1, &der::integer(self.microseconds)),
         ];
-        fields.extend(self.subkey.iter().map(|key| der::field(2, &write_key(key))));
-        fields.extend(self.sequence_number.map(|number| der::field(3, &der::integer(number))));
+        if let Some(subkey) = &self.subkey {
+            fields.push(der::field(2, &write_key(subkey)));
+        }
+        if let Some(number) = self.sequence_number {
+            fields.push(der::field(3, &der::integer(number)));
+        }
         let content = der::value(application(27), &der::sequence(&fields));
 
         let fields = [

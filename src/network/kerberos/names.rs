@@ -79,11 +79,9 @@ impl ShortNamer {
 
     /// Maps `principal` to a user name by the first rule that applies.
     pub(super) fn name(&self, principal: &Principal) -> Result<String, String> {
-        let is_simple = |part: &String| !part.contains(['/', '@']);
-        if principal.parts.len() > 2
-            || !principal.parts.iter().all(is_simple)
-            || !is_simple(&principal.realm)
-        {
+        let has_separator =
+            principal.parts.iter().chain([&principal.realm]).any(|part| part.contains(['/', '@']));
+        if principal.parts.len() > 2 || has_separator {
             return Err(format!("Malformed Kerberos name: {principal}"));
         }
 
@@ -117,9 +115,12 @@ impl Rule {
     /// Returns the user's name, or `None` if the rule does not apply to `principal`.
     fn apply(&self, principal: &Principal, default_realm: &str) -> Result<Option<String>, String> {
         let Some(change) = &self.change else {
+            // The rule `DEFAULT`: a principal of the default realm gets its first component as its name.
             let is_local = principal.realm == default_realm;
             return Ok(is_local.then(|| principal.parts[0].clone()));
         };
+
+        // The rule has the form `RULE:[parts:format](condition)s/pattern/replacement/`.
         if change.parts != principal.parts.len() {
             return Ok(None);
         }
@@ -151,23 +152,24 @@ impl Rule {
 impl Change {
     /// Builds the rule `text` from the groups of its match in [`Rule::parse`].
     fn read(text: &str, captures: &Captures<'_>) -> Result<Self, String> {
-        let group = |number: usize| captures.get(number).map(|group| group.as_str());
+        let [condition, from, to, repeat, case] =
+            [4, 5, 6, 7, 8].map(|number| captures.get(number).map(|group| group.as_str()));
         let wrong = || format!("Invalid rule: {text}");
-        let substitution = match (group(5), group(6)) {
+
+        let substitution = match (from, to) {
             (Some(from), Some(to)) => Some(Substitution {
                 from: Pattern::new(from).ok_or_else(wrong)?,
                 to: to.to_owned(),
-                is_repeated: group(7).is_some(),
+                is_repeated: repeat.is_some(),
             }),
             _ => None,
         };
-        Ok(Self {
-            parts: captures[2].parse().map_err(|_| wrong())?,
-            format: captures[3].to_owned(),
-            condition: group(4).map(|text| Pattern::new(text).ok_or_else(wrong)).transpose()?,
-            substitution,
-            case: group(8).map(|letter| if letter == "L" { Case::Lower } else { Case::Upper }),
-        })
+
+        let parts = captures[2].parse().map_err(|_| wrong())?;
+        let format = captures[3].to_owned();
+        let condition = condition.map(|text| Pattern::new(text).ok_or_else(wrong)).transpose()?;
+        let case = case.map(|letter| if letter == "L" { Case::Lower } else { Case::Upper });
+        Ok(Self { parts, format, condition, substitution, case })
     }
 
     /// Replaces `$0` by the realm and `$1`, `$2` by the parts of the principal.
@@ -182,8 +184,9 @@ impl Change {
                 Ok(number) => principal.parts.get(number - 1),
                 Err(_) => None,
             };
-            let parameter = parameter
-                .ok_or_else(|| format!("bad format of a Kerberos rule: {}", self.format))?;
+            let Some(parameter) = parameter else {
+                return Err(format!("bad format of a Kerberos rule: {}", self.format));
+            };
             out.push_str(parameter);
             out.push_str(rest);
         }

@@ -70,7 +70,8 @@ impl Connection {
         opened.unwrap_or_else(|_| Err(outage("no answer in time")))
     }
 
-    /// Opens a TCP connection, and begins TLS at once or by StartTLS if the settings ask for it.
+    /// Opens a TCP connection, and begins TLS at once or by StartTLS if the settings ask for it. Returns
+    /// only once the server has answered something.
     async fn connect(settings: &Settings, server: &Address) -> Result<Self, Trouble> {
         let address = format!("{}:{}", server.host, server.port);
         let connected = Transport::Tcp.connect(&address, Buffers::default()).await;
@@ -102,7 +103,8 @@ impl Connection {
             let protected = connection.stream.connect_tls(settings.tls.config(), name).await;
             connection.stream = protected.map_err(|error| outage(crate::tls::explain(&error)))?;
         } else {
-            // The system accepts connections also for a server that hangs. Any answer shows that it does not.
+            // The operating system accepts connections even for a server that hangs. Any answer to an
+            // anonymous bind shows that this one does not.
             connection.send_bind("", "").await?;
         }
 
@@ -197,16 +199,16 @@ impl Connection {
         }
     }
 
-    /// Returns all entries of `search` that meet `conditions`, with their name attribute and the
-    /// attributes in `more`. More than [`GROUPS_MAX`] entries are an error.
+    /// Returns all entries of `search` that meet `conditions`, page by page, with their name attribute
+    /// and `extra_attributes`. More than [`GROUPS_MAX`] entries are an error.
     pub(super) async fn search(
         &mut self,
         search: &Search,
         page_size: i64,
         conditions: &[Option<&LdapFilter>],
-        more: &[&str],
+        extra_attributes: &[&str],
     ) -> Result<Vec<LdapSearchResultEntry>, Trouble> {
-        let attributes = more.iter().copied().chain([search.name_attribute.as_str()]);
+        let attributes = extra_attributes.iter().copied().chain([search.name_attribute.as_str()]);
         let conditions = conditions.iter().copied().flatten().chain([&search.class]);
         let request = LdapSearchRequest {
             base: search.base.clone(),
@@ -221,6 +223,7 @@ impl Connection {
 
         let mut entries = Vec::new();
         let mut cookie = Vec::new();
+        // The server's cookie says where the next page begins. An empty one ends the search.
         loop {
             let paging = LdapControl::SimplePagedResults { size: page_size, cookie };
             self.send(LdapOp::SearchRequest(request.clone()), vec![paging]).await?;
@@ -255,6 +258,8 @@ impl Connection {
                     continue;
                 }
                 LdapOp::SearchResultReference(target) => {
+                    // A referral to another server is not followed, so entries may be missing. That
+                    // does not hold for the directory's system partitions.
                     let target = target.uris.concat().to_lowercase();
                     self.was_referred |= !SYSTEM_PARTS.iter().any(|part| target.contains(part));
                     continue;

@@ -1,7 +1,9 @@
 //! The directory's answers about users, renewed in the background, and the check of passwords.
 //!
-//! An answer never changes. If the directory says something else, or nothing for too long, its [`Lease`] ends, and the
-//! logins that rest on it end too. Their clients log in again.
+//! An *answer* is what the directory has said about one user: the entry, its groups, and the state of
+//! its password. A cached answer never changes. If the directory says something else, or nothing for
+//! too long, the answer's [`Lease`] ends, and the logins that rest on it end too. Their clients log in
+//! again. A user has a *bar* if the entry exists but must not log in, such as a disabled account.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -133,14 +135,17 @@ fn bind_name<'a>(entry: &'a Entry, name: &str) -> Result<&'a str, Failure> {
 }
 
 async fn in_time<T>(work: impl Future<Output = Result<T, Trouble>>) -> Result<T, Trouble> {
-    timeout(ASK_MAX, Box::pin(work))
-        .await
-        .unwrap_or_else(|_| Err(Trouble::Outage("no answer in time".to_owned())))
+    match timeout(ASK_MAX, Box::pin(work)).await {
+        Ok(outcome) => outcome,
+        Err(_) => Err(Trouble::Outage("no answer in time".to_owned())),
+    }
 }
 
 impl Directory {
-    /// The directory of the settings `ldap.*`, given without that prefix. Listeners with the same settings get the same
-    /// one, so its answers outlive a change of a listener. Connects to nothing.
+    /// Returns the directory for the settings `ldap.*`, which are `given` without that prefix. If
+    /// `has_groups`, it also looks up the groups of users. Connects to nothing.
+    ///
+    /// Listeners with the same settings share one instance, so its cache outlives a change of a listener.
     pub fn shared(given: BTreeMap<String, String>, has_groups: bool) -> Result<Arc<Self>, String> {
         static DIRECTORIES: Mutex<Vec<Weak<Directory>>> = Mutex::new(Vec::new());
         let mut directories = DIRECTORIES.lock();
@@ -152,7 +157,8 @@ impl Directory {
             return Ok(same);
         }
 
-        let settings = Settings::read(&given.0, has_groups)?;
+        let (options, _) = &given;
+        let settings = Settings::read(options, has_groups)?;
         if !settings.start_tls && settings.servers.iter().any(|server| !server.has_tls) {
             tracing::warn!(
                 "passwords go to the directory in clear text: use ldaps, or ldap.starttls.enable"
@@ -182,14 +188,20 @@ impl Directory {
         (self.settings.refresh / 4).max(Duration::from_millis(1))
     }
 
-    /// Finds a user, on the `open` connection or else on any server. Leaves the connection there if it is still usable.
-    async fn look_up(&self, open: &mut Option<Connection>, name: &str) -> Result<Answer, Trouble> {
+    /// Looks up the user `name`, on the `reusable` connection if there is one, and then on one server
+    /// after the other. After a success, the connection is left in `reusable` for the next search.
+    async fn look_up(
+        &self,
+        reusable: &mut Option<Connection>,
+        name: &str,
+    ) -> Result<Answer, Trouble> {
         let mut attempts = self.servers.attempts(&self.settings);
         let mut unusable = None;
         loop {
-            let mut connection = match open.take() {
+            let mut connection = match reusable.take() {
                 Some(connection) => connection,
                 None => match (attempts.for_searches().await, &unusable) {
+                    // No server is left. An unusable answer says more than the last failure to connect.
                     (Err(_), Some(why)) => return Err(attempts.give_up(String::clone(why))),
                     (connection, _) => connection?,
                 },
@@ -198,10 +210,10 @@ impl Directory {
             let outcome = lookup::user(&mut connection, &self.settings, name).await;
             match outcome.inspect_err(|trouble| self.servers.dependency.failed(trouble.text())) {
                 Err(Trouble::Outage(why)) => attempts.errors.push(why),
-                // It may be this server alone: one that is being filled again lacks the base.
+                // Try the next server: this one may lack the search base while it is being restored.
                 Err(Trouble::Unusable(why)) => unusable = Some(why),
                 outcome => {
-                    *open = outcome.is_ok().then_some(connection);
+                    *reusable = outcome.is_ok().then_some(connection);
                     return outcome;
                 }
             }
@@ -249,6 +261,7 @@ impl Directory {
         let mut users = self.users.lock();
         let now = Instant::now();
         let times = Times { confirmed: now, used: now, retry_at: None };
+        // What is known about right and wrong passwords survives a change of the entry.
         let passwords = users.get(name).map(|cached| cached.passwords.clone()).unwrap_or_default();
         passwords.note_version(&password);
 
@@ -257,6 +270,7 @@ impl Directory {
             return Ok(same.clone());
         }
 
+        // In a full cache, drop the users who are not in use and whom no login refers to.
         if users.len() >= USERS_MAX {
             users.retain(|_, cached| cached.is_in_use() || Arc::strong_count(cached) > 1);
         }
@@ -270,12 +284,14 @@ impl Directory {
         let lease = Lease::default();
         let cached = Arc::new(CachedUser { entry, lease, times: Mutex::new(times), passwords });
         if let Some(former) = users.insert(name.to_owned(), cached.clone()) {
-            former.lease.0.store(true, Ordering::Release);
+            let Lease(has_ended) = &former.lease;
+            has_ended.store(true, Ordering::Release);
         }
         Ok(cached)
     }
 
-    /// Checks a password. The name may have any case; the identity has it as the directory spells it.
+    /// Checks a user's password, and returns the user's identity. `name` may have any case; the identity
+    /// has the name as the directory spells it.
     pub async fn log_in(&self, name: &str, password: &str) -> Result<Identity, Failure> {
         // A server may end a text at a zero byte, and so see an empty password.
         let is_bad =
@@ -285,6 +301,7 @@ impl Directory {
             return Err(refusal(why.to_owned()));
         }
 
+        // Use the cached entry of this user, if there is one, and else ask the directory.
         let spelled = self.spellings.lock().get(name).cloned().unwrap_or_else(|| name.to_owned());
         let usable = self.cached_user(&spelled).filter(|cached| {
             cached.entry.name == spelled && cached.entry.distinguished_name.is_some()
@@ -292,9 +309,10 @@ impl Directory {
         let mut cached = match usable {
             Some(cached) => cached,
             None => {
-                let answer = self.ask(name).await?;
-                bind_name(&answer.0, name)?;
-                self.store(&answer.0.name.clone(), answer)?
+                let (entry, password_state) = self.ask(name).await?;
+                // Fails for an unknown or barred user, who is then not cached.
+                bind_name(&entry, name)?;
+                self.store(&entry.name.clone(), (entry, password_state))?
             }
         };
 
@@ -312,6 +330,7 @@ impl Directory {
             return Err(refusal(format!("a wrong password, {name:?}")));
         }
 
+        // Remember the directory's spelling, so that the next login with this name finds the cache.
         let mut spellings = self.spellings.lock();
         if cached.entry.name != name && spellings.len() < USERS_MAX {
             spellings.insert(name.to_owned(), cached.entry.name.clone());
@@ -322,7 +341,8 @@ impl Directory {
     /// Returns whether `password` is that of the user, and binds only if earlier results do not tell.
     ///
     /// A right password counts for the refresh interval, and during an outage for the retry timeout.
-    /// A wrong one is held back on all nodes, because each failed bind counts towards a lock.
+    /// A wrong one is "held back": for a while no node sends it to the directory again, because each
+    /// failed bind counts towards locking the account.
     async fn check_password(
         &self,
         cached: &CachedUser,
@@ -331,12 +351,14 @@ impl Directory {
     ) -> Result<bool, Failure> {
         let entry = bind_name(&cached.entry, name)?;
         let passwords = &cached.passwords;
-        let right = in_time(async { Ok(passwords.right.lock().await) }).await;
-        let mut right = right.map_err(|trouble| no_answer(name, &trouble))?;
+        // The lock on the last right password also lets only one check of this user run at a time.
+        let last_right = in_time(async { Ok(passwords.right.lock().await) }).await;
+        let mut last_right = last_right.map_err(|trouble| no_answer(name, &trouble))?;
 
         // `age` is the time since this password was confirmed, if it is the last right one.
         let credential = Fingerprint::of(&[entry, password]);
-        let age = right.filter(|(same, _)| *same == credential).map(|(_, time)| time.elapsed());
+        let age =
+            last_right.filter(|(same, _)| *same == credential).map(|(_, time)| time.elapsed());
         let Settings { refresh, retry_timeout, .. } = self.settings;
         if age.is_some_and(|age| age < refresh) {
             return Ok(true);
@@ -345,6 +367,7 @@ impl Directory {
             return Ok(false);
         }
 
+        // Take turns with the other nodes, which may be about to learn that the password is wrong.
         let account_name = format!("ldap {}", entry.to_lowercase());
         let mut attempt =
             Attempt::new(&account_name, &passwords.version.lock(), password.as_bytes());
@@ -352,23 +375,25 @@ impl Directory {
             attempt.wait_for_turn().await;
         }
         if attempt.is_held_back() {
+            // The password that was right has been refused on another node since.
             if age.is_some() {
-                *right = None;
+                *last_right = None;
             }
             return Ok(false);
         }
 
         let bound = match in_time(self.bind(entry, password)).await {
+            // The directory is away, but has confirmed this password recently enough.
             Err(_) if age.is_some_and(|age| age < retry_timeout) => return Ok(true),
             bound => bound.map_err(|trouble| no_answer(name, &trouble))?,
         };
 
         if bound == Bind::Right {
-            *right = Some((credential, Instant::now()));
+            *last_right = Some((credential, Instant::now()));
             return Ok(true);
         }
         if age.is_some() {
-            *right = None;
+            *last_right = None;
         }
 
         // Hold the password back at once, because the client may leave during the search below.
@@ -379,11 +404,13 @@ impl Directory {
         // The password may be right after all if the account is locked for a while, or if its entry
         // has moved. Then it is held back only for a short time, and only on this node.
         attempt.is_refused = bound == Bind::Wrong;
-        if let Ok(answer) = self.ask(&cached.entry.name).await {
-            attempt.is_refused &= !answer.1.is_locked && bind_name(&answer.0, name) == Ok(entry);
-            attempt.meets(answer.1.version.as_deref().unwrap_or_default());
-            self.store(&cached.entry.name, answer)?;
+        if let Ok((latest, password_state)) = self.ask(&cached.entry.name).await {
+            attempt.is_refused &=
+                !password_state.is_locked && bind_name(&latest, name) == Ok(entry);
+            attempt.meets(password_state.version.as_deref().unwrap_or_default());
+            self.store(&cached.entry.name, (latest, password_state))?;
         }
+
         let refresh_ms = refresh.as_millis() as i64;
         let short = Backoff::new(refresh_ms, refresh_ms);
         hold_back(if attempt.is_refused { LOCKING_PAUSE } else { short });
@@ -409,6 +436,7 @@ impl Directory {
         };
         let entry = &cached.entry;
         if is_listed || entry.bar.is_some() {
+            // Called for its error, if the user is unknown or barred.
             bind_name(entry, name)?;
         }
 
@@ -416,13 +444,15 @@ impl Directory {
         let groups = if entry.distinguished_name.is_some() && entry.name == name {
             let names: BTreeSet<_> = login_groups.names().chain(entry.groups.names()).collect();
             let groups = Groups::new(names).map_err(refusal)?;
+            // "Partial" says that groups may be missing, so the denials of all groups apply.
             if login_groups.is_partial() || entry.groups.is_partial() {
                 groups.partial()
             } else {
                 groups
             }
         } else {
-            // The directory ignores case and spaces. Another spelling may be another user, or a way round a denial.
+            // The directory ignores case and spaces. Another spelling may be another user, or a way
+            // round a denial. So the entry's groups count for denials, but grant nothing.
             login_groups.clone().perhaps_in(&entry.groups)
         };
         Ok(Member { principal: user.in_groups(groups), lease: Some(cached.lease.clone()) })
@@ -465,21 +495,23 @@ impl Directory {
 
     /// Renews the answers that are due, and looks for the end of an outage. Call it each second.
     pub async fn refresh(&self) {
-        // Old answers end even while an earlier call waits for the directory.
+        // `due` also ends the answers that are too old, even while an earlier call still holds the
+        // lock below and waits for the directory.
         let due = self.due();
-        let Ok(mut probed) = self.renewing.try_lock() else { return };
-        let mut open = None;
+        let Ok(mut last_probe) = self.renewing.try_lock() else { return };
+        let mut connection = None;
         if self.servers.is_troubled() {
-            open = self.servers.attempts(&self.settings).for_searches().await.ok();
+            connection = self.servers.attempts(&self.settings).for_searches().await.ok();
         }
 
         // Probe the servers without a password, so that nodes that have no users add nothing to the
         // failures of the account.
         let is_held_back = self.servers.dependency.is_refusing() && self.servers.check().is_err();
         if is_held_back
-            || (due.is_empty() && probed.is_none_or(|time| time.elapsed() >= self.settings.refresh))
+            || (due.is_empty()
+                && last_probe.is_none_or(|time| time.elapsed() >= self.settings.refresh))
         {
-            *probed = Some(Instant::now());
+            *last_probe = Some(Instant::now());
             drop(self.servers.attempts(&self.settings).connect(None).await);
         }
 
@@ -487,7 +519,7 @@ impl Directory {
             if self.servers.is_troubled() {
                 return;
             }
-            let answer = in_time(self.look_up(&mut open, &name)).await;
+            let answer = in_time(self.look_up(&mut connection, &name)).await;
             self.renew(&name, &cached, answer);
         }
     }
@@ -517,9 +549,12 @@ impl Directory {
                 );
                 self.end(name, cached);
             }
+            // The node's own account is refused, or all servers are away. Neither says anything about
+            // this user.
             Err(Trouble::Refused(_)) => {}
             Err(Trouble::Outage(_)) if self.servers.check().is_err() => {}
-            // The search for one user must not hold up the others.
+            // Only this search has failed. Try it again later, so that it does not hold up the
+            // other users, and warn only the first time.
             Err(Trouble::Outage(why)) => {
                 let retry_at = Instant::now() + self.settings.refresh / 4;
                 if cached.times.lock().retry_at.replace(retry_at).is_none() {

@@ -46,11 +46,13 @@ fn comparison(text: &str) -> Option<LdapFilter> {
     let (left, value) = text.split_once('=')?;
     let name = left.strip_suffix(['>', '<', '~', ':']).unwrap_or(left).to_owned();
 
+    // The character before `=` tells the kind of comparison.
     Some(match left.chars().next_back()? {
         '>' => LdapFilter::GreaterOrEqual(name, unescaped(value)?),
         '<' => LdapFilter::LessOrEqual(name, unescaped(value)?),
         '~' => LdapFilter::Approx(name, unescaped(value)?),
         ':' => {
+            // An extensible match: `attribute:dn:rule:=value`, of which each part is optional.
             let (attribute, options) = name.split_once(':').unwrap_or((name.as_str(), ""));
             let is_dn = |option: &str| option.eq_ignore_ascii_case("dn");
             let rule = options.split(':').find(|option| !option.is_empty() && !is_dn(option));
@@ -63,6 +65,7 @@ fn comparison(text: &str) -> Option<LdapFilter> {
         }
         _ if value == "*" => LdapFilter::Present(name),
         _ if value.contains('*') => {
+            // `initial*any*…*final`. There are at least two parts, and the outer ones may be empty.
             let mut any = value.split('*').map(unescaped).collect::<Option<Vec<_>>>()?;
             let final_ = any.pop().filter(|part| !part.is_empty());
             let first = any.remove(0);

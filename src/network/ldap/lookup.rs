@@ -90,15 +90,20 @@ pub(super) fn millis_of(text: &str) -> Option<i64> {
 /// Whether an administrator has disabled the account, or it has expired.
 fn is_disabled(entry: &LdapSearchResultEntry) -> Result<bool, Trouble> {
     let [flags, expires, lock, locked] = STATES.map(|name| values(entry, name));
-    // Flag 2 of `userAccountControl` means disabled. In `pwdAccountLockedTime`, only this special time
-    // does. Any other is a lock after wrong passwords, by which a stranger could end a user's
-    // connections.
-    Ok(flags?.iter().any(|flags| flags.parse::<i64>().is_ok_and(|flags| flags & 2 != 0))
-        || expires?
-            .iter()
-            .any(|time| millis_of(time).is_some_and(|time| time < Clock::System.now()))
-        || lock?.iter().any(|lock| lock.eq_ignore_ascii_case("true"))
-        || locked?.contains(&"000001010000Z"))
+
+    // Flag 2 of `userAccountControl` means disabled.
+    if flags?.iter().any(|flags| flags.parse::<i64>().is_ok_and(|flags| flags & 2 != 0)) {
+        return Ok(true);
+    }
+    if expires?.iter().any(|time| millis_of(time).is_some_and(|time| time < Clock::System.now())) {
+        return Ok(true);
+    }
+    if lock?.iter().any(|lock| lock.eq_ignore_ascii_case("true")) {
+        return Ok(true);
+    }
+    // In `pwdAccountLockedTime`, only this special time means disabled. Any other is a lock after
+    // wrong passwords, by which a stranger could end a user's connections.
+    Ok(locked?.contains(&"000001010000Z"))
 }
 
 /// The security identifier of the user's primary group, as text: the user's own, with another last part.
@@ -113,7 +118,8 @@ fn primary_group(entry: &LdapSearchResultEntry) -> Option<String> {
 }
 
 /// Looks up the user `name`, with its groups if the settings ask for them. A user that does not exist
-/// is no error, but an entry without a distinguished name.
+/// is no error, but an entry without a distinguished name. The entry's `bar` gives the reason why the
+/// user must not log in. The second result is what the entry says about the password.
 pub(super) async fn user(
     connection: &mut Connection,
     settings: &Settings,
@@ -122,19 +128,20 @@ pub(super) async fn user(
     let attribute = &settings.users.name_attribute;
     let filter = settings.users.filter.as_ref();
     let named = LdapFilter::Equality(attribute.clone(), name.to_owned());
-    let wanted =
+    let attributes =
         [&STATES[..], &VERSIONS, &FAILURES, &[SID, PRIMARY_GROUP, MODIFIED, FLAGS_NOW]].concat();
     let users = &settings.users;
     let mut matches =
-        connection.search(users, settings.page_size, &[Some(&named), filter], &wanted).await?;
+        connection.search(users, settings.page_size, &[Some(&named), filter], &attributes).await?;
 
     let mut user = Entry { name: name.to_owned(), ..Entry::default() };
     let password = matches.first().map(Password::from_entry).unwrap_or_default();
     match &matches[..] {
-        // A user whom the filter leaves out may come with a token, and must not lose its denials.
+        // A user whom the filter leaves out may still log in with an OAuth token. Find the entry
+        // without the filter, so that the ACLs that deny its groups still apply.
         [] if filter.is_some() && settings.groups.is_some() => {
             matches =
-                connection.search(users, settings.page_size, &[Some(&named)], &wanted).await?;
+                connection.search(users, settings.page_size, &[Some(&named)], &attributes).await?;
         }
         [] => {}
         [entry] => match values(entry, attribute)?[..] {
@@ -169,6 +176,8 @@ async fn groups(
 ) -> Result<Groups, Trouble> {
     static WARNINGS: LogRateLimit = LogRateLimit::new();
     let primary = entries.iter().filter_map(primary_group);
+    // A group may list the user by distinguished name or by a value made from the user's name.
+    // Active Directory does not list the members of a primary group, so that is found by its SID.
     let direct: Vec<_> = entries
         .iter()
         .map(|entry| entry.dn.clone())
@@ -177,17 +186,24 @@ async fn groups(
         .chain(primary.map(|sid| LdapFilter::Equality(SID.to_owned(), sid)))
         .collect();
 
-    // `gap` is the reason why groups may be missing.
+    // First follow nested groups even through groups outside the filter. `gap` is the reason why
+    // groups may be missing.
     connection.was_referred = false;
-    let (groups, mut gap) =
-        match collect_nested_groups(connection, settings, search, direct.clone(), true).await {
-            // The filter may be there because users have too many groups, so try again within it.
-            Err(Trouble::Unusable(why)) if search.filter.is_some() => (
-                collect_nested_groups(connection, settings, search, direct, false).await?,
-                Some(why),
-            ),
-            groups => (groups?, None),
-        };
+    let follows_any_group = true;
+    let complete =
+        collect_nested_groups(connection, settings, search, direct.clone(), follows_any_group)
+            .await;
+    let (groups, mut gap) = match complete {
+        // The filter may be there because users have too many groups, so try again within it.
+        Err(Trouble::Unusable(why)) if search.filter.is_some() => {
+            let follows_any_group = false;
+            let groups =
+                collect_nested_groups(connection, settings, search, direct, follows_any_group)
+                    .await?;
+            (groups, Some(why))
+        }
+        groups => (groups?, None),
+    };
 
     if connection.was_referred && settings.minds_referrals {
         gap =
@@ -225,6 +241,7 @@ async fn collect_nested_groups(
     let mut names = BTreeSet::new();
     let filter = search.filter.as_ref();
     while !pending.is_empty() {
+        // One search asks for up to `MEMBERS_MAX` of the conditions.
         let batch = LdapFilter::Or(pending.split_off(pending.len().saturating_sub(MEMBERS_MAX)));
         let mut matches =
             connection.search(search, settings.page_size, &[Some(&batch), filter], &[]).await?;

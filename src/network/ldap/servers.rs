@@ -1,4 +1,5 @@
-//! Chooses the server for a question, binds as the account for searches, and knows whether all servers are away.
+//! Chooses the LDAP server for a lookup, binds as the node's own account, and knows whether all servers
+//! are away.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -114,14 +115,15 @@ impl Attempts<'_> {
     pub(super) async fn for_searches(&mut self) -> Result<Connection, Trouble> {
         let Some((name, secret)) = &self.settings.account else { return self.connect(None).await };
         let dependency = &self.servers.dependency;
-        let start = self.tried;
+        let first_server = self.tried;
         let mut is_first = true;
         loop {
             let password = secret.value(dependency).await;
             let fingerprint = Fingerprint::of(&[PASSWORD, name, &password]);
             let account = Account { name, password: &password, fingerprint };
             let outcome = match self.admit(account) {
-                // Another node's success with the next password ends the refusal of this one.
+                // The refusal of this password has ended, perhaps because another node has succeeded
+                // with a new one. If the setting has a new value, start again with that.
                 Ok(()) if dependency.is_refusing() && secret.has_replaced(&password).await => {
                     continue;
                 }
@@ -130,10 +132,10 @@ impl Attempts<'_> {
             };
 
             match outcome {
-                // The setting may have the next password already.
+                // The setting may have the new password already. Retry once, from the same server.
                 Err(Trouble::Refused(_)) if is_first => {
                     is_first = false;
-                    self.tried = start;
+                    self.tried = first_server;
                 }
                 outcome => return outcome,
             }
@@ -141,7 +143,7 @@ impl Attempts<'_> {
     }
 
     /// Connects to the next server that answers, and binds as `account` if there is one. If no server
-    /// has answered during this question, an outage begins.
+    /// has answered any of these attempts, an outage begins.
     pub(super) async fn connect(
         &mut self,
         account: Option<Account<'_>>,
@@ -150,7 +152,8 @@ impl Attempts<'_> {
         while self.tried < addresses.len() {
             let index = (self.first + self.tried) % addresses.len();
             self.tried += 1;
-            // Set before the attempt: a question that runs out of time leaves the next one a start further on.
+            // Noted before the attempt, so that if this lookup runs out of time, the next one does not
+            // begin with the servers that have failed already.
             self.servers.preferred.store(index, Ordering::Relaxed);
             let server = &addresses[index];
             match self.open(server, account).await {
@@ -205,6 +208,7 @@ impl Attempts<'_> {
                 if !is_expiry_known {
                     *expiry_looked_up = Some((credential, Instant::now()));
                     let left = match connection.password_lasts {
+                        // The response to the bind did not tell, so read the account's entry.
                         None => expiry::in_entry(&mut connection, self.settings, name).await,
                         told => told,
                     };

@@ -126,8 +126,10 @@ fn address(url: &str, has_tls: bool) -> Option<(Address, String)> {
         _ => (authority, port),
     };
     let root = percent_decode_str(root).decode_utf8().ok()?.into_owned();
-    let is_host = !host.is_empty() && !host.contains('@');
-    is_host.then(|| (Address { host: host.to_owned(), port, has_tls }, root))
+    if host.is_empty() || host.contains('@') {
+        return None;
+    }
+    Some((Address { host: host.to_owned(), port, has_tls }, root))
 }
 
 impl Settings {
@@ -135,8 +137,10 @@ impl Settings {
     pub(super) fn read(given: &BTreeMap<String, String>, has_groups: bool) -> Result<Self, String> {
         let tls = tls::Client::load(&|key: &str| given.get(key).cloned())
             .map_err(|why| format!("the settings ldap.ssl.*: {why}"))?;
+        // Each setting is taken out of `unread`. What is left at the end is unknown.
         let mut unread = Unread(given.clone());
 
+        // `one_of` returns the first of its values if the setting is absent.
         let has_tls =
             unread.one_of("java.naming.security.protocol", &["plaintext", "ssl"])? == "ssl";
         let urls = unread.take(URL).ok_or_else(|| format!("ldap.{URL} is missing"))?;
@@ -164,6 +168,7 @@ impl Settings {
             }
         };
 
+        // The defaults of a search are its base, its object class, and the attribute with the name.
         let groups = unread.search("group", ["ou=groups", "groupOfNames", "cn"], &root)?;
         // The pattern is taken in any case, so that it does not count as unsupported.
         let pattern = unread.take("group.member.attribute.pattern");

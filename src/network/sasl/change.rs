@@ -24,7 +24,8 @@ pub fn check_change(
 
     let old = old.and_then(|old| read(old).ok()).unwrap_or_default();
     let (Some(old), Some(new)) = (plain(&old), plain(&new)) else { return Ok(()) };
-    // The change is also allowed if nodes could not log in to each other with the old users either.
+    // During the change, old and new nodes must accept each other's logins. The change is also
+    // allowed if nodes could not log in to each other with the old users either.
     if !admits(old, old) || (admits(new, old) && admits(old, new)) {
         return Ok(());
     }
@@ -39,9 +40,8 @@ fn plain(modules: &[Module]) -> Option<&Module> {
 
 /// Whether a node with the users of `server` accepts a node with the login of `client`.
 fn admits(server: &Module, client: &Module) -> bool {
-    let option = |name: &str| client.options.get(name);
-    let user = option("username").map(|user| format!("user_{user}"));
-    user.is_some_and(|user| server.options.get(&user) == option("password"))
+    let Some(user) = client.options.get("username") else { return false };
+    server.options.get(&format!("user_{user}")) == client.options.get("password")
 }
 
 #[cfg(test)]

@@ -105,23 +105,24 @@ fn load_file(
     settings: Lookup<'_>,
     side: Side,
 ) -> Result<Vec<Module>, String> {
-    let global = if side == Side::Server { "KafkaServer" } else { "KafkaClient" };
-    let mut names = Vec::new();
+    let general_section = if side == Side::Server { "KafkaServer" } else { "KafkaClient" };
+    let mut section_names = Vec::new();
     if let Some(listener) = settings(mechanism, LISTENER)
         && side == Side::Server
     {
-        names.push(format!("{listener}.{global}"));
+        section_names.push(format!("{listener}.{general_section}"));
     }
-    names.push(global.to_owned());
+    section_names.push(general_section.to_owned());
 
     let path = settings(mechanism, JAAS_FILE).map(|named| path_of(&named));
     if let Some(path) = &path {
         let read = std::fs::read(path)
             .map_err(|error| format!("cannot read the JAAS file {path}: {error}"))?;
         let text = encoding::decode_lossy(&read);
-        let section =
-            parse_file(&text, &names).map_err(|error| format!("the JAAS file {path}: {error}"))?;
+        let section = parse_file(&text, &section_names)
+            .map_err(|error| format!("the JAAS file {path}: {error}"))?;
         if let Some(mut modules) = section {
+            // Replace `${NAME}` by Java's system properties.
             for value in modules.iter_mut().flat_map(|module| module.options.values_mut()) {
                 *value = expanded(value, &property);
             }
@@ -129,10 +130,11 @@ fn load_file(
         }
     }
 
-    let names: Vec<String> = names.iter().rev().map(|name| format!("'{name}'")).collect();
+    let section_names: Vec<String> =
+        section_names.iter().rev().map(|name| format!("'{name}'")).collect();
     Err(format!(
         "There is no JAAS entry {}, and '{JAAS_FILE}' is {}. Set sasl.jaas.config for {}",
-        names.join(" or "),
+        section_names.join(" or "),
         path.as_deref().unwrap_or("not set"),
         mechanism.name(),
     ))
@@ -224,8 +226,7 @@ impl<'a> Tokens<'a> {
 
     /// Reads a number, which has no text in Java's tokenizer. A lone `-` is a symbol.
     fn number(&mut self, first: char) -> Token {
-        let is_digit = |c: &char| c.is_ascii_digit() || *c == '.';
-        if first == '-' && !self.rest.peek().is_some_and(is_digit) {
+        if first == '-' && !self.rest.peek().is_some_and(|c| c.is_ascii_digit() || *c == '.') {
             return Token::Sign('-');
         }
         let mut has_point = first == '.';
@@ -358,6 +359,7 @@ fn module(class: Token, tokens: &mut Tokens<'_>, is_first: bool) -> Result<Modul
     }
 
     let mut options = BTreeMap::new();
+    // Options are numbered, so that an error can point to one without quoting it.
     for number in 1.. {
         let key = match tokens.next() {
             None => return Err("A JAAS entry lacks its closing semicolon".to_owned()),
@@ -395,7 +397,15 @@ pub(super) fn parse_file(text: &str, names: &[String]) -> Result<Option<Vec<Modu
             return Err("two sections have the same name".to_owned());
         }
     }
-    Ok(names.iter().find_map(|name| sections.remove(name).filter(|modules| !modules.is_empty())))
+
+    for name in names {
+        if let Some(modules) = sections.remove(name)
+            && !modules.is_empty()
+        {
+            return Ok(Some(modules));
+        }
+    }
+    Ok(None)
 }
 
 /// Parses the rest of a section after its name: `{ MODULES };`.

@@ -52,11 +52,11 @@ impl Login {
     /// Reads and checks the settings of `mechanism`. Settings with a listener are those of a node, whose own login is
     /// in the same section of a JAAS file as its users.
     pub fn load(mechanism: Mechanism, settings: Lookup<'_>) -> Result<Self, String> {
-        let load = |side: Side| Proof::load(mechanism, settings, side);
         let proof = match settings(mechanism, LISTENER) {
             // Earlier releases read a node's login from the section of clients.
-            Some(_) => load(Side::Server).or_else(|error| load(Side::Client).map_err(|_| error)),
-            None => load(Side::Client),
+            Some(_) => Proof::load(mechanism, settings, Side::Server)
+                .or_else(|error| Proof::load(mechanism, settings, Side::Client).map_err(|_| error)),
+            None => Proof::load(mechanism, settings, Side::Client),
         };
         Ok(Self { mechanism, proof: proof? })
     }
@@ -127,17 +127,16 @@ impl Proof {
                 .find_map(|module| module.options.get(key))
                 .cloned()
         };
-        let missing = || {
-            let mechanism = mechanism.name();
-            format!(
-                "The JAAS configuration for {mechanism} needs the options username and password"
-            )
-        };
 
         let is_token =
             option(scram::TOKEN_AUTH).is_some_and(|value| value.eq_ignore_ascii_case("true"));
-        let user = option("username").ok_or_else(missing)?;
-        Ok(Self::Password { user, password: option("password").ok_or_else(missing)?, is_token })
+        let (Some(user), Some(password)) = (option("username"), option("password")) else {
+            let mechanism = mechanism.name();
+            return Err(format!(
+                "The JAAS configuration for {mechanism} needs the options username and password"
+            ));
+        };
+        Ok(Self::Password { user, password, is_token })
     }
 }
 

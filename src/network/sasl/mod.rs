@@ -273,10 +273,12 @@ impl Server {
                     let settings = |key: &str| settings(mechanism, key);
                     kerberos = Some(kerberos::Acceptor::load(options, &settings)?);
                 }
+                // SCRAM has its users in the cluster's metadata, not in the login module.
                 _ => {}
             }
         }
 
+        // Delegation tokens log in by SCRAM. Their key is the same for every mechanism.
         let token_key = mechanisms
             .first()
             .and_then(|mechanism| settings(*mechanism, "delegation.token.secret.key"));
@@ -387,21 +389,29 @@ impl Exchange {
 
     /// Answers the client's next message. Unless the answer is a challenge, the exchange is over.
     pub fn step(&mut self, message: &[u8], users: &dyn Users, now_ms: Millis) -> Step {
+        // Each arm that expects another message sets the next state. Otherwise the state stays `Over`.
         let step = match std::mem::replace(&mut self.state, State::Over) {
             State::Plain(accounts) => {
                 accounts.check(message).map(|identity| Step::Done { message: Vec::new(), identity })
             }
+
             State::ScramFirst(mechanism, keys) => {
-                keys.first(mechanism, message, users, now_ms).map(|(begun, challenge)| {
-                    self.state = State::ScramLast(mechanism, Box::new(begun));
-                    Step::Challenge(challenge)
-                })
+                match keys.first(mechanism, message, users, now_ms) {
+                    Ok((begun, challenge)) => {
+                        self.state = State::ScramLast(mechanism, Box::new(begun));
+                        Ok(Step::Challenge(challenge))
+                    }
+                    Err(refusal) => Err(refusal),
+                }
             }
             State::ScramLast(mechanism, begun) => begun
                 .last(mechanism, message)
                 .map(|(identity, message)| Step::Done { message, identity }),
+
             State::OAuth(validator) => self.check_token(&validator, message, now_ms),
+            // The client has been told that its token is invalid, and this message acknowledges that.
             State::OAuthRefused(refusal) => Err(refusal),
+
             State::Kerberos(mut exchange) => match exchange.step(message, now_ms) {
                 Ok(kerberos::Step::Challenge(challenge)) => {
                     self.state = State::Kerberos(exchange);
@@ -411,9 +421,11 @@ impl Exchange {
                     Ok(Step::Done { message: Vec::new(), identity: Identity::for_user(&user) })
                 }
                 Err(kerberos::Rejection { cause, is_temporary }) => {
+                    // A hidden refusal has its cause in the log, but not in the client's error.
                     Err(Refusal { is_temporary, ..Refusal::hidden(cause) })
                 }
             },
+
             State::Over => Err(Refusal::hidden("a message after the end of the exchange")),
         };
         step.unwrap_or_else(|refusal| Step::Failed(self.failure(refusal)))

@@ -71,6 +71,7 @@ impl Accounts {
         let is_right = hmac::verify(&self.key, password.as_bytes(), digest).is_ok();
         if !is_right || stored.is_none() {
             let why = if stored.is_none() { "an unknown user" } else { "a wrong password" };
+            // The client gets the same text in both cases. Only the log tells them apart.
             return Err(Refusal {
                 told: Some("Authentication failed: Invalid username or password".to_owned()),
                 ..Refusal::hidden(format!("{why}, {user:?}"))

@@ -128,6 +128,7 @@ pub fn explain(error: &io::Error) -> String {
         };
     };
 
+    // A refusal by our own check of certificates has its sentence already.
     if let Some(refusal) = refusal(tls) {
         return refusal.text.clone();
     }
@@ -176,6 +177,7 @@ fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
 fn classify(error: &rustls::Error) -> Cause {
     use rustls::Error as E;
     match error {
+        // Errors that this side has found.
         E::InvalidCertificate(_) => {
             refusal(error).map_or(Cause::BadCertificate, |refusal| refusal.cause)
         }
@@ -189,6 +191,8 @@ fn classify(error: &rustls::Error) -> Cause {
         ) => Cause::NoCommonVersion,
         E::PeerIncompatible(_) => Cause::NoCommonCipher,
         E::InvalidMessage(_) | E::PeerSentOversizedRecord => Cause::NotTls,
+
+        // Errors that the peer has found and reported.
         E::AlertReceived(alert) => match alert {
             AlertDescription::ProtocolVersion => Cause::NoCommonVersion,
             AlertDescription::HandshakeFailure | AlertDescription::InsufficientSecurity => {

@@ -116,6 +116,7 @@ impl<'a> Certificate<'a> {
         let subject = parts.read(der::SEQUENCE)?;
         let public_key = parts.read(der::SEQUENCE)?;
 
+        // The extensions have the tag 3, behind two optional ids that are skipped.
         let extensions = match parts.find(|part| part.tag == der::field(3)) {
             Some(field) => field.inside().read(der::SEQUENCE)?.inside(),
             None => Reader::new(&[]),
@@ -176,13 +177,13 @@ impl<'a> Certificate<'a> {
 
     /// Refuses extensions that might hide a constraint: damaged, duplicate, and unknown critical ones.
     pub(super) fn check_extensions(&self) -> Result<(), String> {
-        let damaged = || "has a damaged extension".to_owned();
+        const DAMAGED: &str = "has a damaged extension";
         let mut elements = self.extensions.clone();
         let mut seen = BTreeSet::new();
         for element in elements.by_ref() {
-            let parsed = Extension::read(&element).ok_or_else(damaged)?;
+            let parsed = Extension::read(&element).ok_or(DAMAGED)?;
             if !seen.insert(parsed.id) {
-                return Err(damaged());
+                return Err(DAMAGED.to_owned());
             }
             if parsed.is_critical && !extension::UNDERSTOOD.contains(&parsed.id) {
                 let id = name::numbers(parsed.id);
@@ -190,7 +191,7 @@ impl<'a> Certificate<'a> {
             }
         }
         // The reader stops at an element that it cannot read.
-        if elements.rest().is_empty() { Ok(()) } else { Err(damaged()) }
+        if elements.rest().is_empty() { Ok(()) } else { Err(DAMAGED.to_owned()) }
     }
 
     /// The purposes that the certificate is limited to; none if it has no such limit.

@@ -131,7 +131,9 @@ impl Client {
 }
 
 impl Loaded {
-    /// Reads the key store and the trust store, and builds the configuration of rustls.
+    /// Reads the key store and the trust store, and builds the configuration of rustls. `checks_names`
+    /// says that the server's certificate must be for the host's name. `is_for_https` marks a client of a
+    /// web service, as opposed to one of Kafka's protocol.
     fn read(
         settings: &Settings,
         clock: &Clock,
@@ -143,17 +145,20 @@ impl Loaded {
             .map_err(|error| format!("the key store: {error}"))?;
         let identities = Arc::new(identities);
 
-        let named = named_authorities(settings, &mut files)?;
-        let has_default_trust =
-            named.is_none() && checks_names && settings.filled("ssl.crl.location").is_none();
-        let trust = Arc::new(trust_in(named, settings, &mut files, clock)?);
-        let public = if is_for_https && has_default_trust {
+        let configured_authorities = named_authorities(settings, &mut files)?;
+        let has_default_trust = configured_authorities.is_none()
+            && checks_names
+            && settings.filled("ssl.crl.location").is_none();
+        let trust = Arc::new(trust_in(configured_authorities, settings, &mut files, clock)?);
+
+        // HTTPS with default settings is verified by the rules of browsers, and all else by Java's.
+        let browser = if is_for_https && has_default_trust {
             browser_verifier(trust.certificates())
         } else {
             None
         };
         let verifier =
-            public.unwrap_or_else(|| Arc::new(ServerCheck { trust: trust.clone(), checks_names }));
+            browser.unwrap_or_else(|| Arc::new(ServerCheck { trust: trust.clone(), checks_names }));
 
         let builder = suites::builder(ClientConfig::builder_with_details, settings, clock)?
             .dangerous()

@@ -17,8 +17,10 @@ pub(super) fn check(
     is_host: bool,
 ) -> Result<(), String> {
     let Some(value) = authority.extension(extension::NAME_CONSTRAINTS) else { return Ok(()) };
+    // In these errors, "they" are the constraints, and "it" is the certificate.
     let [permitted, excluded] = read(value).ok_or("they cannot be read")?;
     let names = names(certificate, is_host);
+    // Each name is compared with each constraint, so bound the work that a peer can cause.
     if names.len().saturating_mul(permitted.len() + excluded.len()) > COMPARISONS_MAX {
         return Err("there are too many names".to_owned());
     }
@@ -71,7 +73,9 @@ fn names(certificate: &Certificate<'_>, is_host: bool) -> Vec<(u8, Vec<u8>)> {
     let alternative = certificate.alternative_names();
     let mut names: Vec<_> = alternative.map(|name| (name.0.tag, name.0.content.to_vec())).collect();
     if names.is_empty() {
-        names.extend(name::mail_addresses(subject).map(|address| (EMAIL, address.to_vec())));
+        for address in name::mail_addresses(subject) {
+            names.push((EMAIL, address.to_vec()));
+        }
     }
 
     let has_hosts = certificate.alternative_names().any(|name| name.dns().is_some());
@@ -87,8 +91,8 @@ fn names(certificate: &Certificate<'_>, is_host: bool) -> Vec<(u8, Vec<u8>)> {
     names
 }
 
-/// Whether a name is within a constraint of its kind; none if that cannot be decided. With `in_part`, it is enough that
-/// one host matching a wildcard is.
+/// Whether `name` is within `limit`, a constraint of the same kind. `None` if that cannot be decided.
+/// With `in_part`, a wildcard name is within the limit if any host that it matches is.
 fn is_within(name: &Element<'_>, limit: &[u8], in_part: bool) -> Option<bool> {
     let text = |bytes: &[u8]| Some(std::str::from_utf8(bytes).ok()?.to_ascii_lowercase());
     Some(match name.tag {
@@ -96,10 +100,12 @@ fn is_within(name: &Element<'_>, limit: &[u8], in_part: bool) -> Option<bool> {
         EMAIL => {
             let address = text(name.content)?;
             let limit = text(limit)?;
+            // The limit is a whole address, or else a host.
             address == limit || is_host(address.rsplit_once('@')?.1, &limit)
         }
         URI => is_host(host_of(&text(name.content)?)?, &text(limit)?),
         IP => {
+            // The limit is a network address followed by its mask.
             let (network, mask) = limit.split_at(limit.len() / 2);
             let mut bytes = name.content.iter().zip(network).zip(mask);
             name.content.len() == network.len()
@@ -117,10 +123,15 @@ fn is_within(name: &Element<'_>, limit: &[u8], in_part: bool) -> Option<bool> {
 /// `a.test` covers itself and all hosts below it, `.a.test` only the hosts below it, and the empty domain everything.
 fn is_in_domain(host: &str, domain: &str, in_part: bool) -> bool {
     let mut labels = host.trim_end_matches('.').rsplit('.');
-    let mut wanted = domain.rsplit('.').filter(|label| !label.is_empty());
-    let fits = |label: &str, wanted: &str| label == wanted || (in_part && label.contains('*'));
-    wanted.all(|wanted| labels.next().is_some_and(|label| fits(label, wanted)))
-        && (!domain.starts_with('.') || labels.next().is_some())
+    for domain_label in domain.rsplit('.').filter(|label| !label.is_empty()) {
+        let Some(label) = labels.next() else { return false };
+        let is_match = label == domain_label || (in_part && label.contains('*'));
+        if !is_match {
+            return false;
+        }
+    }
+    // A leading dot admits only hosts below the domain, and not the domain itself.
+    !domain.starts_with('.') || labels.next().is_some()
 }
 
 /// For mail and URIs `a.test` is one host, and `.a.test` has all hosts below it.

@@ -129,9 +129,10 @@ pub(super) struct P521Key {
 }
 
 impl P521Key {
-    /// Reads a key; none if it is of another kind.
+    /// Reads a private key for the curve P-521, in PKCS #8 or SEC1. Returns `None` for any other key.
     pub(super) fn read(key: &PrivateKeyDer<'_>) -> Option<Self> {
         let mut parts = Reader::new(key.secret_der()).read(der::SEQUENCE)?.inside();
+        // Skip the version. Only in SEC1 does the private number follow at once.
         parts.read(der::INTEGER)?;
         let mut private = parts.read(der::OCTET_STRING);
 
@@ -152,7 +153,8 @@ impl P521Key {
 
         let number = padded(der::significant(private?.content), P521_BYTES)?;
         let public = p521::SecretKey::from_slice(&number).ok()?.public_key();
-        let point = public.to_encoded_point(false).as_bytes().to_vec();
+        let is_compressed = false;
+        let point = public.to_encoded_point(is_compressed).as_bytes().to_vec();
         Some(Self { private: p521::ecdsa::SigningKey::from_slice(&number).ok()?, point })
     }
 }

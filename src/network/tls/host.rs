@@ -12,7 +12,7 @@ use super::name;
 /// Checks that the certificate is valid for `host`. The error lists the names that it is valid for.
 pub(super) fn check(certificate: &Certificate<'_>, host: &ServerName<'_>) -> Result<(), String> {
     let names = || certificate.alternative_names();
-    let fits = match host {
+    let is_for_host = match host {
         ServerName::IpAddress(IpAddr::V4(address)) => {
             names().any(|name| name.ip() == Some(address.as_ref().as_slice()))
         }
@@ -22,12 +22,13 @@ pub(super) fn check(certificate: &Certificate<'_>, host: &ServerName<'_>) -> Res
         ServerName::DnsName(host) if names().any(|name| name.dns().is_some()) => {
             names().any(|name| name.dns().is_some_and(|name| fits(host.as_ref(), name)))
         }
+        // Without any DNS name, the common name counts.
         ServerName::DnsName(host) => {
             name::common_name(&certificate.subject).is_some_and(|name| fits(host.as_ref(), &name))
         }
         _ => false,
     };
-    if fits {
+    if is_for_host {
         return Ok(());
     }
 
@@ -45,10 +46,14 @@ fn fits(host: &str, pattern: &str) -> bool {
     let pattern = pattern.trim_end_matches('.');
     // A wildcard in the last label of a host name would match whole top-level domains.
     let is_wide = pattern.rfind('*').is_some_and(|last| !pattern[last..].contains('.'));
-    let mut parts = pattern.split('.');
-    !is_wide
-        && host.split('.').all(|part| parts.next().is_some_and(|pattern| part_fits(part, pattern)))
-        && parts.next().is_none()
+    if is_wide {
+        return false;
+    }
+
+    let mut patterns = pattern.split('.');
+    let all_parts_fit =
+        host.split('.').all(|part| patterns.next().is_some_and(|pattern| part_fits(part, pattern)));
+    all_parts_fit && patterns.next().is_none()
 }
 
 /// Whether one label of a host matches a label of a pattern, in which `*` stands for any letters.

@@ -76,13 +76,16 @@ impl Identities {
         allows_new_subjects: bool,
         allows_new_names: bool,
     ) -> Result<(), String> {
-        if !(allows_new_subjects && allows_new_names) && self.0.len() != newer.0.len() {
-            let old = self.0.len();
-            let new = newer.0.len();
+        let Self(old_identities) = self;
+        let Self(new_identities) = newer;
+        let allows_everything = allows_new_subjects && allows_new_names;
+        if !allows_everything && old_identities.len() != new_identities.len() {
+            let old = old_identities.len();
+            let new = new_identities.len();
             return Err(format!("the key store had {old} keys, and the new one has {new}"));
         }
 
-        for (old, new) in self.0.iter().zip(&newer.0) {
+        for (old, new) in old_identities.iter().zip(new_identities) {
             let (old_subject, old_names) = old.subject_and_names();
             let (new_subject, new_names) = new.subject_and_names();
             let alias = &old.alias;
@@ -120,8 +123,8 @@ impl Identity {
 impl ResolvesServerCert for Identities {
     /// Falls back to the first certificate, so that rustls detects and reports the mismatch.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let first = || self.0.first().map(|identity| &identity.key);
-        self.choose(hello.signature_schemes()).next().or_else(first).cloned()
+        let first = self.0.first().map(|identity| &identity.key);
+        self.choose(hello.signature_schemes()).next().or(first).cloned()
     }
 }
 
@@ -158,16 +161,16 @@ fn certified(entry: KeyEntry) -> Result<CertifiedKey, String> {
     let mut chain = vec![pool.remove(index)];
     while let Some(last) = chain.last().and_then(|last| Certificate::read(last)) {
         let issuer = Name::normalize(&last.issuer);
-        let is_issuer = |bytes: &CertificateDer<'_>| {
-            Certificate::read(bytes)
-                .is_some_and(|candidate| Name::normalize(&candidate.subject) == issuer)
-        };
         // Self-issued does not imply root: an authority's new key is signed by its old one, under the same name.
         let is_root = last.is_self_issued() && last.signed.is_by(last.public_key.whole);
         if is_root {
             break;
         }
-        let Some(index) = pool.iter().position(is_issuer) else { break };
+        let issuer_index = pool.iter().position(|bytes| {
+            Certificate::read(bytes)
+                .is_some_and(|candidate| Name::normalize(&candidate.subject) == issuer)
+        });
+        let Some(index) = issuer_index else { break };
         chain.push(pool.remove(index));
     }
     Ok(CertifiedKey::new(chain, key))
@@ -180,21 +183,26 @@ fn own_certificate(
     certificates: &[CertificateDer<'_>],
 ) -> Result<(usize, Arc<dyn SigningKey>), String> {
     let read = |bytes| Certificate::read(bytes).ok_or("its certificate is damaged");
-    let is_own = |key: &dyn SigningKey, certificate: &Certificate<'_>| {
-        key.public_key().is_none_or(|public| public.as_ref() == certificate.public_key.whole)
-    };
-    let p521 = || P521Key::read(key).map(|key| Arc::new(key) as Arc<dyn SigningKey>);
+    let signing_key = any_supported_type(key).ok().or_else(|| {
+        // *ring* does not support the curve P-521.
+        P521Key::read(key).map(|key| Arc::new(key) as Arc<dyn SigningKey>)
+    });
 
-    if let Some(key) = any_supported_type(key).ok().or_else(p521) {
+    if let Some(key) = signing_key {
         for (index, bytes) in certificates.iter().enumerate() {
-            if is_own(&*key, &read(bytes)?) {
+            let certificate = read(bytes)?;
+            let is_match = key
+                .public_key()
+                .is_none_or(|public| public.as_ref() == certificate.public_key.whole);
+            if is_match {
                 return Ok((index, key));
             }
         }
         return Err("it does not belong to the certificate beside it".to_owned());
     }
 
-    // Java leaves out the public half of a key for an elliptic curve. The certificate has it.
+    // The key cannot be loaded by itself. Java leaves out the public half of a key for an elliptic
+    // curve, so try it with the public key of each certificate.
     for (index, bytes) in certificates.iter().enumerate() {
         let with_public_key = with_public_key(key, &read(bytes)?).map(PrivatePkcs8KeyDer::from);
         if let Some(key) = with_public_key.and_then(|key| any_supported_type(&key.into()).ok()) {
@@ -207,6 +215,7 @@ fn own_certificate(
 /// Rebuilds a PKCS #8 key for an elliptic curve, with the public key of `certificate` added. Returns
 /// `None` if they are for different curves.
 fn with_public_key(key: &PrivateKeyDer<'_>, certificate: &Certificate<'_>) -> Option<Vec<u8>> {
+    // Take the PKCS #8 key apart, and the SEC1 key that it wraps.
     let mut parts = Reader::new(key.secret_der()).read(der::SEQUENCE)?.inside();
     let version = parts.read(der::INTEGER)?;
     let algorithm = parts.read(der::SEQUENCE)?;
@@ -231,27 +240,11 @@ fn with_public_key(key: &PrivateKeyDer<'_>, certificate: &Certificate<'_>) -> Op
     Some(der::element(der::SEQUENCE, &[version.whole, algorithm.whole, &private]))
 }
 
-/// Why a key cannot be used, as far as its certificate tells.
+/// Explains why `key` cannot be used, as far as its `certificate` tells.
 fn unusable(key: &PrivateKeyDer<'_>, certificate: Option<Certificate<'_>>) -> String {
     const SUPPORTED: &str =
         "supported are RSA with 2048 to 4096 bits, the curves P-256, P-384 and P-521, and Ed25519";
-    let kind = certificate.and_then(|certificate| {
-        let mut parts = certificate.public_key.inside();
-        let mut algorithm = parts.read(der::SEQUENCE)?.inside();
-        let id = algorithm.read(der::OBJECT_ID)?.content;
-        let bits = parts.read(der::BIT_STRING)?.bits()?;
-        Some(match id {
-            RSA => {
-                let modulus = Reader::new(bits).read(der::SEQUENCE)?.inside().read(der::INTEGER)?;
-                format!("an RSA key of {} bits", der::significant(modulus.content).len() * 8)
-            }
-            ELLIPTIC_CURVE => match algorithm.read(der::OBJECT_ID)?.content {
-                P256 | P384 | P521 => return None,
-                curve => format!("a key for the elliptic curve {}", numbers(curve)),
-            },
-            id => format!("a key of the kind {}", numbers(id)),
-        })
-    });
+    let kind = certificate.and_then(|certificate| describe_unsupported_key(&certificate));
 
     match kind {
         Some(kind) => format!("{kind} cannot be used; {SUPPORTED}"),
@@ -260,4 +253,24 @@ fn unusable(key: &PrivateKeyDer<'_>, certificate: Option<Certificate<'_>>) -> St
             format!("it is damaged, or does not belong to the certificate beside it; {SUPPORTED}")
         }
     }
+}
+
+/// Describes the kind of a certificate's public key, for the error about a key that cannot be loaded.
+/// Returns `None` if the kind is not the cause, as with a supported curve, or cannot be read.
+fn describe_unsupported_key(certificate: &Certificate<'_>) -> Option<String> {
+    let mut parts = certificate.public_key.inside();
+    let mut algorithm = parts.read(der::SEQUENCE)?.inside();
+    let id = algorithm.read(der::OBJECT_ID)?.content;
+    let bits = parts.read(der::BIT_STRING)?.bits()?;
+    Some(match id {
+        RSA => {
+            let modulus = Reader::new(bits).read(der::SEQUENCE)?.inside().read(der::INTEGER)?;
+            format!("an RSA key of {} bits", der::significant(modulus.content).len() * 8)
+        }
+        ELLIPTIC_CURVE => match algorithm.read(der::OBJECT_ID)?.content {
+            P256 | P384 | P521 => return None,
+            curve => format!("a key for the elliptic curve {}", numbers(curve)),
+        },
+        id => format!("a key of the kind {}", numbers(id)),
+    })
 }

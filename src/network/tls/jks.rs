@@ -19,8 +19,10 @@ const HASH: usize = 20;
 
 const DAMAGED: &str = "the key store is damaged";
 
-/// Reads a store. Without a password its integrity is not checked. The passwords for keys are tried in their order.
+/// Reads a JKS store. Without a `password` its integrity is not checked. `keys` says whether the
+/// private keys are read, and has the passwords to try for each.
 pub(super) fn read(bytes: &[u8], password: Option<&str>, keys: Keys<'_>) -> Result<Store, String> {
+    // The file ends with a SHA-1 hash of the password, a fixed phrase, and all that precedes it.
     let (body, check) = bytes.split_last_chunk::<HASH>().ok_or(DAMAGED)?;
     if let Some(password) = password {
         let mut context = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
@@ -44,9 +46,9 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>, keys: Keys<'_>) -> Resu
         match kind {
             KEY => {
                 let key = input.counted32().ok_or(DAMAGED)?;
-                let length = input.number32().ok_or(DAMAGED)?;
+                let chain_length = input.number32().ok_or(DAMAGED)?;
                 let mut certificates = Vec::new();
-                for _ in 0..length {
+                for _ in 0..chain_length {
                     certificates.push(certificate(&mut input, version).ok_or(DAMAGED)?);
                 }
 

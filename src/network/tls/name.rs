@@ -131,9 +131,9 @@ pub(super) fn numbers(id: &[u8]) -> String {
 /// Escapes the special characters of RFC 2253, and the spaces at both ends.
 fn escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
-    let is_space = |letter: char| letter == ' ' || letter == '\r';
-    let last = text.trim_end_matches(is_space).len();
-    let first = text.len() - text.trim_start_matches(is_space).len();
+    let spaces = [' ', '\r'];
+    let last = text.trim_end_matches(spaces).len();
+    let first = text.len() - text.trim_start_matches(spaces).len();
     for (index, letter) in text.char_indices() {
         match letter {
             '\0' => out.push_str("\\00"),

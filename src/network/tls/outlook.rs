@@ -1,4 +1,6 @@
-//! The certificates, authorities and revocation lists that end soon or have ended, as problems of a node. Pure.
+//! Reports the certificates, authorities and revocation lists that expire soon or have expired, as
+//! problems of a node. A *user* here is a part of the node that uses TLS, such as a listener, and its
+//! *role* says how much depends on it. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -74,6 +76,7 @@ impl Outlook {
             findings.push((Code::RevocationListOutdated, text));
         }
 
+        // A finding that several users share is reported once, with the most important of their roles.
         for finding in findings {
             let (users, greatest_role) =
                 self.found.entry(finding).or_insert((BTreeSet::new(), role));
@@ -90,19 +93,21 @@ impl Outlook {
         role: Role,
         trust: &Trust,
     ) -> Vec<(Code, String)> {
-        let Some((own, others)) = chain.split_first() else { return Vec::new() };
+        let Some((leaf, others)) = chain.split_first() else { return Vec::new() };
         let now = UnixTime::since_unix_epoch(Duration::from_secs(self.now_s.unsigned_abs()));
+        // The roles below `Listener` make outgoing connections, so they show a client's certificate.
         let peer = if role < Role::Listener { Peer::Client } else { Peer::Server };
 
         let mut findings = Vec::new();
         for bytes in chain {
             let Some(certificate) = Certificate::read(bytes) else { continue };
             let Some(text) = self.describe_expiry(&certificate) else { continue };
+            let is_valid_now =
+                (certificate.not_before..=certificate.not_after).contains(&self.now_s);
             // Nodes and Java ignore the dates of a root, of what the trust store has, and of what no path needs.
-            let is_harmless = (certificate.not_before..=certificate.not_after)
-                .contains(&self.now_s)
-                || (bytes != own && certificate.is_self_issued())
-                || trust.check(peer, own, others, now).is_ok();
+            let is_harmless = is_valid_now
+                || (bytes != leaf && certificate.is_self_issued())
+                || trust.check(peer, leaf, others, now).is_ok();
             let code =
                 if is_harmless { Code::CertificateExpires } else { Code::CertificateInvalid };
             findings.push((code, text));
@@ -163,7 +168,8 @@ impl Outlook {
         ))
     }
 
-    /// Converts all findings to problems. The weight of an invalid certificate depends on its role.
+    /// Converts all findings to problems. The severity of an invalid certificate depends on its role. A
+    /// problem's `strands` names the nodes that could not come back after a restart.
     pub fn problems(self) -> Vec<Problem> {
         let problem = |code: Code, text: &str, users: BTreeSet<String>| {
             let users = Vec::from_iter(users).join(", ");
@@ -173,11 +179,12 @@ impl Outlook {
         let mut problems = Vec::new();
         for ((code, text), (users, role)) in self.found {
             let mut finding = problem(code, &text, users);
-            match role {
-                _ if code != Code::CertificateInvalid => {}
-                Role::Link | Role::Outbound => finding.severity = Severity::Attention,
-                Role::Listener => {}
-                Role::Nodes => finding.strands = Some(Strands::All),
+            if code == Code::CertificateInvalid {
+                match role {
+                    Role::Link | Role::Outbound => finding.severity = Severity::Attention,
+                    Role::Listener => {}
+                    Role::Nodes => finding.strands = Some(Strands::All),
+                }
             }
             problems.push(finding);
         }

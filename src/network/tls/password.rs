@@ -57,6 +57,7 @@ pub(super) fn decrypt(
     let salt = parts.read(der::OCTET_STRING).ok_or(DAMAGED)?.content;
     let iterations = iterations(parts.read(der::INTEGER))?;
     if id == MD5_AND_DES {
+        // PBKDF1 (RFC 8018, 5.1): the repeated hash gives the key and the initialization vector.
         let mut key: [u8; 16] =
             Md5::new().chain_update(password).chain_update(salt).finalize().into();
         for _ in 1..iterations {
@@ -74,6 +75,8 @@ pub(super) fn decrypt(
             derive(&digest::SHA1_FOR_LEGACY_USE_ONLY, purpose, &password, salt, iterations, length)
         };
         let vector = derive(FOR_VECTOR, 8);
+        // The schemes of RFC 7292, appendix C: RC4 with 128 and 40 bits, triple DES with three and two
+        // keys, and RC2 with 128 and 40 bits.
         let plain = match scheme {
             1 => Some(rc4(&derive(FOR_KEY, 16), data)),
             2 => Some(rc4(&derive(FOR_KEY, 5), data)),
@@ -115,6 +118,7 @@ fn pbes2(parameters: &Element<'_>, data: &[u8], password: &str) -> Result<Vec<u8
     let vector = cipher.read(der::OCTET_STRING).ok_or_else(|| unsupported(id))?.content;
 
     let key = |length| pbkdf2(&derivation, password, length);
+    // The patterns are the object ids of the ciphers, each in CBC mode.
     let plain = match id {
         [0x60, 0x86, 0x48, 1, 0x65, 3, 4, 1, 2] => {
             cbc(aes::Aes128::new_from_slice(&key(16)?), vector, data)
@@ -188,13 +192,15 @@ fn rc4(key: &[u8], data: &[u8]) -> Vec<u8> {
 
     let mut i = 0_u8;
     let mut j = 0_u8;
-    let mut next = || {
+    let mut output = Vec::with_capacity(data.len());
+    for byte in data {
         i = i.wrapping_add(1);
         j = j.wrapping_add(state[usize::from(i)]);
         state.swap(usize::from(i), usize::from(j));
-        state[usize::from(state[usize::from(i)].wrapping_add(state[usize::from(j)]))]
-    };
-    data.iter().map(|byte| byte ^ next()).collect()
+        let mask_index = state[usize::from(i)].wrapping_add(state[usize::from(j)]);
+        output.push(byte ^ state[usize::from(mask_index)]);
+    }
+    output
 }
 
 /// A password as PKCS #12 takes it: UTF-16 with a zero at the end. For an empty one Java leaves out the zero.
@@ -204,7 +210,8 @@ pub(super) fn utf16_forms(password: &str) -> Vec<Vec<u8>> {
     if password.is_empty() { vec![form, Vec::new()] } else { vec![form] }
 }
 
-/// Bytes for a purpose, derived from a password (RFC 7292, appendix B).
+/// Derives `length` bytes from a password in the way of PKCS #12 (RFC 7292, appendix B). `purpose`
+/// says whether they are for a key, an initialization vector or a MAC.
 pub(super) fn derive(
     hash: &'static digest::Algorithm,
     purpose: u8,
@@ -214,11 +221,8 @@ pub(super) fn derive(
     length: usize,
 ) -> Vec<u8> {
     let block = hash.block_len();
-    let fill = |bytes: &[u8]| {
-        let filled = bytes.len().div_ceil(block) * block;
-        bytes.iter().copied().cycle().take(filled).collect::<Vec<u8>>()
-    };
-    let mut input = [fill(salt), fill(password)].concat();
+    let mut input =
+        [repeat_to_whole_blocks(salt, block), repeat_to_whole_blocks(password, block)].concat();
     let mut out = Vec::with_capacity(length);
 
     loop {
@@ -234,16 +238,26 @@ pub(super) fn derive(
             out.truncate(length);
             return out;
         }
-        // RFC 7292, B.2: adds this iteration's hash (repeated to block length), plus one, to each block of the input.
+
         for chunk in input.chunks_mut(block) {
-            let mut carry = 1_u16;
-            for (index, byte) in chunk.iter_mut().enumerate().rev() {
-                let sum = u16::from(*byte)
-                    + u16::from(round.as_ref()[index % round.as_ref().len()])
-                    + carry;
-                *byte = sum as u8;
-                carry = sum >> 8;
-            }
+            add_hash_plus_one(chunk, round.as_ref());
         }
+    }
+}
+
+/// Repeats `bytes` up to the next multiple of the length `block`.
+fn repeat_to_whole_blocks(bytes: &[u8], block: usize) -> Vec<u8> {
+    let length = bytes.len().div_ceil(block) * block;
+    bytes.iter().copied().cycle().take(length).collect()
+}
+
+/// Adds `hash`, repeated to the length of `block`, and one to `block`. Both are big-endian numbers
+/// (RFC 7292, B.2).
+fn add_hash_plus_one(block: &mut [u8], hash: &[u8]) {
+    let mut carry = 1_u16;
+    for (index, byte) in block.iter_mut().enumerate().rev() {
+        let sum = u16::from(*byte) + u16::from(hash[index % hash.len()]) + carry;
+        *byte = sum as u8;
+        carry = sum >> 8;
     }
 }

@@ -28,9 +28,8 @@ pub(super) enum Peer {
 pub(super) fn check_own(peer: Peer, own: &Certificate<'_>, now: i64) -> Result<(), Refusal> {
     check_alone(own, now)?;
     let wanted = [FOR_ANYTHING, if peer == Peer::Client { FOR_CLIENTS } else { FOR_SERVERS }];
-    if own
-        .purposes()
-        .is_some_and(|purposes| !purposes.iter().any(|purpose| wanted.contains(purpose)))
+    if let Some(purposes) = own.purposes()
+        && !purposes.iter().any(|purpose| wanted.contains(purpose))
     {
         return Err(bad(own, "is for another purpose"));
     }
@@ -39,33 +38,39 @@ pub(super) fn check_own(peer: Peer, own: &Certificate<'_>, now: i64) -> Result<(
 
 /// Checks a path's authorities and their constraints. `path` is: trust anchor, intermediates, peer certificate.
 pub(super) fn check(peer: Peer, path: &[Certificate<'_>], now: i64) -> Result<(), Refusal> {
-    let [_, between @ .., own] = path else {
+    let [_, intermediates @ .., leaf] = path else {
         return Err(Refusal::new(Cause::UnknownAuthority, "the peer has no certificate"));
     };
 
-    for (index, authority) in between.iter().enumerate() {
+    for (index, authority) in intermediates.iter().enumerate() {
         check_alone(authority, now)?;
         // A self-issued certificate (a key rollover) does not count towards the path length.
-        let below =
-            between[index + 1..].iter().filter(|certificate| !certificate.is_self_issued()).count();
+        let below = intermediates[index + 1..]
+            .iter()
+            .filter(|certificate| !certificate.is_self_issued())
+            .count();
         if authority.authorities_below_max().is_some_and(|max| below > max) {
             return Err(bad(authority, "does not allow so many authorities below it"));
         }
     }
 
     // The name constraints of each authority, also of the anchor, apply to all certificates below it.
-    for (index, authority) in path[..=between.len()].iter().enumerate() {
+    for (index, authority) in path[..=intermediates.len()].iter().enumerate() {
         let refused = |below: &Certificate<'_>, why: String| {
             bad(below, &format!("is not within the limits of {}: {why}", authority.subject_text()))
         };
-        for below in between[index..].iter().filter(|certificate| !certificate.is_self_issued()) {
-            constraints::check(authority, below, false).map_err(|why| refused(below, why))?;
+        // `path` begins with the anchor, so `intermediates[index]` is the first one below `authority`.
+        for below in
+            intermediates[index..].iter().filter(|certificate| !certificate.is_self_issued())
+        {
+            let is_host = false;
+            constraints::check(authority, below, is_host).map_err(|why| refused(below, why))?;
         }
         let is_host = peer == Peer::NamedServer;
-        constraints::check(authority, own, is_host).map_err(|why| refused(own, why))?;
+        constraints::check(authority, leaf, is_host).map_err(|why| refused(leaf, why))?;
     }
 
-    policies::check(between, own).map_err(|why| bad(own, why))
+    policies::check(intermediates, leaf).map_err(|why| bad(leaf, why))
 }
 
 /// Checks a certificate's dates, and that all its critical extensions are supported.

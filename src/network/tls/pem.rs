@@ -21,7 +21,8 @@ pub(super) struct Section<'a> {
     is_encrypted: bool,
 }
 
-/// All sections of a text.
+/// Decodes each `-----BEGIN LABEL-----` … `-----END LABEL-----` section of a text, and ignores what
+/// stands between them.
 pub(super) fn sections(text: &str) -> Result<Vec<Section<'_>>, String> {
     let mut sections = Vec::new();
     let mut rest = text;
@@ -36,6 +37,7 @@ pub(super) fn sections(text: &str) -> Result<Vec<Section<'_>>, String> {
             Some(colon) => body[colon..].split_once('\n').map_or("", |(_, data)| data),
             None => body,
         };
+        // In a setting, line breaks may be written as escapes, or follow a backslash.
         let data = data.replace("\\n", "").replace("\\r", "");
         let letters: Vec<u8> =
             data.bytes().filter(|byte| !byte.is_ascii_whitespace() && *byte != b'\\').collect();

@@ -63,6 +63,7 @@ fn content(info: &Element<'_>, password: Option<&str>) -> Result<Vec<u8>, String
     if kind != ENCRYPTED_DATA {
         return Err("the key store is encrypted for a certificate, not by a password".to_owned());
     }
+    // An EncryptedData: skip its version and the type of its content.
     let mut parts = value.read(der::SEQUENCE).ok_or(DAMAGED)?.inside();
     parts.read(der::INTEGER).ok_or(DAMAGED)?;
     let mut parts = parts.read(der::SEQUENCE).ok_or(DAMAGED)?.inside();
@@ -78,7 +79,7 @@ fn content(info: &Element<'_>, password: Option<&str>) -> Result<Vec<u8>, String
     password::decrypt(&algorithm, &data, password)
 }
 
-/// Whether the store's MAC matches its bytes and the password.
+/// Whether `mac`, the store's MacData, matches its content `safe` and the password.
 fn is_intact(mac: &Element<'_>, safe: &[u8], password: &str) -> Result<bool, String> {
     let mut parts = mac.inside();
     let mut info = parts.read(der::SEQUENCE).ok_or(DAMAGED)?.inside();
@@ -87,10 +88,12 @@ fn is_intact(mac: &Element<'_>, safe: &[u8], password: &str) -> Result<bool, Str
     let id = algorithm.read(der::OBJECT_ID).ok_or(DAMAGED)?.content;
 
     if id == PBMAC1 {
+        // RFC 9579: the key of the MAC comes from PBKDF2.
         let mut parts = algorithm.read(der::SEQUENCE).ok_or(DAMAGED)?.inside();
         let derivation = parts.read(der::SEQUENCE).ok_or(DAMAGED)?;
         let function =
             parts.read(der::SEQUENCE).and_then(|function| function.inside().read(der::OBJECT_ID));
+        // The last byte of the function's object id tells the hash.
         let (algorithm, length) = match function.ok_or(DAMAGED)?.content {
             [.., 9] => (hmac::HMAC_SHA256, 32),
             [.., 10] => (hmac::HMAC_SHA384, 48),
@@ -114,7 +117,8 @@ fn is_intact(mac: &Element<'_>, safe: &[u8], password: &str) -> Result<bool, Str
         _ => return Err("the key store is signed by an algorithm that is not supported".to_owned()),
     };
 
-    let fits = |password: Vec<u8>| {
+    // An empty password has two encodings, so each is tried.
+    Ok(password::utf16_forms(password).into_iter().any(|password| {
         let key = password::derive(
             hash,
             password::FOR_MAC,
@@ -124,8 +128,7 @@ fn is_intact(mac: &Element<'_>, safe: &[u8], password: &str) -> Result<bool, Str
             hash.output_len(),
         );
         hmac::verify(&hmac::Key::new(algorithm, &key), safe, expected).is_ok()
-    };
-    Ok(password::utf16_forms(password).into_iter().any(fits))
+    }))
 }
 
 /// The bags of all parts of a store.
@@ -138,8 +141,8 @@ struct Bags {
 }
 
 impl Bags {
-    /// Adds the key or the certificate in `bag`. The kinds of bags are 1 for a plain key, 2 for an
-    /// encrypted key, and 3 for a certificate.
+    /// Adds the key or the certificate in `bag`, which is PKCS #12's word for an entry of the store. The
+    /// kinds of bags are 1 for a plain key, 2 for an encrypted key, and 3 for a certificate.
     fn add(&mut self, bag: &Element<'_>, keys: Keys<'_>) -> Result<(), String> {
         let mut parts = bag.inside();
         let kind = parts.read(der::OBJECT_ID).ok_or(DAMAGED)?.content;
@@ -165,6 +168,7 @@ impl Bags {
             }
             (Some([3]), _) => {
                 let mut parts = value.inside().read(der::SEQUENCE).ok_or(DAMAGED)?.inside();
+                // Skip the type of the certificate.
                 parts.read(der::OBJECT_ID).ok_or(DAMAGED)?;
                 let bytes = parts
                     .read(der::field(0))
@@ -221,6 +225,7 @@ impl Attributes {
             let mut parts = attribute.inside();
             let kind = parts.read(der::OBJECT_ID).map(|kind| kind.content);
             if kind == Some(FRIENDLY_NAME) {
+                // The name is in big-endian UTF-16.
                 let name = parts.read(der::SET).and_then(|values| values.inside().next());
                 let (units, _) = name.map_or(&[][..], |name| name.content).as_chunks::<2>();
                 let units: Vec<u16> = units.iter().map(|unit| u16::from_be_bytes(*unit)).collect();

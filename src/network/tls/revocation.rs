@@ -57,6 +57,7 @@ impl Revocations {
 
             for bytes in encoded_lists {
                 let list = List::read(path, bytes).map_err(explain)?;
+                // An outdated list is still used.
                 if let Some(next) = list.next.filter(|next| *next < now) {
                     tracing::warn!(
                         "{KEY}={path}: the list should have been replaced on {}",
@@ -156,13 +157,15 @@ impl<'a> Parsed<'a> {
 
         // The list's own time is followed by that of the next list, which is optional.
         time::read(&parts.next()?)?;
-        let is_time =
-            |element: &Element<'_>| matches!(element.tag, der::UTC_TIME | der::GENERALIZED_TIME);
-        let next = parts.clone().next().filter(is_time);
+        let next = parts
+            .clone()
+            .next()
+            .filter(|element| matches!(element.tag, der::UTC_TIME | der::GENERALIZED_TIME));
         if next.is_some() {
             parts.next();
         }
 
+        // Each entry begins with the serial number of a revoked certificate. There may be no entries.
         let revoked = parts.read(der::SEQUENCE);
         let serials = revoked
             .into_iter()

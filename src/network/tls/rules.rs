@@ -26,9 +26,6 @@ enum Letters {
 impl Rules {
     /// Parses the value of `ssl.principal.mapping.rules`. The errors have Kafka's texts.
     pub(super) fn read(text: &str) -> Result<Self, String> {
-        let explain = |rule: &str, rest: &str| {
-            format!("Invalid rule: `{rule}`, unmatched substring: `{rest}`")
-        };
         let mut rules = Vec::new();
         let mut rest = text.trim();
         while !rest.is_empty() {
@@ -48,27 +45,46 @@ impl Rules {
 
             match parsed {
                 Some((expression, replacement, _)) => {
-                    let (letters, behind) = match &rule[parsed_bytes..] {
-                        behind if behind.starts_with('L') => (Letters::Small, &behind[1..]),
-                        behind if behind.starts_with('U') => (Letters::Capital, &behind[1..]),
-                        behind => (Letters::AsTheyAre, behind),
-                    };
-                    if !behind.is_empty() {
-                        return Err(explain(rule, behind));
-                    }
-                    let pattern = Pattern::new(expression)
-                        .map(Box::new)
-                        .ok_or_else(|| format!("`{expression}` is not a regular expression"))?;
-                    let expression = expression.to_owned();
-                    let replacement = replacement.to_owned();
-                    rules.push(Rule::Replace { pattern, expression, replacement, letters });
+                    rules.push(Self::replacing_rule(
+                        rule,
+                        expression,
+                        replacement,
+                        &rule[parsed_bytes..],
+                    )?);
                 }
                 None if rule == "DEFAULT" => rules.push(Rule::Default),
                 None if rule.is_empty() => {}
-                None => return Err(explain(rule, rule.strip_prefix("DEFAULT").unwrap_or(rule))),
+                None => {
+                    return Err(invalid_rule(rule, rule.strip_prefix("DEFAULT").unwrap_or(rule)));
+                }
             }
         }
         Ok(Self(rules))
+    }
+
+    /// Builds the rule with the text `rule` from its parts. `suffix` is what follows the second slash:
+    /// `L`, `U` or nothing.
+    fn replacing_rule(
+        rule: &str,
+        expression: &str,
+        replacement: &str,
+        suffix: &str,
+    ) -> Result<Rule, String> {
+        let (letters, unmatched) = match suffix {
+            suffix if suffix.starts_with('L') => (Letters::Small, &suffix[1..]),
+            suffix if suffix.starts_with('U') => (Letters::Capital, &suffix[1..]),
+            suffix => (Letters::AsTheyAre, suffix),
+        };
+        if !unmatched.is_empty() {
+            return Err(invalid_rule(rule, unmatched));
+        }
+
+        let pattern = Pattern::new(expression)
+            .map(Box::new)
+            .ok_or_else(|| format!("`{expression}` is not a regular expression"))?;
+        let expression = expression.to_owned();
+        let replacement = replacement.to_owned();
+        Ok(Rule::Replace { pattern, expression, replacement, letters })
     }
 
     /// The user that a certificate's name stands for.
@@ -77,13 +93,16 @@ impl Rules {
             let Rule::Replace { pattern, replacement, letters, .. } = rule else {
                 return Ok(name.to_owned());
             };
-            let too_long = || format!("the rule {rule} takes too long for {name}");
-            if !pattern.matches(name).ok_or_else(too_long)? {
+            let is_match = pattern
+                .matches(name)
+                .ok_or_else(|| format!("the rule {rule} takes too long for {name}"))?;
+            if !is_match {
                 continue;
             }
 
+            let is_global = true;
             let user = pattern
-                .replace(name, replacement, true)
+                .replace(name, replacement, is_global)
                 .ok_or_else(|| format!("the rule {rule} cannot be applied to {name}"))?;
             return Ok(match letters {
                 Letters::AsTheyAre => user,
@@ -95,6 +114,10 @@ impl Rules {
         let rules: Vec<String> = self.0.iter().map(Rule::to_string).collect();
         Err(format!("No rules apply to {name}, rules [{}]", rules.join(", ")))
     }
+}
+
+fn invalid_rule(rule: &str, unmatched: &str) -> String {
+    format!("Invalid rule: `{rule}`, unmatched substring: `{unmatched}`")
 }
 
 /// The text before the next slash that has no backslash before it, and the text behind it.

@@ -243,7 +243,8 @@ impl Server {
 }
 
 impl Loaded {
-    /// Reads the key store and the trust store, and builds the configuration of rustls.
+    /// Reads the key store and the trust store, and builds the configuration of rustls. If the listener
+    /// `is_for_nodes`, this also loads the client's side, with which nodes connect to such a listener.
     fn read(settings: &Settings, clock: &Clock, is_for_nodes: bool) -> Result<Self, String> {
         let mut files = Files::default();
         let identities = Identities::new(store::key_entries(settings, &mut files)?)
@@ -257,14 +258,16 @@ impl Loaded {
 
         let trust = Arc::new(trust(settings, &mut files, clock)?);
         let builder = suites::builder(ServerConfig::builder_with_details, settings, clock)?;
-        let client_check = |is_required| Arc::new(ClientCheck::new(trust.clone(), is_required));
         let builder = match settings.filled("ssl.client.auth").unwrap_or("none") {
             mode if mode.eq_ignore_ascii_case("none") => builder.with_no_client_auth(),
-            mode if mode.eq_ignore_ascii_case("requested") => {
-                builder.with_client_cert_verifier(client_check(false))
-            }
-            mode if mode.eq_ignore_ascii_case("required") => {
-                builder.with_client_cert_verifier(client_check(true))
+            mode if mode.eq_ignore_ascii_case("requested")
+                || mode.eq_ignore_ascii_case("required") =>
+            {
+                let is_required = mode.eq_ignore_ascii_case("required");
+                builder.with_client_cert_verifier(Arc::new(ClientCheck::new(
+                    trust.clone(),
+                    is_required,
+                )))
             }
             mode => {
                 return Err(format!(

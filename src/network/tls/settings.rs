@@ -84,9 +84,10 @@ impl Files {
 
     /// Whether a file has another content, or cannot be read.
     pub(super) fn have_changed(&self) -> bool {
-        self.0
-            .iter()
-            .any(|(path, old_hash)| contents(path).map_or(true, |bytes| hash(&bytes) != *old_hash))
+        self.0.iter().any(|(path, old_hash)| match contents(path) {
+            Ok(bytes) => hash(&bytes) != *old_hash,
+            Err(_) => true,
+        })
     }
 }
 

@@ -97,6 +97,7 @@ pub(super) fn key_entries(settings: &Settings, files: &mut Files) -> Result<Vec<
 
     let password =
         password.ok_or("ssl.keystore.location is set, but ssl.keystore.password is not")?;
+    // A key is tried with `ssl.key.password`, and then with the password of the store.
     let passwords: Vec<&str> = key_password.into_iter().chain([password]).collect();
     let bytes = files.read("ssl.keystore.location", location)?;
     let store = read(kind, &bytes, Some(password), Keys::Read(&passwords)).map_err(explain)?;

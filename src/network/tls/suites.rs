@@ -58,6 +58,7 @@ fn versions(settings: &Settings) -> Result<Vec<&'static SupportedProtocolVersion
     for name in names {
         match VERSIONS.iter().find(|(version_name, _)| *version_name == name) {
             Some((_, Some(version))) => versions.push(*version),
+            // Java knows this version, but it is not supported here.
             Some((_, None)) => old.push(name),
             None => {
                 return Err(format!(
@@ -82,16 +83,16 @@ fn versions(settings: &Settings) -> Result<Vec<&'static SupportedProtocolVersion
 /// The cryptography of *ring*, with the suites of `ssl.cipher.suites`, or all that are safe.
 fn provider(settings: &Settings) -> Result<Arc<CryptoProvider>, String> {
     let mut provider = signature::provider();
-    let wanted = settings.list("ssl.cipher.suites");
-    if wanted.is_empty() {
+    let configured = settings.list("ssl.cipher.suites");
+    if configured.is_empty() {
         return Ok(Arc::new(provider));
     }
 
     let available = std::mem::take(&mut provider.cipher_suites);
     let names: Vec<String> = available.iter().map(java_name).collect();
-    let index_of = |wanted: &str| names.iter().position(|name| name == wanted);
+    let index_of = |configured: &str| names.iter().position(|name| name == configured);
     let (supported, unknown): (Vec<&str>, Vec<&str>) =
-        wanted.into_iter().partition(|name| index_of(name).is_some());
+        configured.into_iter().partition(|name| index_of(name).is_some());
 
     let unknown = unknown.join(", ");
     if supported.is_empty() {

@@ -31,11 +31,13 @@ pub(super) fn connect(
     let mut client = ClientConnection::new(client.clone(), host)?;
 
     for _ in 0..ROUNDS_MAX {
+        // The client's bytes go to the server.
         let mut bytes = Vec::new();
         expect_io(client.write_tls(&mut bytes));
         expect_io(server.read_tls(&mut bytes.as_slice()));
         let refused = server.process_new_packets().err();
 
+        // The server's bytes go to the client.
         let mut bytes = Vec::new();
         expect_io(server.write_tls(&mut bytes));
         if let Some(error) = refused {

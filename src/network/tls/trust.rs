@@ -65,20 +65,21 @@ impl Trust {
             .filter_map(|(_, index)| Certificate::read(&self.certificates[*index]))
     }
 
-    /// Checks the certificate of a peer, which may have sent `others` to lead to an authority.
+    /// Checks `leaf`, the certificate of a peer. `others` are the further certificates that the peer has
+    /// sent, which may lead from it to a trusted authority.
     pub(super) fn check(
         &self,
         peer: Peer,
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Refusal> {
-        let certificate = Certificate::read(own).ok_or_else(|| {
+        let certificate = Certificate::read(leaf).ok_or_else(|| {
             Refusal::new(Cause::BadCertificate, "the peer's certificate is damaged")
         })?;
 
         // A certificate that is itself in the trust store can only be revoked.
-        if self.certificates.contains(own) {
+        if self.certificates.contains(leaf) {
             let issuer = Name::normalize(&certificate.issuer);
             return self
                 .named(&issuer)
@@ -90,22 +91,23 @@ impl Trust {
 
         // Search from each trusted authority that is the issuer of a certificate that the peer has sent.
         let others = others.iter().take(SENT_MAX).filter_map(|bytes| Certificate::read(bytes));
+        // Each certificate is paired with the name of its issuer. The leaf comes first.
         let sent: Vec<_> = std::iter::once(certificate.clone())
             .chain(others)
             .map(|sent| (Name::normalize(&sent.issuer), sent))
             .collect();
         let mut search =
             Search { trust: self, peer, now, sent: &sent, signatures: 0, refusal: None };
-        let is_issuer = |subject: &Name| sent.iter().any(|(issuer, _)| issuer == subject);
         let mut issuers = self
             .authorities
             .iter()
-            .filter(|(subject, _)| is_issuer(subject))
+            .filter(|(subject, _)| sent.iter().any(|(issuer, _)| issuer == subject))
             .filter_map(|(_, index)| Certificate::read(&self.certificates[*index]));
         if issuers.any(|authority| search.leads_to_peer(&[authority])) {
             return Ok(());
         }
 
+        // If a path was found but refused, give that reason.
         Err(search.refusal.unwrap_or_else(|| {
             let subject = certificate.subject_text();
             let issuer = name::shown(&certificate.issuer);
@@ -157,26 +159,28 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// Whether a valid path to the peer begins with `prefix`, in which each certificate has signed the
-    /// next. Tries each certificate that the peer has sent as the next step.
+    /// Whether a valid path to the peer's certificate begins with `prefix`, in which each certificate has
+    /// signed the next. A depth-first search: each certificate that the peer has sent is tried as the next
+    /// step, unless it is in the path already.
     fn leads_to_peer(&mut self, prefix: &[Certificate<'a>]) -> bool {
         let Some(last) = prefix.last() else { return false };
         let subject = Name::normalize(&last.subject);
         let sent = self.sent;
         for (index, (issuer, next)) in sent.iter().enumerate() {
-            let is_own = index == 0;
-            let is_again = |earlier: &Certificate<'_>| {
+            let is_leaf = index == 0;
+            let is_same_as_next = |earlier: &Certificate<'_>| {
                 earlier.subject.whole == next.subject.whole
                     && earlier.public_key.whole == next.public_key.whole
             };
             // A certificate that is not an authority may be anybody's, so its key must verify nothing.
-            let is_useless = !is_own && (!next.is_authority() || prefix.iter().any(is_again));
+            let is_useless =
+                !is_leaf && (!next.is_authority() || prefix.iter().any(is_same_as_next));
             if *issuer != subject || is_useless || !self.has_signed(last, next) {
                 continue;
             }
 
             let path = [prefix, std::slice::from_ref(next)].concat();
-            let is_found = if is_own { self.is_valid(&path) } else { self.leads_to_peer(&path) };
+            let is_found = if is_leaf { self.is_valid(&path) } else { self.leads_to_peer(&path) };
             if is_found {
                 return true;
             }

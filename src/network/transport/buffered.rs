@@ -39,16 +39,18 @@ impl Buffered {
 }
 
 impl AsyncRead for Buffered {
+    /// Reads from the socket. After a read that has filled `buffer`, the peer seems to have more, so
+    /// later reads fetch larger pieces into `ahead` and are served from there.
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        room: &mut ReadBuf<'_>,
+        buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         // While the peer sends little, read straight into the caller's buffer.
         if this.ahead.is_empty() && !this.has_more {
-            ready!(Pin::new(&mut this.socket).poll_read(cx, room))?;
-            this.has_more = room.remaining() == 0;
+            ready!(Pin::new(&mut this.socket).poll_read(cx, buffer))?;
+            this.has_more = buffer.remaining() == 0;
             return Poll::Ready(Ok(()));
         }
 
@@ -59,8 +61,8 @@ impl AsyncRead for Buffered {
             return Poll::Pending;
         }
 
-        let len = this.ahead.len().min(room.remaining());
-        room.put_slice(&this.ahead[..len]);
+        let len = this.ahead.len().min(buffer.remaining());
+        buffer.put_slice(&this.ahead[..len]);
         this.ahead.advance(len);
         Poll::Ready(Ok(()))
     }

@@ -118,13 +118,15 @@ impl Vault {
         }
 
         // The path is probably that of the API already, but `data` may also be the name of a folder.
-        let is_missing = |answer: &Answer| matches!(answer.status, 403 | 404);
-        let as_given = ask(path.to_owned()).await?;
-        if !is_missing(&as_given.1) {
-            return Ok(as_given);
+        let (given_path, given_answer) = ask(path.to_owned()).await?;
+        if !matches!(given_answer.status, 403 | 404) {
+            return Ok((given_path, given_answer));
         }
-        let as_folder = ask(api_path).await?;
-        Ok(if is_missing(&as_folder.1) { as_given } else { as_folder })
+        let (folder_path, folder_answer) = ask(api_path).await?;
+        if matches!(folder_answer.status, 403 | 404) {
+            return Ok((given_path, given_answer));
+        }
+        Ok((folder_path, folder_answer))
     }
 
     /// Splits `path` into the path of its KV engine, which may have several parts, and the rest.
@@ -172,7 +174,8 @@ pub fn read_secret(settings: &Map, path: &str) -> Result<Map, String> {
     })
 }
 
-/// Asks the Vault of `settings` once for the key in each of these texts, such as `vault:v1:…`.
+/// Has the transit engine of the Vault in `settings` decrypt each of `texts`, which are encrypted keys
+/// such as `vault:v1:…`. Returns a key or a failure for each, in the same order, without retries.
 pub async fn unwrap_keys(settings: &Map, texts: &[String]) -> Vec<Result<Vec<u8>, Failure>> {
     let vault = match Vault::of(settings) {
         Ok(vault) => vault,
@@ -202,8 +205,10 @@ pub async fn unwrap_keys(settings: &Map, texts: &[String]) -> Vec<Result<Vec<u8>
 pub fn wait_for<T: Send>(work: impl Future<Output = T> + Send) -> T {
     // The caller may be inside a runtime already, so the work gets a thread of its own.
     let run = || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.expect("a single-threaded runtime can always be built");
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .expect("a single-threaded runtime can always be built");
         let done = runtime.block_on(work);
         // The look-up of a name may still hang.
         runtime.shutdown_background();

@@ -158,6 +158,7 @@ impl Session {
             denial = Some((old, answer));
         }
 
+        // There is no token yet, or Vault has denied the request with it.
         let token = match (self.log_in().await, denial) {
             // If the old token is still valid, its 403 was a policy's decision. That must stand, or a
             // policy could not take a key away from a node that cannot log in again.
@@ -167,12 +168,14 @@ impl Session {
             (token, _) => token?,
         };
         if let Some(old) = old.filter(|old| *old != token && self.settings.login != Login::Token) {
-            // If a policy is the cause, the old token is still valid, and each attempt would leave another one.
+            // Revoke the replaced token, as far as possible. If a policy has caused the 403, that
+            // token is still valid, and each attempt would leave another one behind.
             drop(self.send("auth/token/revoke-self", Some(&old), Some(&json!({}))).await);
         }
 
         let answer = self.send(path, Some(&token), body).await?;
         if answer.status == 403 && self.settings.login == Login::Token {
+            // A 403 for a token that the node was given is no decision if the token has only run out.
             self.check_token(&token).await?;
         }
         Ok(answer)
@@ -208,8 +211,9 @@ impl Session {
         if has_run_out || since.elapsed() < patience { Err(Failure::Unknown(why)) } else { Ok(()) }
     }
 
-    /// Renews the token if that is due. If it ends all the same, gets another one early, so that a login that no
-    /// longer works shows while there is time.
+    /// Extends the token's lease if that is due. If the token nears its end all the same, or Vault refuses
+    /// the node, this logs in again. That happens early, so that a login that no longer works is reported
+    /// while the old token is still valid.
     pub(super) async fn renew(&self) {
         let Some(token) = self.state.lock().token.clone() else { return };
         if self.state.lock().renew_at.is_some_and(|time| time <= Instant::now()) {
@@ -217,22 +221,24 @@ impl Session {
             self.state.lock().renew_at = next;
         }
 
-        let is_due = {
+        let is_login_due = {
             let state = self.state.lock();
             (state.time_left_if_near_end().is_some() || self.dependency.is_refusing())
                 && state.tried_at.is_none_or(|time| time.elapsed() >= RENEWAL_PAUSE)
         };
-        if is_due {
+        if is_login_due {
             self.state.lock().tried_at = Some(Instant::now());
             if !self.dependency.is_refusing() {
                 // Another program may renew the token, so its end is looked up again.
                 self.state.lock().renew_at.get_or_insert_with(Instant::now);
             }
+            // A failure is reported through `dependency`.
             drop(self.log_in().await);
         }
 
+        // Warn of the token's end only after a login has failed to replace it. Withdraw a warning at once.
         let left = self.state.lock().time_left_if_near_end();
-        if is_due || left.is_none() {
+        if is_login_due || left.is_none() {
             self.dependency.expires(left.map(|left| ("the token for Vault", left)));
         }
     }
@@ -297,14 +303,18 @@ impl Session {
         self.watch.note_accepted(id, &lookup);
     }
 
-    /// Gets a token, and stores it. With an AppRole or Kubernetes that is a login, whose refusal holds
-    /// the credential back for a while. A token that the node is given is only read again.
+    /// Gets a token, and stores it. With an AppRole or Kubernetes that is a login, and a credential that
+    /// Vault refuses is not sent again for a while. A token that the node is given is only read again.
     async fn log_in(&self) -> Result<String, Failure> {
         let _turn = self.logging_in.lock().await;
         let secret = self.secret().await?;
 
         let (body, pause) = match &self.settings.login {
-            Login::Token => return Ok(self.store_token(secret, Some(Instant::now()), None)),
+            Login::Token => {
+                // Its lease is unknown, so it is due for renewal at once.
+                let renew_at = Some(Instant::now());
+                return Ok(self.store_token(secret, renew_at, None));
+            }
             Login::AppRole(role) => (json!({"role_id": role, "secret_id": secret}), LOCKING_PAUSE),
             Login::Kubernetes(role) => (json!({"role": role, "jwt": secret}), PAUSE),
         };
@@ -312,6 +322,7 @@ impl Session {
         let path = format!("auth/{}/login", self.settings.login_path);
         let credential = Fingerprint::of(&[&self.settings.address, &path, &body.to_string()]);
         self.dependency.admit(credential).map_err(Failure::Refused)?;
+        // Failed logins lock an AppRole, so the nodes take turns and share their refusals.
         let mut attempt = match &self.settings.login {
             Login::AppRole(role) => Some(self.attempt(role, &secret).await?),
             _ => None,
@@ -333,6 +344,7 @@ impl Session {
         self.dependency.accepted();
         if let Some(attempt) = attempt {
             attempt.accepted();
+            // The first time that a secret id is used, find out when it expires.
             if !self.watch.has_used(&secret) {
                 self.look_up_secret_id(&secret, &answer).await;
             }
@@ -375,8 +387,12 @@ impl Session {
             trust.insert("ssl.truststore.type".to_owned(), "PEM".to_owned());
             trust.insert("ssl.truststore.location".to_owned(), file.clone());
         }
-        let named = |why: String| why.replace("ssl.truststore.location", "vault.ca.file");
-        let made = run_blocking(move || Endpoint::new(url, &trust).map_err(named)).await?;
+        let made = run_blocking(move || {
+            // An error must name the setting that the operator has written.
+            Endpoint::new(url, &trust)
+                .map_err(|why| why.replace("ssl.truststore.location", "vault.ca.file"))
+        })
+        .await?;
         Ok(self.state.lock().endpoint.insert(Arc::new(made.for_logins())).clone())
     }
 
@@ -411,6 +427,7 @@ impl Session {
             self.state.lock().dead_since = None;
         }
         let response = response.map_err(|why| {
+            // The endpoint is built anew for the next request.
             self.state.lock().endpoint = None;
             let why = format!("Vault at {} cannot be reached: {why}", self.url.host());
             self.dependency.unavailable(&why);
@@ -418,9 +435,11 @@ impl Session {
         })?;
 
         let json = serde_json::from_slice(&response.body).unwrap_or_default();
+        // Errors may quote the request, so collect its secrets to blank them out.
         let sent = ["secret_id", "jwt", "plaintext"].map(|name| body?.get(name)?.as_str());
         let secrets: Vec<_> = sent.into_iter().flatten().chain(token).collect();
         let failure = failure(path, response.status, &json, &secrets);
+
         match (response.status, &failure) {
             (200, _) if self.settings.login == Login::Token => self.dependency.accepted(),
             (200..300 | 404, _) | (_, Failure::Refused(_)) => self.dependency.answered(),
@@ -431,7 +450,8 @@ impl Session {
     }
 }
 
-/// The failure that an answer stands for. An error may quote the request, so `secrets` are taken out of it.
+/// Returns the failure that a response stands for, should the caller find it unsuccessful. An error
+/// text may quote the request, so `secrets` are taken out of it.
 fn failure(path: &str, status: u16, json: &Value, secrets: &[&str]) -> Failure {
     // A proxy in front of Vault has errors of its own, which decide nothing.
     let Some(errors) = json.get("errors").and_then(Value::as_array) else {
@@ -475,8 +495,8 @@ fn read_credential(path: &Path) -> Result<String, String> {
         format!("cannot read {} for the login to Vault: {error}", path.display())
     })?;
 
-    let text = encoding::decode(&bytes).unwrap_or_default();
-    let text = text.trim();
+    let decoded = encoding::decode(&bytes).unwrap_or_default();
+    let text = decoded.trim();
     if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic()) {
         Ok(text.to_owned())
     } else {

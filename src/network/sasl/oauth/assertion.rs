@@ -64,6 +64,7 @@ impl Assertions {
                 .map(Self::File);
         }
 
+        // Without a file of ready assertions, they are signed here.
         let name = setting(settings, "sasl.oauthbearer.assertion.algorithm");
         let name = name.as_deref().unwrap_or("RS256");
         let algorithm = ["RS256", "ES256"]
@@ -155,7 +156,7 @@ impl Signer {
 }
 
 impl Key {
-    /// Reads a private key in PEM.
+    /// Reads a private key in PEM for signing with `algorithm`, which is `RS256` or `ES256`.
     fn read(text: &str, algorithm: &str, passphrase: Option<&str>) -> Result<Self, String> {
         if passphrase.is_none() && text.contains("ENCRYPTED") {
             return Err(format!("the private key is encrypted, but {PASSPHRASE} is not set"));
@@ -204,11 +205,21 @@ impl Template {
     fn read(text: &str) -> Result<Self, String> {
         let mut parts: Map<String, Value> = serde_json::from_str(text)
             .map_err(|error| format!("the template is not valid JSON: {error}"))?;
-        let mut part = |name: &str| match parts.remove(name) {
+        Ok(Self {
+            header: Self::take_object(&mut parts, "header")?,
+            claims: Self::take_object(&mut parts, "payload")?,
+        })
+    }
+
+    /// Removes the object `name` from the template's `parts`. A missing one counts as empty.
+    fn take_object(
+        parts: &mut Map<String, Value>,
+        name: &str,
+    ) -> Result<Map<String, Value>, String> {
+        match parts.remove(name) {
             None => Ok(Map::new()),
             Some(Value::Object(part)) => Ok(part),
             Some(_) => Err(format!("the {name} of the template is not an object")),
-        };
-        Ok(Self { header: part("header")?, claims: part("payload")? })
+        }
     }
 }

@@ -139,6 +139,7 @@ impl Tokens {
             .filter_map(|(key, value)| Some((key.strip_prefix(prefix)?, value)))
             .map(|(key, value)| (key.to_owned(), value.clone()))
             .collect();
+        // `auth` is the key of the token itself in the client's first message.
         if let Some((key, _)) =
             extensions.iter().find(|(key, value)| key == "auth" || !is_extension(key, value))
         {
@@ -160,7 +161,8 @@ impl Tokens {
 }
 
 impl Source {
-    /// `sasl.oauthbearer.jwt.retriever.class` selects how tokens are obtained. By default the URL decides.
+    /// Loads a source that reads its token from a file or asks a token endpoint for it.
+    /// `sasl.oauthbearer.jwt.retriever.class` selects how. By default the kind of URL decides.
     fn load(module: &Module, settings: Lookup<'_>) -> Result<Self, String> {
         super::check_validator(settings)?;
         let class = setting(settings, RETRIEVER);
@@ -194,7 +196,8 @@ impl Source {
 }
 
 impl Form {
-    /// The grant `client_credentials`: with an assertion, or else with a secret.
+    /// Prepares the token request of the grant `client_credentials`. The client proves its name with an
+    /// assertion if one is configured, and else with its secret.
     fn for_client_credentials(module: &Module, settings: Lookup<'_>) -> Result<Self, String> {
         // Reads a setting, or else the login module option that is its legacy form.
         let value = |key: &str, option: &str| {
@@ -204,6 +207,7 @@ impl Form {
         let id = value(CLIENT_ID, "clientId");
         let mut scope = value(SCOPE, "scope");
 
+        // Each request has its own assertion, which goes between `form_start` and `form_end`.
         if [assertion::FILE, assertion::ISSUER].iter().any(|key| setting(settings, key).is_some()) {
             return Ok(Self {
                 authorization: None,

@@ -88,13 +88,15 @@ impl Fetched {
             .filter_map(Weak::upgrade)
             .find(|cache| cache.endpoint.url == endpoint.url);
 
+        // Start with the keys that another listener has from the same URL, if there is one.
         let inherited_since = other.as_ref().and_then(|other| other.received_at());
         let keys = other.map(|other| other.keys()).unwrap_or_default();
+        let cached = CachedKeys { keys, inherited_since, ..CachedKeys::default() };
         let fetched = Arc::new(Self {
             endpoint,
             dependency: Dependency::on("oauth-keys"),
             refresh,
-            cached: Mutex::new(CachedKeys { keys, inherited_since, ..CachedKeys::default() }),
+            cached: Mutex::new(cached),
             is_wanted: AtomicBool::new(false),
             refreshing: tokio::sync::Mutex::default(),
             asked: tokio::sync::Mutex::default(),

@@ -43,9 +43,11 @@ impl GroupsClaim {
             None if name.contains('[') => parse_path(&format!(".{name}")),
             None => Some(name.split('.').map(str::to_owned).collect()),
         };
-        let wrong = || format!("{key}={name} is not a path such as $.a.b or $['a.b'].c");
+        let Some(path) = path else {
+            return Err(format!("{key}={name} is not a path such as $.a.b or $['a.b'].c"));
+        };
         let delimiter = strimzi_option("groups.claim.delimiter").unwrap_or_else(|| ",".to_owned());
-        Ok(Some(Self { path: path.ok_or_else(wrong)?, name, delimiter }))
+        Ok(Some(Self { path, name, delimiter }))
     }
 
     /// Adds the groups to the result of checking the first `message` of a client.
@@ -66,18 +68,20 @@ impl GroupsClaim {
         let wrong = || format!("the claim {} is neither a text nor a list of texts", self.name);
         let (first, rest) = self.path.split_first().ok_or_else(wrong)?;
 
-        // Entra ID sends one of these in place of more than 200 groups.
+        // In place of more than 200 groups, Entra ID sends a link in `_claim_names`, or `hasgroups`.
         let links = jwt.claim("_claim_names");
-        if [first, &self.name]
+        let has_link = [first, &self.name]
             .iter()
-            .any(|name| links.is_some_and(|links| links.get(name).is_some()))
-            || (first == "groups" && jwt.claim("hasgroups") == Some(&Value::Bool(true)))
-        {
+            .any(|name| links.is_some_and(|links| links.get(name).is_some()));
+        let has_omitted_groups =
+            first == "groups" && jwt.claim("hasgroups") == Some(&Value::Bool(true));
+        if has_link || has_omitted_groups {
             return Err(
                 "the token has only a link to them. Have the provider send fewer groups".into()
             );
         }
 
+        // A claim with the whole name comes first. Otherwise the name is a path into nested objects.
         let mut claim = jwt.claim(&self.name);
         if claim.is_none() {
             claim = jwt.claim(first);

@@ -73,11 +73,11 @@ impl Keys {
         let thumbprint = if id.is_none() { jwt.header("x5t") } else { None };
         // As in Kafka, the algorithm that a key names is not enforced: some providers name one and sign with another.
         let fits = |key: &&Key| {
-            (id.is_none() || key.id.as_deref() == id)
-                && thumbprint
-                    .zip(key.thumbprint.as_deref())
-                    .is_none_or(|(wanted, other)| wanted == other)
-                && algorithm.fits(&key.public)
+            let has_id = id.is_none() || key.id.as_deref() == id;
+            let has_other_thumbprint = thumbprint
+                .zip(key.thumbprint.as_deref())
+                .is_some_and(|(named, actual)| named != actual);
+            has_id && !has_other_thumbprint && algorithm.fits(&key.public)
         };
         let mut keys = self.0.iter().filter(fits).take(TRIES_MAX).peekable();
         if keys.peek().is_none() {

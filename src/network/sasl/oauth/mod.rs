@@ -44,8 +44,7 @@ pub(super) const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer."
 fn check_validator(settings: Lookup<'_>) -> Result<(), String> {
     const KEY: &str = "sasl.oauthbearer.jwt.validator.class";
     let class = source::setting(settings, KEY);
-    let class = class.as_deref().map(|class| class.strip_prefix(PACKAGE).unwrap_or(class));
-    match class {
+    match class.as_deref().map(|class| class.strip_prefix(PACKAGE).unwrap_or(class)) {
         None | Some("DefaultJwtValidator" | "BrokerJwtValidator" | "ClientJwtValidator") => Ok(()),
         Some(class) => Err(format!("OAUTHBEARER cannot use the Java class {class} of {KEY}")),
     }
@@ -153,6 +152,7 @@ impl Validator {
         };
         let (name, expires_at_ms) = match result {
             Ok(valid) => valid,
+            // The token cannot be judged now, as when the issuer's keys are missing.
             Err(bad) if bad.is_temporary => {
                 return Err(Refusal { is_temporary: true, ..Refusal::hidden(bad.cause) });
             }
@@ -177,6 +177,10 @@ struct FirstMessage<'a> {
 }
 
 impl<'a> FirstMessage<'a> {
+    /// Parses the client's first message (RFC 7628, 3.1), or returns `None` if it is malformed.
+    ///
+    /// It has the form `n,a=NAME,␁auth=Bearer TOKEN␁key=value␁␁`, where ␁ is the byte 1. `a=NAME` and
+    /// the further pairs, the extensions, are optional. Extensions are checked, and then ignored.
     fn parse(message: &'a [u8]) -> Option<Self> {
         let text = std::str::from_utf8(message).ok()?;
         let (header, pairs) = text.strip_prefix("n,")?.split_once(SEPARATOR)?;
@@ -212,11 +216,10 @@ fn is_token(text: &str) -> bool {
 
 /// Whether `key` and `value` form a valid SASL extension.
 fn is_extension(key: &str, value: &str) -> bool {
-    let is_value = |byte: u8| matches!(byte, 0x20..=0x7e | b'\t' | b'\r' | b'\n');
     !key.is_empty()
         && key.bytes().all(|byte| byte.is_ascii_alphabetic())
         && !value.is_empty()
-        && value.bytes().all(is_value)
+        && value.bytes().all(|byte| matches!(byte, 0x20..=0x7e | b'\t' | b'\r' | b'\n'))
 }
 
 /// The client's first message.

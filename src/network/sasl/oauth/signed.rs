@@ -91,6 +91,7 @@ impl Validator {
             NoProof::UnknownKey => self.refuse_unknown_key(&jwt),
         })?;
 
+        // With the options of Strimzi's plug-in, its rules for the claims replace Kafka's.
         if let Some(rules) = &self.rules {
             if matches!(&self.keys, Source::Http(fetched) if fetched.is_older_than(rules.key_life))
             {
@@ -207,18 +208,22 @@ fn warn_of_unverified(settings: Lookup<'_>) {
 
 /// No scope is required, but scopes that are present must be neither blank nor duplicated.
 fn check_scopes(claim: Option<&Value>) -> Result<(), String> {
-    let wrong = || Err("the token has blank or duplicate scopes".to_owned());
-    match claim {
-        Some(Value::String(scope)) if scope.trim().is_empty() => wrong(),
-        Some(Value::Array(scopes)) => {
-            let mut seen = BTreeSet::new();
-            let is_good = |scope: &Value| {
-                scope.as_str().is_some_and(|scope| {
-                    !scope.trim().is_empty() && seen.insert(scope.trim().to_owned())
-                })
-            };
-            if scopes.iter().all(is_good) { Ok(()) } else { wrong() }
+    let is_valid = match claim {
+        Some(Value::String(scope)) => !scope.trim().is_empty(),
+        Some(Value::Array(scopes)) => are_distinct_words(scopes),
+        _ => true,
+    };
+    if is_valid { Ok(()) } else { Err("the token has blank or duplicate scopes".to_owned()) }
+}
+
+/// Whether all `scopes` are texts, of which none is blank and no two are equal.
+fn are_distinct_words(scopes: &[Value]) -> bool {
+    let mut seen = BTreeSet::new();
+    for scope in scopes {
+        let Some(scope) = scope.as_str().map(str::trim) else { return false };
+        if scope.is_empty() || !seen.insert(scope) {
+            return false;
         }
-        _ => Ok(()),
     }
+    true
 }

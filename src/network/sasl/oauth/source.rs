@@ -20,8 +20,8 @@ pub(super) enum Address {
 /// An OAUTHBEARER setting; none if it is blank.
 pub(super) fn setting(settings: Lookup<'_>, key: &str) -> Option<String> {
     let value = settings(Mechanism::OAuthBearer, key)?;
-    let value = value.trim();
-    (!value.is_empty()).then(|| value.to_owned())
+    let trimmed = value.trim();
+    (!trimmed.is_empty()).then(|| trimmed.to_owned())
 }
 
 /// A boolean setting. With a listener prefix it is not normalised, so it may be in capitals.
@@ -77,7 +77,8 @@ pub(super) fn allowed_file(settings: Lookup<'_>, key: &str) -> Result<PathBuf, S
     let is_allowed = list_items(&files).any(|file| file == path)
         || allowed_urls(settings)
             .iter()
-            .any(|url| url.strip_prefix("file:").is_some_and(|rest| file_path(rest) == path));
+            .filter_map(|url| url.strip_prefix("file:"))
+            .any(|rest| file_path(rest) == path);
     if is_allowed {
         Ok(path.into())
     } else {

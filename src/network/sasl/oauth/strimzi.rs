@@ -86,10 +86,9 @@ struct Options<'a>(&'a Module);
 impl Options<'_> {
     fn text(&self, key: &str) -> Option<String> {
         let name = format!("oauth.{key}");
-        let variable = |name: &str| std::env::var(name).ok();
         java_switch(&name)
-            .or_else(|| variable(&name.to_uppercase().replace('.', "_")))
-            .or_else(|| variable(&name))
+            .or_else(|| std::env::var(name.to_uppercase().replace('.', "_")).ok())
+            .or_else(|| std::env::var(&name).ok())
             .or_else(|| self.0.options.get(&name).cloned())
     }
 
@@ -103,8 +102,13 @@ impl Options<'_> {
     }
 
     fn seconds(&self, key: &str, default: u32) -> Result<Duration, String> {
-        let seconds = self.text(key).map_or(Ok(default), |text| text.trim().parse());
-        let seconds = seconds.map_err(|_| format!("oauth.{key} must be a number of seconds"))?;
+        let seconds = match self.text(key) {
+            Some(text) => text
+                .trim()
+                .parse()
+                .map_err(|_| format!("oauth.{key} must be a number of seconds"))?,
+            None => default,
+        };
         Ok(Duration::from_secs(seconds.into()))
     }
 
@@ -234,6 +238,7 @@ impl Rules {
             return Err("set oauth.valid.issuer.uri, or oauth.check.issuer=false".to_owned());
         }
 
+        // The claims in which the user's name is looked for, in this order.
         let names = match (options.name("username")?, options.name("fallback.username")?) {
             (None, None) => vec![Name { path: vec!["sub".to_owned()], prefix: String::new() }],
             (None, Some(_)) => {
@@ -281,6 +286,7 @@ impl Rules {
         }
 
         let is_for = |expected: &str| match jwt.claim("aud") {
+            // A text may hold several audiences, separated by spaces.
             Some(Value::String(audiences)) => {
                 audiences.split(' ').any(|audience| audience == expected)
             }

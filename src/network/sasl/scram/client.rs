@@ -64,10 +64,12 @@ impl Exchange {
         password: &str,
         is_token: bool,
     ) -> Result<Self, String> {
+        // RFC 5802 escapes these two characters, which separate the fields of a message.
         let user = user.replace('=', "=3D").replace(',', "=2C");
         let extensions = if is_token { format!("{TOKEN_AUTH}=true") } else { String::new() };
 
         let no_nonce = |_| "no random numbers for a nonce".to_owned();
+        // A macro, because each hash makes `Scram` a different type.
         macro_rules! begin {
             ($hash:ident) => {
                 Box::new(
@@ -100,11 +102,13 @@ impl Exchange {
             ));
         }
 
+        // The server's second message.
         if self.has_answered {
             let wrong = |_| "Invalid server signature in server final message".to_owned();
             return self.scram.success(challenge).map(|()| None).map_err(wrong);
         }
 
+        // The server's first message: its nonce `r=` must extend the client's.
         let nonce = self.nonce.as_deref().unwrap_or_default();
         if nonce.is_empty()
             || !field(challenge, "r=").is_some_and(|theirs| theirs.starts_with(nonce))
@@ -112,12 +116,14 @@ impl Exchange {
             return Err("The server's nonce does not continue the client's".to_owned());
         }
 
-        let least = self.mechanism.min_iterations();
+        let iterations_min = self.mechanism.min_iterations();
         let iterations = field(challenge, "i=").and_then(|text| text.parse::<i32>().ok());
-        if !iterations.is_some_and(|iterations| (least..=ITERATIONS_MAX).contains(&iterations)) {
+        if !iterations
+            .is_some_and(|iterations| (iterations_min..=ITERATIONS_MAX).contains(&iterations))
+        {
             let mechanism = self.mechanism.name();
             return Err(format!(
-                "Requested iterations are not within {least} and {ITERATIONS_MAX} for {mechanism}"
+                "Requested iterations are not within {iterations_min} and {ITERATIONS_MAX} for {mechanism}"
             ));
         }
 

@@ -90,6 +90,7 @@ impl Keys {
         name: &str,
         model: Option<ScramCredential>,
     ) -> ScramCredential {
+        // Without any real credential, imitate the salts of Kafka's tools: 25 letters and digits.
         let model = model.unwrap_or_else(|| ScramCredential {
             salt: vec![b'a'; 25].into(),
             server_key: self.unknown.to_vec().into(),
@@ -102,6 +103,7 @@ impl Keys {
         let key = mechanism.hmac(&model.server_key, b"salts of unknown users");
         let random = mechanism.hmac(&key, name.as_bytes());
 
+        // The salt has the length and the alphabet of the model's.
         let salt = random.iter().cycle().take(model.salt.len()).map(|byte| {
             if is_text {
                 b"0123456789abcdefghijklmnopqrstuvwxyz"[usize::from(*byte) % 36]
@@ -117,8 +119,9 @@ impl Keys {
         }
     }
 
-    /// Returns the credential to continue the exchange with, and the identity that a right proof gives.
-    /// For an unknown user or token these are a fake credential and the reason for the log.
+    /// Returns the credential to continue the exchange with, and the identity that the client gets if its
+    /// proof is right. For an unknown user or token, returns a fake credential and the reason for the log:
+    /// the login then fails only in the last step, as with a wrong password.
     fn find(
         &self,
         mechanism: Mechanism,
@@ -136,6 +139,7 @@ impl Keys {
             };
         }
 
+        // With a delegation token, the user name is the token's id.
         let token = users.token(user).filter(|token| now_ms < token.expires_at_ms);
         let credential =
             token.and_then(|token| Some((self.token_credential(mechanism, user, &fake)?, token)));
@@ -167,11 +171,13 @@ impl Keys {
         }
 
         let (credential, outcome) = self.find(mechanism, &first, users, now_ms);
-        let own_nonce = URL_SAFE_NO_PAD.encode(vltava_protocol::random::entropy());
-        let nonce = format!("{}{own_nonce}", first.nonce);
+        let server_nonce = URL_SAFE_NO_PAD.encode(vltava_protocol::random::entropy());
+        let nonce = format!("{}{server_nonce}", first.nonce);
         let salt = STANDARD.encode(&credential.salt);
         let answer = format!("r={nonce},s={salt},i={}", credential.iterations);
 
+        // Both signatures cover all three messages. Hash the first two now, so that their texts need not
+        // be kept.
         let signatures = [&credential.stored_key, &credential.server_key].map(|key| {
             let mut signature =
                 hmac::Context::with_key(&hmac::Key::new(mechanism.algorithm(), key));
@@ -206,25 +212,30 @@ impl PendingLogin {
             return Err(Refusal::hidden("the last message of SCRAM has a wrong nonce"));
         }
 
-        let [client, server] = self.signatures.map(|mut signature| {
+        // Complete the signatures, which cover the first two messages already.
+        let [client_signature, server_signature] = self.signatures.map(|mut signature| {
             signature.update(signed.as_bytes());
             signature.sign().as_ref().to_vec()
         });
-        if proof.len() != client.len() {
+        if proof.len() != client_signature.len() {
             return Err(Refusal::hidden("the proof of SCRAM has a wrong length"));
         }
 
         // The proof is the client's key XOR its signature, and the stored key is the hash of that key.
-        let client_key: Vec<u8> =
-            proof.iter().zip(&client).map(|(proof, signature)| proof ^ signature).collect();
+        let client_key: Vec<u8> = proof
+            .iter()
+            .zip(&client_signature)
+            .map(|(proof, signature)| proof ^ signature)
+            .collect();
         let is_right = bool::from(mechanism.hash(&client_key).ct_eq(&self.stored_key));
 
+        // An unknown user fails only here, after the same work as a known one.
         let identity = self.outcome.map_err(Refusal::hidden)?;
         if !is_right {
             let who = &identity.principal;
             return Err(Refusal::hidden(format!("a wrong password, {who:?}")));
         }
-        Ok((identity, format!("v={}", STANDARD.encode(server)).into_bytes()))
+        Ok((identity, format!("v={}", STANDARD.encode(server_signature)).into_bytes()))
     }
 }
 

@@ -1,4 +1,5 @@
-//! The two ends of an in-memory connection, with their async readers and writers.
+//! The two ends of a connection in the simulator's in-memory network, with their async readers and
+//! writers. A *pipe* carries the bytes of one direction, over a *link* that the simulator can cut.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -50,7 +51,8 @@ pub struct Writer {
 }
 
 impl Reader {
-    /// Ready when there are bytes to read, or the stream has ended.
+    /// Ready when bytes or the end of the stream have arrived. Fails if this host has died since it made
+    /// the connection, or if the connection was reset.
     pub(crate) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             let arrival = {
@@ -65,6 +67,7 @@ impl Reader {
                 let Some(pipe) = state.pipes.get_mut(&self.pipe) else {
                     return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
                 };
+                // A reset is noticed only over a link that works.
                 if pipe.is_reset && !is_cut {
                     return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
                 }
@@ -81,6 +84,7 @@ impl Reader {
                 }
             };
 
+            // Something is on its way: sleep until it arrives, and look again.
             let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(arrival)));
             if timer.deadline() != arrival {
                 timer.as_mut().reset(arrival);
@@ -134,8 +138,8 @@ impl AsyncWrite for Writer {
         let to = pipe.to;
 
         // A reset or a close is noticed only over links that work.
-        let hears = !state.link(from, to).is_cut && !state.link(to, from).is_cut;
-        if hears && (pipe.is_reset || !pipe.has_reader) {
+        let are_links_up = !state.link(from, to).is_cut && !state.link(to, from).is_cut;
+        if are_links_up && (pipe.is_reset || !pipe.has_reader) {
             return broken();
         }
 

@@ -137,14 +137,15 @@ impl fmt::Debug for Network {
 impl Network {
     /// A network without hosts.
     pub fn new(seed: u64) -> Self {
-        Self(Arc::new(Mutex::new(State {
+        let state = State {
             random: Random::new(seed),
             hosts: BTreeMap::new(),
             links: BTreeMap::new(),
             listeners: BTreeMap::new(),
             pipes: BTreeMap::new(),
             next: 0,
-        })))
+        };
+        Self(Arc::new(Mutex::new(state)))
     }
 
     /// Starts a new incarnation of the host `ip`, without the connections of earlier ones.
@@ -233,10 +234,9 @@ impl Host {
         loop {
             let arrival = {
                 let mut state = self.network.0.lock();
-                let is_cut = |from, to| state.link(from, to).is_cut;
                 let is_open = state.hosts.contains_key(&to.ip())
-                    && !is_cut(self.ip, to.ip())
-                    && !is_cut(to.ip(), self.ip);
+                    && !state.link(self.ip, to.ip()).is_cut
+                    && !state.link(to.ip(), self.ip).is_cut;
                 is_open.then(|| state.arrival(self.ip, to.ip()))
             };
 
@@ -265,14 +265,16 @@ impl Host {
             return Err(refused());
         }
 
+        // One pipe for each direction, each with a number as its id.
         let request = state.next_number();
         let response = state.next_number();
         state.pipes.insert(request, Pipe::new(self.ip, to.ip()));
         state.pipes.insert(response, Pipe::new(to.ip(), self.ip));
 
-        let theirs = Self { network: self.network.clone(), ip: to.ip(), incarnation };
+        let server_host = Self { network: self.network.clone(), ip: to.ip(), incarnation };
+        // The client's port is made up from the pipe's number.
         let peer = SocketAddr::new(self.ip, 10_000 + (request % 50_000) as u16);
-        let accepted = Stream::new(&theirs, request, response);
+        let accepted = Stream::new(&server_host, request, response);
         if let Some(backlog) = state.listeners.get_mut(&to) {
             backlog.waiting.push_back((accepted, peer));
             if let Some(acceptor) = backlog.acceptor.take() {

@@ -58,6 +58,7 @@ impl Endpoints {
 
         // Browsers are sent to some of these, so no other protocol may pass.
         let allows_http = !settings.discovery.url.is_https();
+        // Returns a URL of the document, as it is written and parsed.
         let address = |name: &str| {
             let text = document[name].as_str().ok_or_else(|| format!("{name} is missing"))?;
             match Url::parse(text) {
@@ -76,7 +77,7 @@ impl Endpoints {
         let has = |method: &str| methods.into_iter().flatten().any(|supported| supported == method);
         Ok(Self {
             issuer,
-            authorization: address("authorization_endpoint")?.0,
+            authorization: address("authorization_endpoint").map(|(text, _)| text)?,
             end_session: address("end_session_endpoint").ok().map(|(text, _)| text),
             token: endpoint("token_endpoint")?,
             keys: endpoint("jwks_uri")?,

@@ -77,7 +77,8 @@ pub struct Provider {
 impl Provider {
     /// Reads the settings; none if they name no provider. It sends nothing: the provider may be away.
     pub fn load(config: &Config) -> Result<Option<Self>, String> {
-        Ok(Settings::load(config)?.map(|settings| Self {
+        let Some(settings) = Settings::load(config)? else { return Ok(None) };
+        Ok(Some(Self {
             settings,
             dependency: Dependency::on("oidc"),
             attempts: Attempts::new(),
@@ -203,14 +204,15 @@ impl Provider {
         Ok(self.endpoints().expect("a discovery that succeeds stores its endpoints"))
     }
 
-    /// Posts a form with `fields` and `secrets` as this client, and tells the dependency the outcome.
+    /// Posts a form with `fields` and `secrets` as this client, and records the outcome in the provider's
+    /// state of health. Credentials that the provider has refused lately are not sent again.
     ///
     /// If the provider refuses the client itself, the error is `Unavailable`, so that nobody's session
     /// ends.
     async fn post(
         &self,
         endpoints: &Endpoints,
-        to: &Endpoint,
+        endpoint: &Endpoint,
         fields: &[(&str, &str)],
         secrets: &[(&str, &str)],
     ) -> Result<Value, NoTokens> {
@@ -220,18 +222,19 @@ impl Provider {
             None => None,
         };
 
-        // The fingerprint includes the first field, the kind of grant. So a visitor's odd code, which
-        // some providers blame on the client, stops no refresh.
+        // A refusal stops only requests with the same fingerprint, which includes the first field, the
+        // kind of grant. Some providers blame a visitor's invalid code on the client, and that must
+        // not stop the refreshes of other people's tokens.
         let route = format!(
             "{} {client_id} {} {:?}",
-            to.url,
+            endpoint.url,
             endpoints.takes_secret_in_form,
             fields.first()
         );
         let credential = Fingerprint::of(&[&route, secret.as_deref().unwrap_or_default()]);
         self.dependency.admit(credential).map_err(NoTokens::Unavailable)?;
 
-        let outcome = self.send(endpoints, secret.as_deref(), to, fields, secrets).await;
+        let outcome = self.send(endpoints, secret.as_deref(), endpoint, fields, secrets).await;
         match &outcome {
             Ok(_) => self.dependency.accepted(),
             Err(NoTokens::Refused(why))
@@ -248,13 +251,13 @@ impl Provider {
         outcome
     }
 
-    /// Sends a form to the endpoint `to`, with the client's `secret` where the provider expects it.
+    /// Sends a form to `endpoint`, with the client's `secret` where the provider expects it.
     /// The values of `secrets` are hidden in errors, where some providers repeat them.
     async fn send(
         &self,
         endpoints: &Endpoints,
         secret: Option<&str>,
-        to: &Endpoint,
+        endpoint: &Endpoint,
         fields: &[(&str, &str)],
         secrets: &[(&str, &str)],
     ) -> Result<Value, NoTokens> {
@@ -279,10 +282,10 @@ impl Provider {
         headers.extend(basic.as_deref().map(|basic| ("Authorization", basic)));
         let body = form(&fields);
         let request = Request { headers: &headers, body: Some(body.as_bytes()) };
-        let response = to
+        let response = endpoint
             .send(&request, [http::TIMEOUT; 2])
             .await
-            .map_err(|why| NoTokens::Unavailable(format!("{}: {why}", to.url)))?;
+            .map_err(|why| NoTokens::Unavailable(format!("{}: {why}", endpoint.url)))?;
 
         let hidden: Vec<&str> = secrets.iter().map(|(_, value)| *value).chain(secret).collect();
         parse_response(response.status, &response.body, &hidden)
@@ -295,11 +298,10 @@ impl Tokens {
         let access = text("access_token")
             .filter(|token| is_token(token))
             .ok_or_else(|| NoTokens::Unavailable("the answer has no access token".to_owned()))?;
-        Ok(Self {
-            access: access.to_owned(),
-            expires_at_ms: Jwt::parse(access).and_then(|jwt| jwt.time_ms("exp")).ok().flatten(),
-            refresh: text("refresh_token").map(str::to_owned),
-        })
+        // The access token need not be a JWT. Then its expiry is unknown.
+        let expires_at_ms = Jwt::parse(access).and_then(|jwt| jwt.time_ms("exp")).ok().flatten();
+        let refresh = text("refresh_token").map(str::to_owned);
+        Ok(Self { access: access.to_owned(), expires_at_ms, refresh })
     }
 }
 

@@ -71,6 +71,7 @@ impl Settings {
         let discovery = Endpoint::new(document, &tls)
             .map_err(|why| format!("cannot set up TLS for {ISSUER}: {why}"))?;
 
+        // The scope `openid` always comes first, and only once.
         let others =
             config.console_oidc_scopes().iter().flat_map(|scopes| scopes.split_whitespace());
         let scopes = ["openid"].into_iter().chain(others.filter(|scope| *scope != "openid"));
