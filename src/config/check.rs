@@ -133,24 +133,24 @@ fn check_logs(config: &Config) -> Checked {
 
     let directories = config.log_dirs_list().unwrap_or(config.log_dir_list());
     let cordoned = config.cordoned_log_dirs();
-    let has_all = cordoned.iter().any(|directory| directory == "*");
+    let cordons_all = cordoned.iter().any(|directory| directory == "*");
     require(
-        !has_all || cordoned.len() == 1,
+        !cordons_all || cordoned.len() == 1,
         "cordoned.log.dirs is either * alone or a list of directories",
     )?;
     // The path may be copied from DescribeLogDirs, which spells it in its own way.
     let is_known =
         |path: &String| directories.iter().any(|directory| crate::paths::is_same(directory, path));
-    let strays: Vec<&str> = cordoned
+    let unknown_paths: Vec<&str> = cordoned
         .iter()
-        .filter(|directory| !has_all && !is_known(directory))
+        .filter(|directory| !cordons_all && !is_known(directory))
         .map(String::as_str)
         .collect();
     require(
-        strays.is_empty(),
+        unknown_paths.is_empty(),
         format!(
             "cordoned.log.dirs names paths that are not log directories of this node: {}",
-            strays.join(", ")
+            unknown_paths.join(", ")
         ),
     )?;
 
@@ -162,6 +162,7 @@ fn check_logs(config: &Config) -> Checked {
         "log.cleaner.dedupe.buffer.size leaves a cleaner thread less than 1 MB.",
     )?;
 
+    // The ids of none, gzip, snappy, lz4 and zstd.
     let codec = config.offsets_topic_compression_codec();
     demand((0..=4).contains(&codec), format!("Unknown compression type id: {codec}"))
 }
@@ -247,8 +248,11 @@ fn check_voters(config: &Config) -> Checked {
 fn check_controller_listeners(config: &Config) -> Checked {
     if !config.is_controller() {
         // A broker has no controller listener itself, but must know its security protocol to connect to one.
-        let unmapped = |name: &&String| config.security_protocol(name).is_none();
-        return match config.controller_listener_names().iter().find(unmapped) {
+        let unmapped = config
+            .controller_listener_names()
+            .iter()
+            .find(|name| config.security_protocol(name).is_none());
+        return match unmapped {
             None => Ok(()),
             Some(name) => Err(format!(
                 "The controller listener {} needs an entry in listener.security.protocol.map. PLAINTEXT is assumed \
@@ -262,11 +266,11 @@ fn check_controller_listeners(config: &Config) -> Checked {
         config.controller_listeners().next().is_some(),
         "This node is a controller, but none of its listeners is in controller.listener.names",
     )?;
-    let listening = |name: &String| {
+    let listens_on_all = config.controller_listener_names().iter().all(|name| {
         config.listeners().iter().any(|listener| listener.name.eq_ignore_ascii_case(name))
-    };
+    });
     require(
-        config.controller_listener_names().iter().all(listening),
+        listens_on_all,
         "This node is a controller, so each name in controller.listener.names needs an address in listeners",
     )
 }
@@ -357,7 +361,7 @@ fn check_early_start(config: &Config) -> Checked {
     Ok(())
 }
 
-/// Warnings for settings that work, but are probably a mistake.
+/// Returns warnings about settings that work, but are probably a mistake.
 pub(super) fn dubious(config: &Config) -> Vec<String> {
     let mut warnings: Vec<String> =
         secured::warnings(config).chain(idle::no_effect_warnings(config)).collect();
@@ -383,10 +387,11 @@ pub(super) fn dubious(config: &Config) -> Vec<String> {
         );
     }
 
-    let is_one_of_several = config.is_controller() && config.controller_quorum_voters().len() > 1;
+    let is_one_of_several_controllers =
+        config.is_controller() && config.controller_quorum_voters().len() > 1;
     if config.has_authorizer()
         && !config.has_opa()
-        && is_one_of_several
+        && is_one_of_several_controllers
         && config.super_users().next().is_none()
     {
         warnings.push(

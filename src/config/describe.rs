@@ -137,10 +137,12 @@ pub fn describe_broker_default(config: &Config) -> Vec<Entry> {
 /// Describes the broker's setting `name`, which may be an unknown key.
 fn broker_entry(config: &Config, name: &str) -> Entry {
     let key = keys::find_setting(name);
+    // Topic rules and the settings of tenants have free names, which no table lists.
     let is_rule = topic_rules::is_rule(name) || tenants::prefix_in(name).is_some();
     let kind = broker_kind(name);
 
-    let names = keys::broker_synonyms(name, true);
+    let includes_key_without_listener = true;
+    let names = keys::broker_synonyms(name, includes_key_without_listener);
     let is_from_vault = from_vault(config.originals())
         .iter()
         .any(|secret| secret == name || names.contains(secret));

@@ -146,7 +146,8 @@ fn check_each(settings: &Settings, per_broker: bool) -> Result<(), ApiError> {
         )));
     }
 
-    // Healer settings are cluster-wide, as the healer runs on any active controller. Only its rate is per broker.
+    // The healer, which moves replicas between brokers by itself, runs on whichever controller is
+    // active. So its settings are cluster-wide. Only its rate is per broker.
     let is_cluster_wide = |name: &str| {
         name.starts_with("healer.") && name != "healer.bytes.per.second" && mode(name).is_some()
     };
@@ -289,11 +290,8 @@ fn check_reconfiguration(before: &Config, after: &Config) -> Result<(), String> 
         "remote.log.manager.follower.thread.pool.size",
         "remote.log.reader.threads",
     ];
-    let number = |config: &Config, name: &str| {
-        config.value(name).and_then(|value| value.as_i64()).unwrap_or(0)
-    };
     for name in THREADS {
-        check_threads(name, number(before, name), number(after, name))?;
+        check_threads(name, number_or_zero(before, name), number_or_zero(after, name))?;
     }
 
     // The log cleaner's threads may also at most double or halve.
@@ -314,16 +312,23 @@ fn check_reconfiguration(before: &Config, after: &Config) -> Result<(), String> 
     }
     check_advertised(before, after)?;
     check_protocols(before, after)?;
+
+    // Encrypting topics by default needs master keys on this broker.
     if master_key(after.log_encryption_key()).is_some()
         && after.encryption_keys_location().is_empty()
     {
         return Err(NO_MASTER_KEYS.to_owned());
     }
-    let rate = number(after, "max.connection.creation.rate");
+
+    let rate = number_or_zero(after, "max.connection.creation.rate");
     if rate <= 0 {
         return Err(format!("Invalid max.connection.creation.rate {rate}"));
     }
     Ok(())
+}
+
+fn number_or_zero(config: &Config, name: &str) -> i64 {
+    config.value(name).and_then(|value| value.as_i64()).unwrap_or(0)
 }
 
 /// Checks the settings that a topic would have. `config` has the broker's values for those that the topic does not set.
@@ -343,7 +348,7 @@ pub fn validate_topic_change(
     changed.check_switched_off(before).map_err(invalid_config)
 }
 
-/// Checks the settings that a group would have against the bounds that the broker sets.
+/// Checks the settings that a group would have: their names, their types, and the broker's bounds.
 pub fn validate_group(config: &Config, settings: &Settings) -> Result<(), ApiError> {
     if let Some(unknown) = settings.keys().find(|name| keys::find(GROUP, name).is_none()) {
         return Err(invalid_config(format!("Unknown group config name: {unknown}")));
@@ -354,33 +359,7 @@ pub fn validate_group(config: &Config, settings: &Settings) -> Result<(), ApiErr
         }
     }
 
-    // The bounds of `consumer.x` are the broker's `group.consumer.min.x` and `group.consumer.max.x`.
-    let bound = |name: &str, which: &str| {
-        let (kind, rest) = name.split_once('.')?;
-        config.value(&format!("group.{kind}.{which}.{rest}"))?.as_i64()
-    };
-
-    for (name, text) in settings {
-        // Only numbers have bounds.
-        let Ok(number) = text.trim().parse::<i64>() else { continue };
-        let name = name.as_str();
-        // Two keys have upper bounds whose names do not follow the usual pattern.
-        let max = match name {
-            "streams.num.standby.replicas" => bound("streams.standby.replicas", "max"),
-            "streams.num.warmup.replicas" => bound("streams.warmup.replicas", "max"),
-            name => bound(name, "max"),
-        };
-        let allowed = match (bound(name, "min"), max) {
-            (Some(min), Some(max)) if !(min..=max).contains(&number) => {
-                format!("in the range {min} to {max} inclusive.")
-            }
-            (Some(min), None) if number < min => format!("greater than or equal to {min}"),
-            (None, Some(max)) if number > max => format!("less than or equal to {max}"),
-            _ => continue,
-        };
-        return Err(invalid_config(format!("{name} must be {allowed}")));
-    }
-
+    check_group_bounds(config, settings)?;
     check_assignor(config, settings)?;
     check_group_heartbeats(config, settings)?;
     // A topic whose name starts with `__` could not be written to.
@@ -390,6 +369,40 @@ pub fn validate_group(config: &Config, settings: &Settings) -> Result<(), ApiErr
         )),
         _ => Ok(()),
     }
+}
+
+/// Checks that each number in a group's `settings` is within the bounds that the broker sets for it.
+fn check_group_bounds(config: &Config, settings: &Settings) -> Result<(), ApiError> {
+    for (name, text) in settings {
+        // Only numbers have bounds.
+        let Ok(number) = text.trim().parse::<i64>() else { continue };
+        // Two keys have upper bounds whose names do not follow the usual pattern.
+        let max = match name.as_str() {
+            "streams.num.standby.replicas" => {
+                group_bound(config, "streams.standby.replicas", "max")
+            }
+            "streams.num.warmup.replicas" => group_bound(config, "streams.warmup.replicas", "max"),
+            name => group_bound(config, name, "max"),
+        };
+
+        let allowed = match (group_bound(config, name, "min"), max) {
+            (Some(min), Some(max)) if !(min..=max).contains(&number) => {
+                format!("in the range {min} to {max} inclusive.")
+            }
+            (Some(min), None) if number < min => format!("greater than or equal to {min}"),
+            (None, Some(max)) if number > max => format!("less than or equal to {max}"),
+            _ => continue,
+        };
+        return Err(invalid_config(format!("{name} must be {allowed}")));
+    }
+    Ok(())
+}
+
+/// Returns the broker's `min` or `max` for the group setting `name`. The bounds of `consumer.x` are
+/// `group.consumer.min.x` and `group.consumer.max.x`.
+fn group_bound(config: &Config, name: &str, min_or_max: &str) -> Option<i64> {
+    let (kind, rest) = name.split_once('.')?;
+    config.value(&format!("group.{kind}.{min_or_max}.{rest}"))?.as_i64()
 }
 
 /// A streams group needs an assignor that the brokers have.
@@ -479,7 +492,7 @@ pub fn validate_logger(
     level: Option<&str>,
 ) -> Result<(), ApiError> {
     const LEVELS: [&str; 6] = ["DEBUG", "ERROR", "FATAL", "INFO", "TRACE", "WARN"];
-    let exists = || {
+    let check_exists = || {
         if loggers.contains_key(logger) {
             Ok(())
         } else {
@@ -489,7 +502,7 @@ pub fn validate_logger(
 
     match operation {
         Operation::Set => {
-            exists()?;
+            check_exists()?;
             let level = level.unwrap_or_default();
             if LEVELS.contains(&level) {
                 return Ok(());
@@ -503,7 +516,7 @@ pub fn validate_logger(
         Operation::Delete if logger == "root" => {
             Err(invalid_request("The root logger always has a level: set another instead"))
         }
-        Operation::Delete => exists(),
+        Operation::Delete => check_exists(),
         other => Err(invalid_request(format!(
             "{} operation is not allowed for the BROKER_LOGGER resource",
             other.name()

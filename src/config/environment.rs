@@ -37,6 +37,7 @@ pub(super) fn settings(
     let mut replaced = Vec::new();
     let mut ignored = Vec::new();
     for (name, (variable, value)) in named_settings(variables) {
+        // The file may have the setting under another of its names.
         let in_file = same_setting(&name).into_iter().find(|name| file.contains_key(name));
         let differs_from_file = in_file.as_ref().and_then(|name| file.get(name)) != Some(value);
         let line = format!("{name} ({variable})");
@@ -53,17 +54,19 @@ pub(super) fn settings(
     }
 
     let mut remarks = Remarks { warnings: misspelt(variables), notes: Vec::new() };
-    let mut warn = |what: &str, lines: Vec<String>| {
-        if !lines.is_empty() {
-            remarks.warnings.push(format!("{what}: {}", lines.join(", ")));
-        }
-    };
-    warn("the environment overrides the configuration file", replaced);
-    warn(
-        "ignoring environment variables for settings that the configuration file already has (a variable that begins \
-         with VLTAVA_ instead of KAFKA_ would override it)",
-        ignored,
-    );
+    if !replaced.is_empty() {
+        remarks.warnings.push(format!(
+            "the environment overrides the configuration file: {}",
+            replaced.join(", ")
+        ));
+    }
+    if !ignored.is_empty() {
+        remarks.warnings.push(format!(
+"ignoring environment variables for settings that the configuration file already has (a variable that \
+                 begins with VLTAVA_ instead of KAFKA_ would override it): {}",
+ignored.join(", ")
+));
+    }
     if !added.is_empty() {
         remarks.notes.push(format!("settings from the environment: {}", added.join(", ")));
     }

@@ -176,6 +176,7 @@ impl LogConfig {
         let read = Reader(values);
         let cleanup = read.list("cleanup.policy");
         Ok(Self {
+            // `internal.segment.bytes` lets tests go below the usual minimum size.
             segment_bytes: match read.int("internal.segment.bytes") {
                 Ok(bytes) if bytes > 0 => bytes,
                 _ => read.int("segment.bytes")?,
@@ -186,6 +187,8 @@ impl LogConfig {
             index_interval_bytes: read.int("index.interval.bytes")?,
             flush_messages: read.long("flush.messages")?,
             flush_ms: read.long("flush.ms")?,
+
+            // Retention, limits and compaction.
             retention_bytes: read.long("retention.bytes")?,
             retention_ms: read.long("retention.ms")?,
             max_message_bytes: read.int("max.message.bytes")?,
@@ -197,6 +200,8 @@ impl LogConfig {
             min_cleanable_dirty_ratio: read.double("min.cleanable.dirty.ratio")?,
             compact: cleanup.iter().any(|policy| policy == "compact"),
             delete: cleanup.iter().any(|policy| policy == "delete"),
+
+            // Replication and the form of records.
             unclean_leader_election_enable: read.boolean("unclean.leader.election.enable"),
             min_insync_replicas: read.int("min.insync.replicas")?,
             compression: read.compression()?,
@@ -213,6 +218,8 @@ impl LogConfig {
             follower_replication_throttled_replicas: read
                 .list("follower.replication.throttled.replicas")
                 .to_vec(),
+
+            // Tiered storage.
             remote: RemoteConfig {
                 enable: read.boolean("remote.storage.enable"),
                 copy_disable: read.boolean("remote.log.copy.disable"),
@@ -222,6 +229,8 @@ impl LogConfig {
                 copy_lag_ms: read.long("remote.copy.lag.ms")?,
                 copy_lag_bytes: read.long("remote.copy.lag.bytes")?,
             },
+
+            // Diskless topics, dead letters, encryption and schemas.
             diskless: read.boolean("diskless.enable"),
             takes_dead_letters: read.boolean("errors.deadletterqueue.group.enable"),
             encryption_key: master_key(read.text("encryption.key")).map(Arc::from),

@@ -108,6 +108,7 @@ fn unescape(text: &str) -> Result<String, String> {
                     }
                     continue;
                 }
+                // Any other character stands for itself, and a final backslash is dropped.
                 Some(other) => other,
                 None => continue,
             },

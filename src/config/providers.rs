@@ -97,12 +97,15 @@ impl fmt::Display for BrokenReference {
     }
 }
 
-/// As [`resolve`]. Unless `asks_vault` is set, references to Vault stay as they are.
+/// Replaces the references such as `${file:PATH:KEY}` in all `settings`, and returns warnings about
+/// files with secrets that everyone may read. Unless `asks_vault` is set, references to Vault stay as
+/// they are.
 pub(crate) fn resolve_some(
     settings: &mut Settings,
     variables: &BTreeMap<String, String>,
     asks_vault: bool,
 ) -> Result<Vec<String>, BrokenReference> {
+    // `${PROVIDER:KEY}` or `${PROVIDER:PATH:KEY}`.
     let reference =
         Regex::new(r"\$\{([^}:]*):(?:([^}]*):)?([^}:]*)\}").expect("the pattern is a constant");
     let mut providers = Providers {
@@ -125,10 +128,12 @@ pub(crate) fn resolve_some(
         }
         *value = providers.replace_references(&reference, name, value)?;
         if name.starts_with(vault::PREFIX) {
+            // Later references to Vault need the resolved login.
             providers.settings.insert(name.clone(), value.clone());
         }
 
-        // A rack or an address in a file is no secret. An unknown setting may be one.
+        // `open_files` has the files that were just read and that everyone may read. A rack or an
+        // address in a file is no secret. An unknown setting may be one.
         let is_secret = matches!(keys::broker_kind(name), None | Some(Kind::Password));
         for file in std::mem::take(&mut providers.open_files) {
             let warning = format!("{file} holds secrets and everyone may read it: chmod o-r");
@@ -138,6 +143,7 @@ pub(crate) fn resolve_some(
         }
     }
 
+    // Record which settings came from Vault, so that DescribeConfigs hides them.
     if !providers.from_vault.is_empty() {
         settings.insert(FROM_VAULT.to_owned(), providers.from_vault.join(","));
     }
@@ -174,6 +180,7 @@ impl Providers<'_> {
         name: &str,
         value: &str,
     ) -> Result<String, BrokenReference> {
+        // `replace_all` cannot fail, so the first error is kept aside.
         let mut problem = None;
         let resolved = reference.replace_all(value, |captures: &Captures<'_>| {
             let [whole, provider, path, key] =
@@ -222,6 +229,7 @@ impl Providers<'_> {
                 self.read(provider, &file)
                     .map(|bytes| Some(String::from_utf8_lossy(&bytes).trim_end().to_string()))
             }
+            // The kind `file`: a properties file.
             _ => {
                 let bytes = self.read(provider, Path::new(path))?;
                 // The last of equal names wins.
@@ -238,16 +246,18 @@ impl Providers<'_> {
     /// Returns the kind of a provider: by its name, or by its class if `config.providers` names it.
     /// Returns `None` if there is no such provider.
     fn kind(&self, provider: &str) -> Result<Option<&'static str>, String> {
-        let named =
+        let listed =
             self.settings.get("config.providers").map(|list| parse_list(list)).unwrap_or_default();
         let class = self.settings.get(&format!("config.providers.{provider}.class"));
-        if provider == "vault" && (class.is_none() || !named.iter().any(|name| name == provider)) {
+        // `vault` is built in, unless the operator has given that name to a class.
+        if provider == "vault" && (class.is_none() || !listed.iter().any(|name| name == provider)) {
             return Ok(Some("vault"));
         }
-        if named.is_empty() {
+        // Without a list, Kafka's three providers work under fixed names.
+        if listed.is_empty() {
             return Ok(["file", "dir", "env"].into_iter().find(|kind| *kind == provider));
         }
-        if !named.iter().any(|name| name == provider) {
+        if !listed.iter().any(|name| name == provider) {
             return Ok(None);
         }
 
@@ -281,6 +291,7 @@ impl Providers<'_> {
         if path.is_empty() || key.is_empty() {
             return Err("the reference must be ${vault:PATH:KEY}".to_owned());
         }
+        // Such a setting is the broker's default for topics or groups.
         if is_inherited(name) {
             return Err(
                 "clients see this setting as a default, so it cannot be a secret".to_owned()
@@ -327,7 +338,7 @@ impl Providers<'_> {
             .filter(|(key, _)| glob.is_match(key))
             .map(|(_, bytes)| String::from_utf8_lossy(bytes))
             .collect();
-        // An empty list of authorities would mean the public ones.
+        // No match is an error: an empty trust store setting would mean the public authorities.
         if matches.is_empty() {
             return Err(format!("{path} has no key {pattern}"));
         }

@@ -74,6 +74,7 @@ fn is_like(mut text: &str, mut pattern: &[PatternPart]) -> bool {
                 pattern = after;
                 retry = Some((after, text));
             }
+            // One character matches.
             ([part, after @ ..], Some(next))
                 if [PatternPart::AnyCharacter, PatternPart::Character(next)].contains(part) =>
             {
@@ -81,6 +82,7 @@ fn is_like(mut text: &str, mut pattern: &[PatternPart]) -> bool {
                 text = rest.as_str();
             }
             (_, None) => return false,
+            // A mismatch.
             _ => {
                 let Some((after, from)) = retry else { return false };
                 let mut rest = from.chars();
@@ -204,29 +206,30 @@ enum Token {
     End,
 }
 
-/// Splits a filter into tokens with their positions. The last token marks the end.
+/// Splits a filter into tokens, each with the position of its first character, counted from 1. The
+/// last token marks the end.
 fn tokens(text: &str) -> Result<Vec<(usize, Token)>, FilterSyntaxError> {
     let characters: Vec<char> = text.chars().collect();
     let mut tokens = Vec::new();
     let mut position = 0;
     while let Some(first) = characters.get(position).copied() {
         let second = characters.get(position + 1).copied();
-        let two = |comparison| (Token::Comparison(comparison), 2);
-        let one = |token| (token, 1);
+
+        // The token that begins here, and its length in characters.
         let (token, length) = match (first, second) {
             (space, _) if space.is_whitespace() => {
                 position += 1;
                 continue;
             }
-            ('(', _) => one(Token::Open),
-            (')', _) => one(Token::Close),
-            (',', _) => one(Token::Comma),
-            ('!', Some('=')) | ('<', Some('>')) => two(Comparison::Different),
-            ('<', Some('=')) => two(Comparison::AtMost),
-            ('>', Some('=')) => two(Comparison::AtLeast),
-            ('<', _) => one(Token::Comparison(Comparison::Less)),
-            ('>', _) => one(Token::Comparison(Comparison::Greater)),
-            ('=', _) => one(Token::Comparison(Comparison::Equal)),
+            ('(', _) => (Token::Open, 1),
+            (')', _) => (Token::Close, 1),
+            (',', _) => (Token::Comma, 1),
+            ('!', Some('=')) | ('<', Some('>')) => (Token::Comparison(Comparison::Different), 2),
+            ('<', Some('=')) => (Token::Comparison(Comparison::AtMost), 2),
+            ('>', Some('=')) => (Token::Comparison(Comparison::AtLeast), 2),
+            ('<', _) => (Token::Comparison(Comparison::Less), 1),
+            ('>', _) => (Token::Comparison(Comparison::Greater), 1),
+            ('=', _) => (Token::Comparison(Comparison::Equal), 1),
             ('\'' | '"', _) => quoted(&characters, position)?,
             _ => word(&characters, position)?,
         };
@@ -316,10 +319,8 @@ impl Parser {
     /// Parses a negation, a filter in parentheses, or the condition on one header.
     fn operand(&mut self) -> Result<RecordFilter, FilterSyntaxError> {
         if self.depth == DEPTH_MAX {
-            return Err(FilterSyntaxError {
-                place: self.tokens[self.position].0,
-                why: "nested too deeply",
-            });
+            let (place, _) = self.tokens[self.position];
+            return Err(FilterSyntaxError { place, why: "nested too deeply" });
         }
 
         self.depth += 1;
@@ -363,11 +364,11 @@ impl Parser {
             };
         }
         if is_negated {
-            let place = self.tokens[self.position].0;
+            let (place, _) = self.tokens[self.position];
             return Err(FilterSyntaxError { place, why: "IN or LIKE is missing after NOT" });
         }
 
-        if let Token::Comparison(comparison) = self.tokens[self.position].1 {
+        if let (_, Token::Comparison(comparison)) = self.tokens[self.position] {
             self.position += 1;
             return Ok(RecordFilter::Compare(name, comparison, self.value()?));
         }

@@ -18,65 +18,82 @@ These keys are read if `authorizer.class.name` is set.
 | `allow.everyone.if.no.acl.found` | Whether everyone may use a resource that no ACL is about. |
 ";
 
-/// The page, in Markdown.
+/// Returns the reference page in Markdown, with a table for each kind of settings.
 pub fn page() -> String {
     let mut page = INTRODUCTION.to_owned();
     let effect_of_key = |key: &Key| effect(key.name);
     let section = |title: &str, text: &str| format!("\n## {title}\n\n{text}\n\n");
 
     page.push_str(&section("Nodes", "The keys of `server.properties`, as in Kafka 4.4.0."));
-    table(&mut page, BROKER, true, effect_of_key, |_| None);
+    table(&mut page, BROKER, LastColumn::UpdateMode, effect_of_key);
     page.push_str(&section("Vltava's own", "These keys of `server.properties` are not Kafka's."));
-    table(&mut page, OWN, true, effect_of_key, |_| None);
+    table(&mut page, OWN, LastColumn::UpdateMode, effect_of_key);
     page.push_str(AUTHORIZER);
 
     page.push_str(&section(
         "Rates of replication",
         "A broker has these only while it runs: `vltava configs --alter --entity-type brokers`.",
     ));
-    table(&mut page, QUOTA, true, effect_of_key, |_| None);
+    table(&mut page, QUOTA, LastColumn::UpdateMode, effect_of_key);
 
     page.push_str(&section(
         "Topics",
         "A topic without a value of its own has that of the node's key in the last column.",
     ));
-    let topic_fallback = |key: &Key| topic_synonyms(key.name).first().map(|synonym| synonym.name);
-    table(&mut page, TOPIC, false, effect_of_key, topic_fallback);
+    let fallback =
+        LastColumn::Fallback(|key| topic_synonyms(key.name).first().map(|synonym| synonym.name));
+    table(&mut page, TOPIC, fallback, effect_of_key);
 
     page.push_str(&section(
         "Groups",
         "A group without a value of its own has that of the node's key in the last column.",
     ));
-    table(&mut page, GROUP, false, |key| group_effect(key.name), |key| group_synonym(key.name));
+    let fallback = LastColumn::Fallback(|key| group_synonym(key.name));
+    table(&mut page, GROUP, fallback, |key| group_effect(key.name));
 
     page.push_str(&section(
-        "Client metrics",
-        "Subscriptions to the metrics of clients (KIP-714), if `client.telemetry.series.max` is above 0.",
-    ));
-    table(&mut page, CLIENT_METRICS, false, effect_of_key, |_| None);
+"Client metrics",
+"Subscriptions to the metrics of clients (KIP-714), if `client.telemetry.series.max` is above 0.",
+));
+    table(&mut page, CLIENT_METRICS, LastColumn::Fallback(|_| None), effect_of_key);
     page
 }
 
-/// Writes a table of `keys`. Node keys show their update mode, the others the node key that they fall back to.
+/// What the last column of a table shows.
+#[derive(Clone, Copy)]
+enum LastColumn {
+    /// Whether a node's key can change at run time.
+    UpdateMode,
+    /// The node's key whose value applies if this key is not set.
+    Fallback(fn(&Key) -> Option<&'static str>),
+}
+
+/// Appends a Markdown table of `keys` to `page`. `effect` tells whether Vltava implements a key.
 fn table(
     page: &mut String,
     keys: &[Key],
-    is_node: bool,
+    last_column: LastColumn,
     effect: impl Fn(&Key) -> Effect,
-    falls_back: impl Fn(&Key) -> Option<&'static str>,
 ) {
-    let last = if is_node { "changes" } else { "of the node" };
+    let last = match last_column {
+        LastColumn::UpdateMode => "changes",
+        LastColumn::Fallback(_) => "of the node",
+    };
     page.push_str(&format!(
         "| key | meaning | type | default | valid values | importance | effect | {last} |\n|{}\n",
         "---|".repeat(8)
     ));
 
     for key in keys {
-        let last = match (is_node, key.mode) {
-            (false, _) => falls_back(key).map(|name| format!("`{name}`")).unwrap_or_default(),
-            (true, UpdateMode::ReadOnly) => "read-only".to_owned(),
-            (true, UpdateMode::PerBroker) => "per-broker".to_owned(),
-            (true, UpdateMode::ClusterWide) => "cluster-wide".to_owned(),
+        let last = match last_column {
+            LastColumn::Fallback(node_key) => {
+                node_key(key).map(|name| format!("`{name}`")).unwrap_or_default()
+            }
+            LastColumn::UpdateMode => match key.mode {
+                UpdateMode::ReadOnly => "read-only".to_owned(),
+                UpdateMode::PerBroker => "per-broker".to_owned(),
+                UpdateMode::ClusterWide => "cluster-wide".to_owned(),
+            },
         };
         let effect = match effect(key) {
             Effect::Full => "yes".to_owned(),
@@ -106,6 +123,7 @@ fn default(key: &Key) -> String {
     }
 }
 
+/// Describes the values that `validator` accepts, for the column "valid values".
 fn valid(validator: Validator) -> String {
     let words = |words: &[&str]| {
         words.iter().map(|word| format!("`{word}`")).collect::<Vec<_>>().join(", ")

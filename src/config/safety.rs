@@ -1,7 +1,11 @@
-//! The settings that protect records, and the role that applies each. Finds those that have no effect where they stand:
-//! in the file of the other role, or below a dynamic setting. A value that is the default asks for nothing.
+//! Finds settings that protect records but have no effect where they stand.
 //!
-//! A line may be a leftover, so no remedy applies a value that could keep less than the present one.
+//! Some of these settings are applied by the broker, and some by the controller. One that stands in the
+//! file of the other role is silently ignored, and so is one that a dynamic setting overrides. A value
+//! that equals the default is not reported.
+//!
+//! A line may be a leftover, so no remedy applies a value that could keep fewer records than the
+//! present one.
 
 use std::fmt;
 
@@ -226,33 +230,44 @@ pub fn replaced(config: &Config) -> Vec<Ineffective> {
     overruled(&in_file(config), "the node's file", |key| cluster_value(config, key))
 }
 
-/// Compares this broker's file with `theirs`, the [`in_file`] of the controller `id`, and returns the
-/// settings of either that the other overrules. A controller that `is_broker` too reports on its own
-/// file.
+/// Compares this broker's file with `controller_file`, the [`in_file`] of the controller `id`. Returns
+/// the settings in either file that have no effect, because the other node applies another value.
+///
+/// The file of a controller that `is_broker` too is not judged here: that node reports on it itself.
 pub fn beside_controller(
     config: &Config,
     (id, is_broker): (NodeId, bool),
-    theirs: &Settings,
+    controller_file: &Settings,
 ) -> Vec<Ineffective> {
-    let ours = in_file(config);
+    let broker_file = in_file(config);
     let controller = format!("controller {id}");
     let deciding = format!("{controller} decides while it is active, and");
 
-    let mut ineffective = overruled(&ours, "the node's file", |key| {
-        let is_theirs = is_controller_setting(key) && cluster_value(config, key).is_none();
-        is_theirs.then(|| (deciding.as_str(), value_in(theirs, key)))
+    // For each key, the closures return who really decides it and with which value, or `None` if the
+    // line takes effect.
+    let mut ineffective = overruled(&broker_file, "the node's file", |key| {
+        let controller_decides = is_controller_setting(key) && cluster_value(config, key).is_none();
+        controller_decides.then(|| (deciding.as_str(), value_in(controller_file, key)))
     });
 
     if !is_broker {
-        ineffective.extend(overruled(theirs, &format!("the file of {controller}"), |key| {
-            cluster_value(config, key).or_else(|| {
-                BROKER_SETTINGS.contains(&key).then(|| ("this broker", value_in(&ours, key)))
-            })
-        }));
+        ineffective.extend(overruled(
+            controller_file,
+            &format!("the file of {controller}"),
+            |key| {
+                cluster_value(config, key).or_else(|| {
+                    BROKER_SETTINGS
+                        .contains(&key)
+                        .then(|| ("this broker", value_in(&broker_file, key)))
+                })
+            },
+        ));
     }
 
-    if let Some(factor) = theirs.get(FACTOR)
-        && config.size_on_demand().1 == 1
+    // A broker sends its own replication factor when it creates a topic on demand.
+    let (_, replication_factor) = config.size_on_demand();
+    if let Some(factor) = controller_file.get(FACTOR)
+        && replication_factor == 1
     {
         ineffective.push(Ineffective {
             cause: format!(

@@ -125,11 +125,14 @@ impl Config {
         Ok(config)
     }
 
-    /// Parses all values, derives the listeners and voters, and checks the rules between settings.
+    /// Builds a configuration from the static settings (`originals`) and the dynamic ones (`overlay`):
+    /// parses all values, derives the listeners and voters, and checks the rules between settings.
     fn checked(mut originals: BTreeMap<String, String>, overlay: Overlay) -> Result<Self, String> {
+        // `node.id` and `broker.id` stand for each other.
         tie_node_id(&mut originals);
         let mut warnings = check::unknown_keys(&originals);
         let given = overlay.clone();
+        // Dynamic settings that cannot be used are left out, with a warning.
         let overlay = usable(&originals, overlay, &mut warnings);
         let values = parse_all(&effective(&originals, &overlay))?;
 
@@ -207,8 +210,9 @@ impl Config {
         self.with_valid_changes(overlay).0
     }
 
-    /// This configuration with every valid change towards `wanted`. A setting that conflicts with the file does not
-    /// keep the others from taking effect. Also returns a line for each such setting.
+    /// Returns this configuration with the dynamic settings `wanted`, as far as they are valid, and a
+    /// message for each change that is refused. A change that conflicts with the file does not keep the
+    /// others from taking effect.
     pub fn with_valid_changes(&self, wanted: Overlay) -> (Self, Vec<String>) {
         if let Ok(whole) = self.try_with_overlay(wanted.clone()) {
             return (whole, Vec::new());

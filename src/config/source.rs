@@ -162,7 +162,8 @@ impl Sources<'_> {
         Ok((settings, remarks))
     }
 
-    /// Layers the file, the environment and the overrides. References stay as they are.
+    /// Merges the file, the environment and the overrides, and returns the settings with the notes and
+    /// warnings about the environment. References such as `${file:…}` are not resolved yet.
     fn unresolved(&self, in_container: bool) -> Result<Read, Error> {
         let file = match self.file {
             Some(path) => Layer { origin: path.display().to_string(), settings: read(path)? },

@@ -116,7 +116,8 @@ impl LogConfig {
         (self.in_ms().lag(), self.in_bytes().lag())
     }
 
-    /// Checks the rules of a tiered topic, in Kafka's order, against the configuration of the deciding `node`.
+    /// Checks the settings of a tiered topic, in Kafka's order. `node` is the configuration of the node
+    /// that handles the request.
     pub(super) fn check_tiered(&self, node: &Config) -> Result<(), String> {
         if !self.remote.enable {
             return Ok(());
@@ -133,13 +134,16 @@ impl LogConfig {
                 .to_owned());
         }
 
+        // Local retention and the lag of copying must fit the total retention, by size and by time.
         let both = [self.in_bytes(), self.in_ms()];
-        both.iter().try_for_each(|limits| limits.check_local(""))?;
-        both.iter().try_for_each(|limits| limits.check_lag(""))?;
+        let key_prefix = "";
+        both.iter().try_for_each(|limits| limits.check_local(key_prefix))?;
+        both.iter().try_for_each(|limits| limits.check_lag(key_prefix))?;
         if self.remote.copy_disable {
             both.iter().try_for_each(|limits| limits.check_without_copying())?;
         }
 
+        // An encrypted topic must not be copied to the remote store in clear text.
         if self.encryption_key.is_some() && !node.encrypts_copies() {
             Err(NOT_IN_CLEAR.to_owned())
         } else {

@@ -111,6 +111,8 @@ fn bind(condition: &mut RecordFilter) -> Result<(), String> {
             bind(left).and_then(|()| bind(right))
         }
         RecordFilter::Not(inner) => bind(inner),
+
+        // A name alone becomes `name = 'true'` for a boolean, and `name != ''` for any other text.
         RecordFilter::Has(name) => {
             let (comparison, text) = match kind_of(name)? {
                 kind if is_number(kind) => return Err(format!("compare {name} with a number")),
@@ -121,6 +123,7 @@ fn bind(condition: &mut RecordFilter) -> Result<(), String> {
             *condition = RecordFilter::Compare(name, comparison, Literal::Text(text.to_owned()));
             Ok(())
         }
+
         RecordFilter::Like(name, _) if is_number(kind_of(name)?) => {
             Err(format!("compare {name} with a number"))
         }
@@ -150,6 +153,7 @@ fn bind_literal(name: &str, comparison: Comparison, literal: &mut Literal) -> Re
         Literal::Number(_) if !is_number(kind) => {
             Err(format!("compare {name} with a text in single quotes"))
         }
+        // In these settings -1 means "no limit". As infinity, it satisfies `retention.ms >= 1000`.
         Literal::Number(number) if *number < 0.0 && LIMITS.contains(&name) => {
             if *number != -1.0 || !matches!(comparison, Comparison::Equal | Comparison::Different) {
                 return Err(format!(

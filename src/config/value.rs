@@ -196,10 +196,11 @@ fn check_one_of(name: &str, text: &str, allowed: &[&str]) -> Result<(), String> 
     Err(invalid(name, text, &format!("String must be one of: {}", allowed.join(", "))))
 }
 
-/// Checks the entries of a list. An empty `allowed` below means that any entry is allowed.
+/// Checks the entries of the list setting `name` against its `validator`.
 fn check_list(name: &str, validator: Validator, entries: &[String]) -> Result<(), String> {
     let must_not_be_empty =
         |valid: &str| Err(format!("'{name}' must not be empty. It takes: {valid}"));
+    // The entries that the list may have. An empty slice allows any entry.
     let allowed: &[&str] = match validator {
         Validator::FullList if entries.is_empty() => {
             return must_not_be_empty("any non-empty value");

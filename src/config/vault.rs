@@ -105,7 +105,8 @@ impl Settings {
             transit_path: get("vault.transit.path").unwrap_or_default(),
             transit_key: get("vault.transit.key").unwrap_or_default(),
             retry_time: duration(settings, "vault.retry.timeout.ms")?,
-            // Ten minutes by default. Vault's agent pauses for up to five between its attempts.
+            // How long to wait for another program to replace a dead token. That is ten minutes by
+            // default, since Vault's agent pauses for up to five between its attempts.
             replacement_time: duration(settings, "vault.refresh.interval.ms")? * 5,
         })
     }
@@ -144,8 +145,10 @@ fn choose_login(
 ) -> Result<(Login, Credential), String> {
     const LOGIN_SETTINGS: &str =
         "vault.token.file, vault.approle.role.id and vault.kubernetes.role";
+
     match (get("vault.token.file"), get("vault.approle.role.id"), get("vault.kubernetes.role")) {
         (Some(file), None, None) => Ok((Login::Token, Credential::File(file.into()))),
+        // An AppRole needs a secret id, either in the setting or in a file.
         (None, Some(role), None) => {
             match (get("vault.approle.secret.id"), get("vault.approle.secret.id.file")) {
                 (Some(text), None) => Ok((Login::AppRole(role), Credential::Text(text))),

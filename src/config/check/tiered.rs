@@ -38,6 +38,7 @@ pub(super) fn check(config: &Config) -> Checked {
     }
 
     // Check local retention only without dynamic settings: those have their own check, with different messages.
+    // The "overlay" is the dynamic settings, for all brokers and for this one.
     let dynamic = config.overlay_given();
     if dynamic.default.is_empty() && dynamic.broker.is_empty() {
         config.check_local_retention()

@@ -43,6 +43,7 @@ impl Config {
 /// Explains why the setting `name` is not read, and what was probably meant. Returns `None` if the
 /// setting is known.
 fn warning_for(name: &str) -> Option<String> {
+    // The prefix is that of a listener, such as `listener.name.internal.`, or empty.
     let (prefix, key) = split_prefix(name);
     if prefix.chars().any(char::is_uppercase) {
         let right = format!("{}{key}", prefix.to_lowercase());
@@ -65,7 +66,8 @@ fn warning_for(name: &str) -> Option<String> {
         let synonym = synonym.name;
         return Some(format!("{name} is a topic setting: the broker-wide default is {synonym}"));
     }
-    Some(match nearest(key, 3) {
+    let letters_max = 3;
+    Some(match nearest(key, letters_max) {
         Some(near) => format!("unknown setting {name}: did you mean {prefix}{near}?"),
         None => format!("unknown setting {name}"),
     })

@@ -42,18 +42,20 @@ fn jaas_key(listener: &str, mechanism: &str) -> String {
 /// Adds the mechanisms and JAAS logins of the SASL listeners to `start`, and the SCRAM users that a
 /// new cluster must store.
 ///
+/// There are three kinds of users: the clients, one user as which brokers log in to each other, and one
+/// as which nodes log in to controllers. The last two are the roles [`BROKERS`] and [`CONTROLLERS`].
 /// `secret` is a random password, for a node that only logs in to itself.
 pub(super) fn add(variables: &Map, secret: &str, start: &mut Start) -> Result<(), String> {
     let mut settings = start.settings.clone();
-    let controllers = setting(&start.settings, "controller.listener.names").to_uppercase();
-    let controllers: Vec<&str> = list_items(&controllers).collect();
+    let controller_listeners = setting(&start.settings, "controller.listener.names").to_uppercase();
+    let controller_listeners: Vec<&str> = list_items(&controller_listeners).collect();
 
     // A broker also needs a login for the controller listeners, unless it has one JAAS login for all listeners.
     let has_login = settings.contains_key("sasl.jaas.config")
         || non_empty(variables, "KAFKA_OPTS").is_some_and(|switches| switches.contains(JAAS_FILE));
     let has_controller_login =
         has_login && non_empty(variables, "KAFKA_CONTROLLER_PASSWORD").is_none();
-    let remote_listeners = if has_controller_login { &[][..] } else { &controllers[..] };
+    let remote_listeners = if has_controller_login { &[][..] } else { &controller_listeners[..] };
     let mut listeners = protocols(&settings, remote_listeners);
     listeners.retain(|(_, protocol)| protocol.starts_with("SASL"));
     if listeners.is_empty() {
@@ -79,9 +81,9 @@ pub(super) fn add(variables: &Map, secret: &str, start: &mut Start) -> Result<()
 
     for (listener, _) in &listeners {
         // Nodes log in at the first controller listener, and brokers at the inter-broker listener.
-        let is_controller_listener = controllers.contains(&listener.as_str());
+        let is_controller_listener = controller_listeners.contains(&listener.as_str());
         let (role, logs_in_here) = if is_controller_listener {
-            (Some(&CONTROLLERS), listener == controllers[0])
+            (Some(&CONTROLLERS), listener == controller_listeners[0])
         } else if *listener == inter_broker {
             (Some(&BROKERS), is_broker)
         } else {
@@ -104,6 +106,7 @@ pub(super) fn add(variables: &Map, secret: &str, start: &mut Start) -> Result<()
             enabled.clone()
         };
         let accepted = if is_controller_listener { &[][..] } else { &clients[..] };
+        // A JAAS file has the logins already.
         if users.are_in_a_file() {
             continue;
         }
@@ -114,7 +117,8 @@ pub(super) fn add(variables: &Map, secret: &str, start: &mut Start) -> Result<()
         }
     }
 
-    let is_for_clients = listeners.iter().any(|(name, _)| !controllers.contains(&name.as_str()));
+    let is_for_clients =
+        listeners.iter().any(|(name, _)| !controller_listeners.contains(&name.as_str()));
     if is_for_clients && clients.is_empty() && !users.are_in_a_file() {
         start.warnings.push(NO_CLIENTS.to_owned());
     }
@@ -170,8 +174,8 @@ impl Users<'_> {
         Some((self.name(role), password.to_owned()))
     }
 
-    /// Returns the user as which this node logs in at `listener`, or `None` if other settings
-    /// provide the login.
+    /// Returns the name and password with which this node logs in at `listener`, or `None` if other
+    /// settings provide the login.
     ///
     /// # Errors
     /// The mechanism or the password is missing.
@@ -186,6 +190,7 @@ impl Users<'_> {
             ));
         }
 
+        // `login_module` returns `None` for a mechanism that has no passwords.
         let needs_no_password = self.are_in_a_file()
             || self.settings.contains_key(&jaas_key(listener, mechanism))
             || login_module(mechanism, None, &[]).is_none();
@@ -198,6 +203,7 @@ impl Users<'_> {
         if let Some(client) = self.clients.iter().find(|(client, _)| *client == name) {
             return Ok(Some(client.clone()));
         }
+        // A node that only logs in to itself can use a random secret.
         // Only for PLAIN: SCRAM stores the password of the first start, and the secret changes with each start.
         if let Some(secret) = self.secret
             && mechanism == "PLAIN"

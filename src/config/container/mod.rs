@@ -184,6 +184,7 @@ pub fn start(image: Image, variables: &Map, read: Read<'_>, secret: &str) -> Res
         }
     }
 
+    // The data goes to the image's usual folder, unless a setting names another.
     if !start.settings.contains_key("log.dir") {
         start
             .settings
@@ -191,6 +192,7 @@ pub fn start(image: Image, variables: &Map, read: Read<'_>, secret: &str) -> Res
             .or_insert_with(|| find_data_folder(image, read).to_owned());
     }
 
+    // `cluster_id` must match existing data. `new_cluster_id` is used only to format empty storage.
     match image {
         Image::Apache => {
             start.cluster_id = non_empty("CLUSTER_ID");
@@ -279,7 +281,8 @@ fn normalize_variables(image: Image, variables: &Map, read: Read<'_>) -> Result<
         normalized.insert(base.to_owned(), file_text(&bytes));
     }
 
-    // Earlier releases ignored `KAFKA_LOGS_DIRS`, so keep ignoring it if data exists in the directories they used.
+    // Translate the legacy names. Earlier releases ignored `KAFKA_LOGS_DIRS`, so keep ignoring it if
+    // data exists in the directories they used.
     let folders =
         protection::non_empty(variables, "KAFKA_CFG_LOG_DIRS").unwrap_or(image.data_folder());
     let has_data = list_items(folders).any(|folder| is_formatted(folder, read));
@@ -339,7 +342,7 @@ fn read_mounted_settings(
     Ok(Some(settings.into_iter().collect_map()))
 }
 
-/// Adds the settings that `image` would add.
+/// Adds the settings that the startup script of `image` would add.
 ///
 /// # Errors
 /// The settings are written for ZooKeeper, or required variables are missing.

@@ -45,6 +45,7 @@ fn add_secret_files(variables: &Map, settings: &mut Map, read: Read<'_>) -> Resu
     ] {
         if let Some(file) = non_empty(variables, variable) {
             let path = format!("{SECRETS}/{file}");
+            // Only checks that the file exists.
             read(&path).ok_or_else(|| format!("{variable}: there is no {path}"))?;
             insert_default(settings, key, path);
         }
@@ -94,7 +95,10 @@ fn add_bitnami_certificates(
     let ending = if is_pem { "pem" } else { "jks" };
     let folders = [Image::Bitnami.own_folder(), super::bitnami_mounted_folder(variables)]
         .map(|folder| format!("{folder}/certs"));
-    let missing = |file: &str| format!("a listener has TLS, and {}/{file} is missing", folders[1]);
+    let [_, mounted_folder] = &folders;
+    let missing =
+        |file: &str| format!("a listener has TLS, and {mounted_folder}/{file} is missing");
+    // Returns the content and the path of a file in either folder.
     let read_required = |file: &str| find_file(&folders, file, read).ok_or_else(|| missing(file));
 
     let (truststore, truststore_path) = match non_empty(variables, "KAFKA_TLS_TRUSTSTORE_FILE") {

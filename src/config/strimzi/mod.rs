@@ -154,6 +154,7 @@ pub fn complete(
         settings.insert(name.to_owned(), address);
     }
 
+    // Strimzi's operator asks an agent in each pod for the node's state.
     settings.entry("strimzi.agent.listener".to_owned()).or_insert_with(|| ":8443".to_owned());
     let agent = match agent {
         Some(agent) => agent,

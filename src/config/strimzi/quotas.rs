@@ -65,6 +65,7 @@ impl StaticQuotas {
             return Ok(None);
         }
 
+        // The last argument of `number` tells which values are valid.
         let bytes = number(config, BYTES, |_: &u64| true)?;
         let ratio = number(config, RATIO, |ratio: &f64| (0.0..=1.0).contains(ratio))?;
         if bytes.is_some() && ratio.is_some() {
