@@ -21,7 +21,7 @@ use vltava_protocol::error::Error;
 use vltava_protocol::types::{Uuid, host_port};
 use vltava_runtime::logging;
 
-/// Runs the node until it is told to stop, and returns the exit code.
+/// Runs `vltava container`: runs the node until it is told to stop, and returns the exit code.
 pub(super) fn run(arguments: &[String]) -> i32 {
     let parsed = match CONTAINER.parse(arguments) {
         Ok(parsed) => parsed,
@@ -41,9 +41,11 @@ pub(super) fn run(arguments: &[String]) -> i32 {
         Err(stop) => return server::unparsed(stop),
     };
     match prepare(image, &parsed) {
+        // `--configure` has only written the files.
         Ok(None) => 0,
         Ok(Some((config, first, loggers))) => {
             server_start::serve(config, first, &startup_log_filter(&loggers), move |_| {
+                // Once the node is ready, apply the log levels from the container's variables.
                 logging::change(loggers.iter().map(|(name, level)| (&**name, Some(&**level))));
             })
         }
@@ -69,6 +71,7 @@ type Loggers = Vec<(String, String)>;
 /// Derives the node's settings from the container, writes the files that the image would write, and
 /// formats new log directories unless the node does so itself.
 ///
+/// Returns the configuration, what a node that formats itself needs for that, and the log levels.
 /// Returns `None` with `--configure`, which only writes the files.
 fn prepare(
     image: Option<Image>,
@@ -77,9 +80,11 @@ fn prepare(
     let variables = server::variables()?;
     let image = image.unwrap_or_else(|| Image::of(&variables));
     let read = |path: &str| std::fs::read(path).ok();
+    // The password of a node that only logs in to itself.
     let secret = Uuid::random().to_string();
     let mut start = container::start(image, &variables, &read, &secret).map_err(Error::Config)?;
 
+    // New files must be writable for group 0, which all images and platforms use.
     share_with_group();
     let config_folder = Path::new(image.own_folder());
     if let Some(mounted) = image.mounted_folder(&variables) {
@@ -179,16 +184,21 @@ fn write(path: &Path, settings: &Map) -> Result<(), Error> {
 /// returned [`FirstStart`]. Otherwise the directories are formatted here.
 fn first_start(image: Image, config: Config, start: &Start) -> Result<(Config, FirstStart), Error> {
     const KEY: &str = "controller.quorum.auto.format.enable";
-    let is_explicit = config.originals().contains_key(KEY);
+    let has_auto_format_setting = config.originals().contains_key(KEY);
 
     // The default id of `apache/kafka` is the same everywhere, and so cannot tell a foreign cluster
     // from this one.
-    let default_id =
-        if is_explicit && image == Image::Apache { None } else { start.new_cluster_id.clone() };
+    let default_id = if has_auto_format_setting && image == Image::Apache {
+        None
+    } else {
+        start.new_cluster_id.clone()
+    };
     let cluster_id = start.cluster_id.clone().or(default_id);
 
+    // Formatting by the node itself is implied if it has peers and a dynamic quorum.
     let has_peers = has_peers(image, &config, start, cluster_id.is_some());
-    let is_implied = !is_explicit && has_peers && config.controller_quorum_voters().is_empty();
+    let is_implied =
+        !has_auto_format_setting && has_peers && config.controller_quorum_voters().is_empty();
     if !is_implied && !config.controller_quorum_auto_format_enable() {
         format(image, &config, start)?;
         return Ok((config, FirstStart::default()));
@@ -251,12 +261,14 @@ fn format(image: Image, config: &Config, start: &Start) -> Result<(), Error> {
     let is_dynamic = config.is_controller() && config.controller_quorum_voters().is_empty();
     let now = Clock::System.now();
     let formatted = match &start.initial_controllers {
+        // The initial controllers are named.
         Some(voters) if is_dynamic && is_new => parse_voters(voters).and_then(|voters| {
             let mut request = Request::new(config, id.unwrap_or_default(), now);
             request.initial_voters = Some(voters);
             request.scram = start.users.clone();
             request.run(&Disk, &mut std::io::sink())
         }),
+        // The bootstrap servers name another controller, whose cluster this one must join.
         _ if is_dynamic && is_new && !is_alone(config) => {
             if !config.controller_quorum_auto_join_enable() {
                 return Err(Error::Config(
@@ -277,6 +289,7 @@ fn format(image: Image, config: &Config, start: &Start) -> Result<(), Error> {
             request.ignore_formatted = true;
             request.run(&Disk, &mut std::io::sink())
         }
+        // A broker, a static voter, a single controller, or a node that has run before.
         _ => format_with_users(config, id.as_deref(), start.users.clone(), now).map(drop),
     };
     formatted.map_err(|failure| Error::Config(failure.to_string()))

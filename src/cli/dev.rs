@@ -158,6 +158,8 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
     let controller_port = if options.port == 0 { 0 } else { options.port.saturating_add(1) };
     let console = console_port(options.port, &options.dir);
     let registry = registry_port(options.port, console, &options.overrides);
+
+    // A single node with both roles. Later settings override earlier ones.
     let mut settings = vec![
         "process.roles=broker,controller".to_owned(),
         "node.id=1".to_owned(),
@@ -188,16 +190,19 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
         security_settings = secured.settings;
     }
 
+    let replication_factor = 1;
+    let min_isr = 1;
     let mut overrides = [
         &settings[..],
-        &coordinator_settings(1, 1),
+        &coordinator_settings(replication_factor, min_isr),
         &table_settings(&options.dir),
         &security_settings,
         &options.overrides,
     ]
     .concat();
     if let Some(advertised) = &options.advertised {
-        advertised.add_listener(1, &mut overrides);
+        let node_id = 1;
+        advertised.add_listener(node_id, &mut overrides);
     }
     let config = load(overrides, controller_port)?;
 
@@ -302,8 +307,8 @@ fn advice(error: &Error) -> &'static str {
 }
 
 /// Prints the node's addresses and the next steps, after the `--hello` round trip if that is asked
-/// for. `client` is the file with the client settings of a secure node.
-fn welcome(running: &vltava_node::Running, options: &Options, client: Option<&Path>) {
+/// for. `client_file` has the client settings of a secure node.
+fn welcome(running: &vltava_node::Running, options: &Options, client_file: Option<&Path>) {
     let address = running.broker_address();
     let status = running.metrics_address().map(|address| address.to_string()).unwrap_or_default();
     let dir = options.dir.display();
@@ -318,8 +323,10 @@ fn welcome(running: &vltava_node::Running, options: &Options, client: Option<&Pa
         complain(STOPPING);
     });
 
-    let settings = client.and_then(|file| std::fs::read_to_string(file).ok()).unwrap_or_default();
-    let login = settings.clone() + &client.map(dev_secure::registry_login).unwrap_or_default();
+    // Record the addresses and the login, so that the tools find this node without options.
+    let settings =
+        client_file.and_then(|file| std::fs::read_to_string(file).ok()).unwrap_or_default();
+    let login = settings.clone() + &client_file.map(dev_secure::registry_login).unwrap_or_default();
     offer(&options.dir, &address, running.registry_url(), &login, Some(&status));
 
     let for_containers = options
@@ -331,27 +338,31 @@ fn welcome(running: &vltava_node::Running, options: &Options, client: Option<&Pa
         "vltava is running: {address}\nconsole: {console}\nschema registry: {registry}\n{for_containers}\
          data directory: {dir}\nstop it with Ctrl-C\n\n"
     ));
-    if let Some(client) = client {
-        say(&format!("clients need these settings, from {}:\n{settings}\n", client.display()));
-        say(&dev_secure::console_login(client));
+    if let Some(client_file) = client_file {
+        say(&format!("clients need these settings, from {}:\n{settings}\n", client_file.display()));
+        say(&dev_secure::console_login(client_file));
     }
 
-    let client = client.map(|file| file.display().to_string());
-    let config_option = client
+    let client_file = client_file.map(|file| file.display().to_string());
+    let config_option = client_file
         .as_ref()
         .map(|file| format!(" --command-config {}", quoted(file)))
         .unwrap_or_default();
-    // The other terminal may have a profile, or be in the folder of another project.
+    // The example commands name the node explicitly, because the terminal in which they are run may
+    // have another profile, or be in the folder of another project.
     let cluster_options = format!(" -b {address}{config_option}");
     let node_options =
         if status.is_empty() { cluster_options.clone() } else { format!(" --address {status}") };
+
+    // `--hello` creates the example topic. Without it, the next steps begin with creating that.
+    let creates_topic = !options.hello;
     if !options.hello {
-        say(&next_steps(&cluster_options, &node_options, true));
+        say(&next_steps(&cluster_options, &node_options, creates_topic));
         return;
     }
     task::spawn(async move {
-        match greet(&address, client.as_deref()).await {
-            Ok(()) => say(&next_steps(&cluster_options, &node_options, false)),
+        match greet(&address, client_file.as_deref()).await {
+            Ok(()) => say(&next_steps(&cluster_options, &node_options, creates_topic)),
             Err(error) => complain(&format!("vltava dev: --hello failed: {error}\n")),
         }
     });

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::dev::{self, Options};
 use super::{complain, say, tool};
 use vltava_client::Cluster;
-use vltava_config::Sources;
+use vltava_config::{Config, Sources};
 use vltava_node::format::format_if_new;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
@@ -172,7 +172,8 @@ fn home(dir: &Path) -> PathBuf {
     }
 }
 
-/// Writes the configuration of each node, and formats the directories that are new.
+/// Writes the configuration of each node, and formats the directories that are new. Returns the
+/// nodes, which are not started yet. Only the first one runs the console and the schema registry.
 fn prepare(options: &Options) -> Result<Vec<Member>, Error> {
     let home = home(&options.dir);
     let (brokers, controllers) = ports(options.port, options.nodes)?;
@@ -213,20 +214,7 @@ fn prepare(options: &Options) -> Result<Vec<Member>, Error> {
             advertised.add_listener(id, &mut settings);
         }
 
-        let mut text = format!("# Written by vltava dev at each start.\n{}\n", settings.join("\n"));
-        std::fs::write(&file, &text)?;
-        let sources = Sources { file: Some(&file), variables: BTreeMap::new(), overrides: vec![] };
-        let mut config = sources.load()?;
-        if id == 1 && gate::listener(&config).is_err() {
-            // Disable the console: the node's settings allow no password login, which the console needs.
-            text.push_str("console.listener=\n");
-        }
-        if id == 1 && vltava_node::check_logins(&config).is_err() {
-            // Disable the schema registry: with the node's settings nobody could log in to it.
-            text.push_str("schema.registry.listener=\n");
-        }
-        std::fs::write(&file, &text)?;
-        config = sources.load()?;
+        let config = write_configuration(&file, id, &settings)?;
 
         // The first node's directory gives the cluster id to the others.
         let formatted = format_if_new(&config, cluster_id.as_deref(), Clock::System.now());
@@ -247,6 +235,25 @@ fn prepare(options: &Options) -> Result<Vec<Member>, Error> {
         });
     }
     Ok(members)
+}
+
+/// Writes `settings` to `file`, the `server.properties` of the node `id`, and loads them. Turns off the
+/// first node's console and schema registry if nobody could log in to them.
+fn write_configuration(file: &Path, id: u16, settings: &[String]) -> Result<Config, Error> {
+    let mut text = format!("# Written by vltava dev at each start.\n{}\n", settings.join("\n"));
+    std::fs::write(file, &text)?;
+    let sources = Sources { file: Some(file), variables: BTreeMap::new(), overrides: vec![] };
+    let config = sources.load()?;
+
+    if id == 1 && gate::listener(&config).is_err() {
+        // The console needs a login by password, which the node's settings do not allow.
+        text.push_str("console.listener=\n");
+    }
+    if id == 1 && vltava_node::check_logins(&config).is_err() {
+        text.push_str("schema.registry.listener=\n");
+    }
+    std::fs::write(file, &text)?;
+    sources.load()
 }
 
 /// Returns the basic settings of the node `id`, whose listeners have the ports `broker` and
@@ -293,6 +300,7 @@ async fn serve(mut members: Vec<Member>, options: &Options) -> Result<(), Error>
         () = end_all(&mut members) => {}
         _ = tool::interrupted() => {}
     }
+    // Kill whichever node is still running.
     members.iter_mut().for_each(Member::kill);
     outcome
 }
@@ -305,6 +313,7 @@ async fn run_commands(members: &mut [Member], options: &Options) -> Result<(), E
         dev::remember_console(url, &home(&options.dir));
     }
 
+    // After the end of the input, go on reporting the nodes that end.
     let mut lines = lines_of_input();
     let mut input_ended = false;
     loop {
@@ -341,8 +350,12 @@ async fn await_serving(members: &mut [Member]) -> Result<(), Error> {
             }
         }
 
-        let described =
-            tokio::time::timeout(Duration::from_secs(5), cluster.describe(false, false));
+        let wants_controllers = false;
+        let wants_fenced = false;
+        let described = tokio::time::timeout(
+            Duration::from_secs(5),
+            cluster.describe(wants_controllers, wants_fenced),
+        );
         if let Ok(Ok(described)) = described.await
             && described.brokers.len() == members.len()
         {
@@ -368,7 +381,9 @@ fn welcome(members: &[Member], options: &Options) -> String {
     let console = members.iter().find_map(|member| member.console.as_deref());
     let console = console.map(|url| format!("console: {url}\n")).unwrap_or_default();
     let registry = members.iter().find_map(|member| member.registry.as_deref());
-    dev::offer(&home(&options.dir), &bootstrap, registry, "", None);
+    let client_settings = "";
+    let metrics_address = None;
+    dev::offer(&home(&options.dir), &bootstrap, registry, client_settings, metrics_address);
 
     let cluster = format!(" -b {bootstrap}");
     let for_containers = options

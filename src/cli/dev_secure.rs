@@ -51,6 +51,7 @@ pub(super) fn prepare(dir: &Path, port: u16, controller_port: u16) -> Result<Sec
             )));
         }
         make_certificates(&dir)?;
+        // The client's file is written last, because it marks the directory as complete.
         let password = URL_SAFE_NO_PAD.encode(Uuid::random().as_bytes());
         write_private(&client, &client_settings(&dir, &password))?;
     }

@@ -180,6 +180,7 @@ fn dispatch(command: &str, arguments: &[String]) -> i32 {
     if let Some((_, run)) = commands().find(|(name, _)| *name == command) {
         return vltava_tools::exit_code(run(arguments));
     }
+    // `kafka-run-class` with the Java class of a tool runs that tool.
     if let ("run-class", [class, rest @ ..]) = (command, arguments)
         && let Some(tool) = classes::command_of(class)
     {
@@ -201,6 +202,7 @@ fn dispatch(command: &str, arguments: &[String]) -> i32 {
                 Some(word) => unknown(word),
             },
         },
+        // For some of Kafka's tools that do not exist here, say what replaces them.
         other => replacements::print(other).unwrap_or_else(|| unknown(other)),
     }
 }

@@ -55,7 +55,10 @@ pub(super) fn serve(
     serve_with_advice(config, first, log, ready, |_| "")
 }
 
-/// Like [`serve`]. `advice` returns the text to print after the error that ends the node.
+/// Starts logging, runs a node until it is told to stop, and returns the exit code.
+///
+/// `first` has what a node that formats itself needs, `log` is the default log filter, and `ready` is
+/// called once the node serves. `advice` returns the text to print after the error that ends the node.
 pub(super) fn serve_with_advice(
     config: Config,
     first: FirstStart,

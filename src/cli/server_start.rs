@@ -22,9 +22,10 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     if vltava_tools::convention::is_kafkas() { code.min(1) } else { code }
 }
 
-/// Like [`server::serve`], but also prints the lines that Kafka logs when it has started and stopped.
+/// Runs a node until it is told to stop, and returns the exit code. Also prints the lines that Kafka
+/// logs when it has started and stopped, for which scripts wait. [`server::serve`] gets the parameters.
 ///
-/// They go to standard output, as Kafka's do, and bypass the log, so that no level hides them.
+/// The lines go to standard output, as Kafka's do, and bypass the log, so that no level hides them.
 pub(super) fn serve(
     config: Config,
     first: FirstStart,

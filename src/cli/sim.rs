@@ -1,4 +1,7 @@
 //! `vltava sim`: simulates clusters with faults, and looks for violated invariants.
+//!
+//! A run is determined by its *seed*, and a violated invariant is a *finding*. To *plant* a bug is to
+//! switch on a deliberate mistake in the code, to show that the simulator finds it.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::thread;
@@ -69,7 +72,7 @@ impl Options {
     }
 }
 
-/// Runs the simulations and returns the exit code.
+/// Runs a simulation for each seed, on several threads. Returns the exit code: 1 if there are findings.
 pub(super) fn run(arguments: &[String]) -> i32 {
     if arguments.iter().any(|argument| argument == "--help" || argument == "-h") {
         say(&SIM.help().to_string());
@@ -98,12 +101,13 @@ pub(super) fn run(arguments: &[String]) -> i32 {
         return plant_all(&options);
     }
 
-    let next = AtomicU64::new(0);
+    let next_seed = AtomicU64::new(0);
     let findings = AtomicUsize::new(0);
     let mut counts = Counts::default();
     thread::scope(|scope| {
-        let jobs: Vec<_> =
-            (0..options.jobs).map(|_| scope.spawn(|| work(&options, &next, &findings))).collect();
+        let jobs: Vec<_> = (0..options.jobs)
+            .map(|_| scope.spawn(|| work(&options, &next_seed, &findings)))
+            .collect();
         for job in jobs {
             counts.add(&job.join().expect("a panic of a run stays in the run's own thread"));
         }
@@ -111,7 +115,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
 
     let findings = findings.into_inner();
     say(&format!("{counts}sim: {} seeds, {findings} findings\n", options.count));
-    i32::from(findings > 0)
+    if findings > 0 { 1 } else { 0 }
 }
 
 /// Checks that the simulator detects each bug that can be injected on purpose. Returns the exit code.
@@ -199,6 +203,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             Some((name, value)) => (name, Some(value.to_owned())),
             None => (argument.as_str(), None),
         };
+        // These two consume the next argument, so they are called only for an option that has a value.
         let mut value = || {
             inline_value
                 .clone()
@@ -223,17 +228,18 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             "--undo" => options.has_undo = true,
             "--disasters" => options.only_disasters = true,
             "--plant" => {
-                let wanted = value()?;
-                options.planted = PLANTED.iter().copied().find(|bug| *bug == wanted);
-                options.plants_all = wanted == "all" && !PLANTED.is_empty();
+                let bug_name = value()?;
+                options.planted = PLANTED.iter().copied().find(|bug| *bug == bug_name);
+                options.plants_all = bug_name == "all" && !PLANTED.is_empty();
                 if options.planted.is_none() && !options.plants_all {
-                    return Err(format!("{wanted} is not a mistake that this build can plant"));
+                    return Err(format!("{bug_name} is not a mistake that this build can plant"));
                 }
             }
             other => return Err(format!("there is no option {other}")),
         }
     }
 
+    // Each of these options selects another kind of simulation.
     let kinds = [
         options.has_mirrors,
         options.has_switches,

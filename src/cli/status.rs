@@ -42,20 +42,23 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     let names_node = has_option(arguments, &["--address", "--config", "-c"]);
     let names_cluster = has_option(arguments, &["-b", "--bootstrap-server", "--profile"])
         || (profiles::is_chosen() && !names_node);
-    // If nothing is named, a running `vltava dev` is meant. The inner value is its endpoint.
+    // If nothing is named, a running `vltava dev` is meant. `Some(None)` is one without an endpoint
+    // for monitoring.
     let dev_endpoint = match profiles::dev::meant() {
         _ if names_node || names_cluster => None,
         Ok(dev) => dev.map(|dev| dev.status),
         Err(why) => {
+            // An error in the options is reported first.
             complain(&format!("vltava status: {}\n", parse(arguments).err().unwrap_or(why)));
             return 2;
         }
     };
 
-    // A cluster of several nodes offers no endpoint, and the default one may be another project's.
-    let is_implied =
+    // A dev cluster of several nodes offers no endpoint, and the default endpoint may be another
+    // project's. So show the status of the cluster.
+    let implies_cluster =
         dev_endpoint == Some(None) && (arguments.is_empty() || profiles::dev::running().len() > 1);
-    if names_cluster || is_implied {
+    if names_cluster || implies_cluster {
         return super::dispatch("cluster", &[&["status".to_owned()], arguments].concat());
     }
 
@@ -70,7 +73,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     match address(&options).and_then(|address| report(&address, &options)) {
         Ok((status, is_healthy)) => {
             say(&status);
-            i32::from(!is_healthy)
+            if is_healthy { 0 } else { 1 }
         }
         Err(why) => {
             complain(&format!("vltava status: {why}\n"));
@@ -84,6 +87,7 @@ fn has_option(arguments: &[String], names: &[&str]) -> bool {
     arguments.iter().any(|argument| names.contains(&argument.split('=').next().unwrap_or(argument)))
 }
 
+/// Parses the command line. An option's value is the next argument, or follows `=`.
 fn parse(arguments: &[String]) -> Result<Options, String> {
     let mut options = Options::default();
     let mut rest = arguments.iter();
@@ -102,6 +106,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             "--address" => options.address = Some(value()?),
             "--config" | "-c" => options.config = Some(value()?.into()),
             "--json" => options.json = true,
+            // The guard consumes the value. Any other format is reported as an unknown option.
             "-o" | "--output" | "--format" if value()? == "json" => options.json = true,
             "--actors" => options.actors = true,
             other => return Err(format!("there is no option {other}")),
@@ -156,15 +161,18 @@ pub(super) fn reachable(listener: &str) -> Result<String, String> {
 /// Asks the node at `address` for its status. Returns the text to print, and whether the command
 /// succeeds: with `--json` it always does, and otherwise if the node is healthy.
 fn report(address: &str, options: &Options) -> Result<(String, bool), String> {
-    let actors = fetch(address, "/status", true)?;
+    // The tree of the node's actors, with their states.
+    let as_json = true;
+    let actors = fetch(address, "/status", as_json)?;
     if options.json {
         return Ok((actors, true));
     }
 
+    // Collect the reasons why the node is not healthy or not ready, each once.
     let mut causes = Vec::new();
     for path in ["/healthz", "/readyz"] {
         let answer =
-            serde_json::from_str::<Value>(&fetch(address, path, true)?).unwrap_or_default();
+            serde_json::from_str::<Value>(&fetch(address, path, as_json)?).unwrap_or_default();
         let listed =
             answer["causes"].as_array().ok_or(format!("{address} has no verdict at {path}"))?;
         for cause in listed.iter().filter_map(Value::as_str).map(str::to_owned) {
@@ -177,7 +185,8 @@ fn report(address: &str, options: &Options) -> Result<(String, bool), String> {
     let actors = serde_json::from_str(&actors).unwrap_or_default();
     let (mut text, is_healthy) = verdict(address, causes, &actors);
     if options.actors {
-        text += &format!("\n{}", fetch(address, "/status", false)?);
+        let as_json = false;
+        text += &format!("\n{}", fetch(address, "/status", as_json)?);
     }
     Ok((text, is_healthy))
 }

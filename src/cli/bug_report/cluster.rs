@@ -19,7 +19,8 @@ const TOPICS_MAX: usize = 500;
 /// The `config_source` in DescribeConfigs of a setting that is set on the topic itself.
 const TOPIC_CONFIG_SOURCE: i8 = 1;
 
-/// Adds the status, the events since the time `since`, the feature levels, the topics and the links.
+/// Adds the cluster's status, its events since the time `since`, the feature levels, the topics, and
+/// the links over which it mirrors other clusters. `report.get` notes a part that fails as missing.
 pub(super) async fn gather(report: &mut Report, cluster: &mut Cluster, since: Millis) {
     if let Some(status) = report.get("the status", health::examine(cluster)).await {
         report.text("status.txt", &status.text());
@@ -28,6 +29,7 @@ pub(super) async fn gather(report: &mut Report, cluster: &mut Cluster, since: Mi
 
     let question = Question { since, ..Question::default() };
     if let Some(mut answer) = report.get("the events", events::read(cluster, &question)).await {
+        // Events about changed settings may have secrets in their values.
         answer.events.iter_mut().for_each(hide_values);
         report.json("events.json", events::json(&answer));
     }
@@ -43,7 +45,9 @@ pub(super) async fn gather(report: &mut Report, cluster: &mut Cluster, since: Mi
         }
     }
 
-    if let Some(metadata) = report.get("the topics", cluster.metadata(None, false)).await {
+    let allows_creation = false;
+    if let Some(metadata) = report.get("the topics", cluster.metadata(None, allows_creation)).await
+    {
         add_topics(report, cluster, &metadata.topics).await;
     }
     if let Some(links) = report.get("the links", links(cluster)).await
@@ -92,6 +96,7 @@ async fn add_topics(report: &mut Report, cluster: &mut Cluster, topics: &[Metada
         by_name.insert(topic.name.clone().unwrap_or_default(), about);
     }
 
+    // Add the settings, with one request for many topics. Values that are only defaults are left out.
     let mut refused = Vec::new();
     for chunk in topics.chunks(TOPICS_MAX) {
         let names = chunk.iter().filter_map(|topic| topic.name.as_ref());

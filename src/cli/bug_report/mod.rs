@@ -6,7 +6,7 @@
 //!
 //! - It changes nothing in the cluster, and reads no record and no log.
 //! - All text passes `secrets::in_text`, and each setting `secrets::in_setting`, whatever a node has hidden itself.
-//! - A part that fails is named, and keeps no other part out.
+//! - A part that cannot be fetched is listed in `missing.txt`, and the other parts are still gathered.
 
 mod archive;
 mod cluster;
@@ -102,7 +102,7 @@ fn redacted(name: &str, value: &str) -> String {
     secrets::in_setting(name, secrets::kind_of(name), value)
 }
 
-/// Writes the archive, and returns the exit code.
+/// Runs `vltava bug-report`: writes the archive, and returns the exit code.
 pub(super) fn run(arguments: &[String]) -> i32 {
     let parsed = match BUG_REPORT.parse(arguments) {
         Ok(parsed) => parsed,
@@ -110,6 +110,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     };
 
     let now = Clock::System.now();
+    // Without `--since`, the events reach back to 1970.
     let Some(age) = parsed.value("since").map_or(Some(now), parse_span) else {
         return BUG_REPORT.wrong("--since takes a span of time, such as 12h").report(2);
     };
@@ -147,13 +148,13 @@ fn write(archive: Archive, parsed: &Parsed, since: Millis) -> io::Result<String>
     let versions = format!("this command: {}, on {}\n", super::version(), system.join(" "));
     let mut report = Report { archive: Ok(archive), files: 0, versions, missing: String::new() };
 
-    let is_whole = tool::run(async {
+    let is_complete = tool::run(async {
         tokio::select! {
             () = gather(&mut report, parsed, since) => true,
             _ = tool::interrupted() => false,
         }
     });
-    if !is_whole {
+    if !is_complete {
         report.miss("the rest", "the command was interrupted");
     }
 
@@ -179,10 +180,11 @@ async fn gather(report: &mut Report, parsed: &Parsed, since: Millis) {
             .await;
     }
 
-    let file = parsed.value("command-config");
+    let client_file = parsed.value("command-config");
     let mut seen = nodes::Seen::default();
     let mut controllers = parsed.value("controllers").map(str::to_owned);
-    let brokers = connect(parsed.value("bootstrap-server"), false, file);
+    let to_controllers = false;
+    let brokers = connect(parsed.value("bootstrap-server"), to_controllers, client_file);
     if let Some(mut brokers) = report.get("all that the brokers know", brokers).await {
         cluster::gather(report, &mut brokers, since).await;
         nodes::gather(report, &mut brokers, &mut seen).await;
@@ -193,8 +195,9 @@ async fn gather(report: &mut Report, parsed: &Parsed, since: Millis) {
     }
 
     if controllers.is_some() {
-        let asking =
-            connect(controllers.as_deref(), true, parsed.value("controller-config").or(file));
+        let to_controllers = true;
+        let controller_file = parsed.value("controller-config").or(client_file);
+        let asking = connect(controllers.as_deref(), to_controllers, controller_file);
         let what = "the controllers (see --controllers and --controller-config)";
         if let Some(mut controllers) = report.get(what, asking).await {
             nodes::gather(report, &mut controllers, &mut seen).await;

@@ -37,14 +37,17 @@ pub(super) struct Seen {
 /// that is not in `seen` yet.
 pub(super) async fn gather(report: &mut Report, cluster: &mut Cluster, seen: &mut Seen) {
     let description = if cluster.is_of_controllers() {
-        report.get("the controllers", cluster.describe(true, false)).await
+        let wants_controllers = true;
+        let wants_fenced = false;
+        report.get("the controllers", cluster.describe(wants_controllers, wants_fenced)).await
     } else {
         report.get("the brokers", cluster.registered()).await
     };
     let Some(description) = description else { return };
-    if *seen.cluster_id.get_or_insert_with(|| description.cluster_id.clone())
-        != description.cluster_id
-    {
+
+    // The first description fixes the cluster's id. That of the controllers comes later, and must match.
+    let cluster_id = seen.cluster_id.get_or_insert_with(|| description.cluster_id.clone());
+    if *cluster_id != description.cluster_id {
         return report.miss("the controllers", "from here their address leads to another cluster");
     }
 
@@ -124,7 +127,8 @@ async fn describe(
     Ok((version, settings::described(answer)?))
 }
 
-/// The address at which this machine reaches a node's endpoint for monitoring.
+/// Returns the address at which this machine reaches a node's endpoint for monitoring. The error says
+/// why there is none.
 fn endpoint(node: &DescribeClusterBroker, settings: &[Setting]) -> Result<String, String> {
     let listener = settings
         .iter()
@@ -141,7 +145,8 @@ fn endpoint(node: &DescribeClusterBroker, settings: &[Setting]) -> Result<String
         return Ok(address);
     }
 
-    // On this machine that port would be another node's.
+    // The real port is unknown if the setting has port 0. A local address is of no use if the node
+    // runs elsewhere, or if a node of `vltava dev` on this machine has that port.
     let is_taken = devs.iter().any(|dev| dev.status == Some(host_port("127.0.0.1", port)));
     if port == 0 || (is_local(host) && (is_taken || !is_local(&node.host))) {
         return Err(format!(

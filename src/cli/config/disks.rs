@@ -101,6 +101,7 @@ fn report_unformatted(
     findings: &mut Findings,
 ) {
     for directory in empty {
+        // Kafka reads this directory's name differently, and the data is in that other directory.
         if let Some(advice) = misread::advice(&Disk, directory) {
             findings.error(format!("log.dirs: {} is not formatted", directory.display()), advice);
             continue;
@@ -111,6 +112,8 @@ fn report_unformatted(
 
         let what = if directory.exists() { "is not formatted" } else { "does not exist" };
         let is_dynamic = config.is_controller() && config.controller_quorum_voters().is_empty();
+        // The command differs for a further disk of a node, for a controller of a dynamic quorum, and
+        // for any other new node.
         let format = if has_others {
             format!(
                 "vltava storage format -t CLUSTER_ID --ignore-formatted --no-initial-controllers -c {file}"
@@ -127,8 +130,8 @@ fn report_unformatted(
             )
         };
         // Formatting an empty mount point whose disk is missing would start a new, empty cluster.
-        let next = format!("mount its disk if it has one; if it is new: {format}");
-        findings.error(format!("log.dirs: {} {what}", directory.display()), next);
+        let remedy = format!("mount its disk if it has one; if it is new: {format}");
+        findings.error(format!("log.dirs: {} {what}", directory.display()), remedy);
     }
 }
 
@@ -143,20 +146,21 @@ fn check_volumes(directories: &[PathBuf], machine: &dyn Host, findings: &mut Fin
     let mut devices: BTreeMap<u64, &PathBuf> = BTreeMap::new();
     for directory in directories {
         let shown = directory.display();
-        let place = nearest_existing(directory);
-        if !place.is_dir() {
-            let next = "name a directory, or remove the file";
-            findings.error(format!("log.dirs: {} is not a directory", place.display()), next);
+        // A directory that does not exist yet is judged by its nearest ancestor that does.
+        let existing = nearest_existing(directory);
+        if !existing.is_dir() {
+            let remedy = "name a directory, or remove the file";
+            findings.error(format!("log.dirs: {} is not a directory", existing.display()), remedy);
             continue;
         }
-        if !machine.may_write(place) {
+        if !machine.may_write(existing) {
             findings.error(
-                format!("log.dirs: this user may not write to {}", place.display()),
+                format!("log.dirs: this user may not write to {}", existing.display()),
                 format!("chown the directory to the user of the node: {shown}"),
             );
         }
 
-        let Ok(volume) = machine.volume(place) else { continue };
+        let Ok(volume) = machine.volume(existing) else { continue };
         if let Some(other) = devices.insert(volume.device, directory) {
             findings.warning(
                 format!("log.dirs: {} and {shown} are on one disk", other.display()),
@@ -165,11 +169,13 @@ fn check_volumes(directories: &[PathBuf], machine: &dyn Host, findings: &mut Fin
         }
         check_durability_and_space(directory, &volume, findings);
 
-        // The trial fails in a directory that is read-only or full, which was reported above.
-        for lack in machine.try_volume(place).unwrap_or_default() {
-            let next = "use a local volume with ext4, XFS or btrfs, unless you can do without that";
+        // Try out the features that the node needs. An error is ignored: the trial fails in a directory
+        // that is read-only or full, which was reported above.
+        for lack in machine.try_volume(existing).unwrap_or_default() {
+            let remedy =
+                "use a local volume with ext4, XFS or btrfs, unless you can do without that";
             findings
-                .warning(format!("log.dirs: the volume of {shown} {}", consequence(lack)), next);
+                .warning(format!("log.dirs: the volume of {shown} {}", consequence(lack)), remedy);
         }
     }
 }
@@ -209,7 +215,7 @@ fn check_durability_and_space(directory: &Path, volume: &Volume, findings: &mut 
 
     let free = volume.free_bytes;
     let total = volume.bytes;
-    // Some file systems do not tell their size.
+    // Nearly full is below a fixed minimum, or below 5 %. Some file systems do not tell their size.
     if total > 0 && (free < FREE_BYTES_MIN || free < total / 20) {
         let free_mib = free >> 20;
         let total_mib = total >> 20;
@@ -220,13 +226,14 @@ fn check_durability_and_space(directory: &Path, volume: &Volume, findings: &mut 
     }
 }
 
-/// Checks the system clock. If it is behind the times of the node's files, it was ahead before, or has stopped.
+/// Checks that the system clock is plausible, is not behind the times of the node's own files, and is
+/// synchronized.
 fn check_clock(
     formatted: &[(&PathBuf, MetaProperties)],
     machine: &dyn Host,
     findings: &mut Findings,
 ) {
-    const NEXT: &str = "let the system set its clock (chrony, systemd-timesyncd): retention, sessions and \
+    const REMEDY: &str = "let the system set its clock (chrony, systemd-timesyncd): retention, sessions and \
                         certificates depend on it";
     let now = machine.now();
 
@@ -240,15 +247,15 @@ fn check_clock(
         .max();
 
     if now < EARLIEST {
-        findings.error("the clock is years behind", NEXT);
+        findings.error("the clock is years behind", REMEDY);
     } else if let Some((written, path)) = newest_file
         && written > now + CLOCK_MARGIN_MS
     {
         let path = path.display();
         let seconds = (written - now) / 1000;
         findings
-            .warning(format!("the clock is {seconds} s behind: {path} was written later"), NEXT);
+            .warning(format!("the clock is {seconds} s behind: {path} was written later"), REMEDY);
     } else if machine.is_clock_set() == Some(false) {
-        findings.warning("the clock of this machine is not synchronized yet", NEXT);
+        findings.warning("the clock of this machine is not synchronized yet", REMEDY);
     }
 }

@@ -1,4 +1,5 @@
-//! The facts about a machine that the checks need. Leaves nothing behind, and opens no connections.
+//! Asks the operating system what `config check` needs to know about this machine. Leaves no files
+//! behind, and opens no connections.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -106,6 +107,8 @@ impl Host for System {
         })
     }
 
+    /// Tries out the file system of `directory` with a temporary file, and returns the features that it
+    /// lacks: hard links, case-sensitive names, or removing a file that is still open.
     fn try_volume(&self, directory: &Path) -> io::Result<Vec<Lack>> {
         let name = format!(".vltava-check-{}", std::process::id());
         let path = directory.join(&name);
@@ -113,6 +116,7 @@ impl Host for System {
         let hidden_before = count_hidden_files(directory)?;
 
         let file = Disk.create(&path)?;
+        // A failed write is reported only after the file is removed again.
         let written = file.write_at(&[1], 0);
         let has_links = Disk.link(&path, &link).and_then(|()| Disk.remove(&link)).is_ok();
         let ignores_case = directory.join(name.to_uppercase()).exists();
@@ -129,6 +133,7 @@ impl Host for System {
         if ignores_case {
             lacks.push(Lack::Case);
         }
+        // NFS and FUSE only pretend to remove an open file, and keep it under a hidden name.
         if !is_readable || count_hidden_files(directory)? > hidden_before {
             lacks.push(Lack::RemovingOpenFiles);
         }

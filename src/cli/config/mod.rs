@@ -122,16 +122,17 @@ fn check(parsed: &Parsed) -> i32 {
     match sources.and_then(|sources| sources.load_with_all_errors()) {
         Ok(config) => examine(&config, file, &System, &mut findings),
         Err(errors) => {
-            let next = "fix this and check again: the other checks need valid settings";
+            let remedy = "fix this and check again: the other checks need valid settings";
             for error in errors {
-                findings.error(error, next);
+                findings.error(error, remedy);
             }
         }
     }
 
-    findings.0.sort_by_key(|finding| finding.level);
+    let Findings(list) = &mut findings;
+    list.sort_by_key(|finding| finding.level);
     say(&if parsed.has("json") { findings.json() } else { findings.text(file) });
-    i32::from(findings.count(Level::Error) > 0)
+    if findings.count(Level::Error) > 0 { 1 } else { 0 }
 }
 
 /// Runs all checks of a valid configuration against the machine.
@@ -169,6 +170,7 @@ fn check_safety_settings(config: &Config, findings: &mut Findings) {
 /// Loads everything that the settings name, such as certificates and keys, as the node does at
 /// startup, and reports what fails.
 fn check_startup(config: &Config, machine: &dyn Host, findings: &mut Findings) {
+    // The "rehearsal" has the outcome of each step of a start, without a node being started.
     let rehearsal = rehearse(config, &|host| machine.addresses(host).first().copied());
     protection::check(config, &rehearsal, machine, findings);
 
@@ -184,13 +186,15 @@ fn check_startup(config: &Config, machine: &dyn Host, findings: &mut Findings) {
     for problem in rehearsal.missing_keys {
         findings.error(problem, "look at Vault and the settings vault.*: see docs/vault.md");
     }
-    match rehearsal.directory {
-        Some((true, why)) => findings.error(why, "correct the settings ldap.*: see docs/ldap.md"),
-        Some((false, why)) => findings.warning(
-            format!("the directory does not answer: {why}"),
-            "its users cannot log in until it does",
-        ),
-        None => {}
+    if let Some((are_settings_wrong, why)) = rehearsal.directory {
+        if are_settings_wrong {
+            findings.error(why, "correct the settings ldap.*: see docs/ldap.md");
+        } else {
+            findings.warning(
+                format!("the directory does not answer: {why}"),
+                "its users cannot log in until it does",
+            );
+        }
     }
     for warning in rehearsal.warnings {
         findings.warning(warning, "correct it or leave it out: see docs/tiered-storage.md");

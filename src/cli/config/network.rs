@@ -19,26 +19,29 @@ pub(super) fn check_ports(
     machine: &dyn Host,
     findings: &mut Findings,
 ) {
-    let mut wanted: Vec<_> = config
+    // Each endpoint is its name in messages, its host and its port.
+    let mut endpoints: Vec<_> = config
         .listeners()
         .iter()
         .map(|listener| (format!("listeners: {listener}"), &*listener.host, listener.port))
         .collect();
+
+    // An HTTP listener must not have the port of an earlier listener.
     for (key, (host, port)) in config.http_listeners() {
         let name = format!("{key}: {}", host_port(host, port));
-        let conflict = wanted.iter().find(|(_, other_host, other_port)| {
+        let conflict = endpoints.iter().find(|(_, other_host, other_port)| {
             port != 0 && *other_port == port && overlap(host, other_host)
         });
         if let Some((other, ..)) = conflict {
             findings.error(format!("{name} has the port of {other}"), "choose another port");
         } else {
-            wanted.push((name, host, port));
+            endpoints.push((name, host, port));
         }
     }
 
-    for (name, host, port) in wanted {
-        if let Some((cause, next)) = bind_problem(machine, host, port, is_running) {
-            findings.error(format!("{name} cannot be opened: {cause}"), next);
+    for (name, host, port) in endpoints {
+        if let Some((cause, remedy)) = bind_problem(machine, host, port, is_running) {
+            findings.error(format!("{name} cannot be opened: {cause}"), remedy);
         }
     }
 }
@@ -69,6 +72,7 @@ fn bind_problem(
     port: u16,
     is_running: bool,
 ) -> Option<(String, String)> {
+    // Like the node, take an empty host and 0.0.0.0 for all addresses, of IPv6 too.
     let everywhere = [IpAddr::V6(Ipv6Addr::UNSPECIFIED), IpAddr::V4(Ipv4Addr::UNSPECIFIED)];
     let mut addresses = match host {
         "" | "0.0.0.0" => everywhere.to_vec(),
@@ -158,11 +162,12 @@ pub(super) fn check_advertised_hosts(config: &Config, machine: &dyn Host, findin
             let cause = format!(
                 "advertised.listeners: {name} is {host}, a loopback address that other machines cannot use"
             );
-            let next = "write the name of this machine that others know";
+            let remedy = "write the name of this machine that others know";
+            // With controllers on other machines, the cluster itself cannot use that address.
             if has_remote_controllers && !is_alone {
-                findings.error(cause, next)
+                findings.error(cause, remedy)
             } else {
-                findings.warning(cause, format!("if clients run on other machines, {next}"))
+                findings.warning(cause, format!("if clients run on other machines, {remedy}"))
             }
         } else if seen.insert(host.clone()) && machine.addresses(&host).is_empty() {
             let origin = if is_unnamed { " (the name of this machine)" } else { "" };
@@ -216,6 +221,7 @@ pub(super) fn check_quorum(config: &Config, machine: &dyn Host, findings: &mut F
         && let Some(this_voter) = voters.iter().find(|voter| voter.id == config.node_id())
     {
         let ports: Vec<_> = config.controller_listeners().map(|listener| listener.port).collect();
+        // Port 0 stands for any free port, so nothing can be said then.
         if !ports.contains(&this_voter.port) && !ports.contains(&0) {
             let ports = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(", ");
             let port = this_voter.port;

@@ -11,7 +11,8 @@ const DAY_MS: Millis = 86_400_000;
 /// A certificate that expires within this many days is due for renewal.
 const SOON_DAYS: Millis = 30;
 
-/// Checks the security settings of all listeners, and their certificates.
+/// Reports each listener whose security settings could not be loaded in `rehearsal`, a dry run of the
+/// node's start, and checks the certificates of the others.
 pub(super) fn check(
     config: &Config,
     rehearsal: &Rehearsal,
@@ -56,22 +57,22 @@ fn check_certificates(
     machine: &dyn Host,
     findings: &mut Findings,
 ) {
-    if let Some(first) = server.first_to_end() {
-        let days = (first.ends_at_ms - machine.now()).div_euclid(DAY_MS);
-        let subject = first.subject;
-        let end = first.end;
-        let next = "renew it: the node takes a changed file without a restart";
+    if let Some(soonest) = server.first_to_end() {
+        let days = (soonest.ends_at_ms - machine.now()).div_euclid(DAY_MS);
+        let subject = soonest.subject;
+        let end = soonest.end;
+        let remedy = "renew it: the node takes a changed file without a restart";
         if days < 0 {
             findings.error(
                 format!("{listener}: the certificate of {subject} has expired on {end}"),
-                next,
+                remedy,
             );
         } else if days < SOON_DAYS {
             findings.warning(
                 format!(
                     "{listener}: the certificate of {subject} expires in {days} days, on {end}"
                 ),
-                next,
+                remedy,
             );
         }
     }

@@ -49,6 +49,7 @@ pub(in crate::cli) fn run(arguments: &[String]) -> Option<i32> {
 
 /// Reads the [`Setup`], formats the node's directory if it is new, and runs the node.
 fn run_node() -> Result<i32, Error> {
+    // Arrange to end with the parent process, or give up if that is gone already.
     if !dev_cluster::end_with_parent() {
         return Ok(1);
     }
@@ -57,6 +58,7 @@ fn run_node() -> Result<i32, Error> {
     io::stdin().read_line(&mut line)?;
     let (dir, cluster_id, settings): Setup =
         serde_json::from_str(&line).map_err(io::Error::from)?;
+    // Standard input is a socket, so the answers go back through it.
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let questions = read_questions();
 
@@ -69,6 +71,8 @@ fn run_node() -> Result<i32, Error> {
     if !directory::is_temporary(&dir) || !is_data_inside {
         return refuse("a test node keeps its data only in the directory of vltava dev --test");
     }
+
+    // The data is thrown away after the test, so it needs no syncs. The test may inject faults.
     Disk::treat_as_temporary();
     injected::enable(Rules::new(&dir));
 

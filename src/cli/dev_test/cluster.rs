@@ -1,4 +1,5 @@
-//! A test cluster: starts it, and runs each command until it has taken effect.
+//! The cluster of `vltava dev --test`, which an application's tests control by commands such as `kill 2`.
+//! Starts it, new or as a copy of a saved one, and runs each command until it has taken effect.
 
 use std::path::Path;
 use std::time::Duration;
@@ -38,6 +39,7 @@ pub(super) struct TestCluster {
 impl TestCluster {
     /// Starts all nodes, and waits until they serve.
     pub(super) async fn start(options: &Options) -> Result<Self, Error> {
+        // The cluster's id and its number of nodes, from the saved cluster or new.
         let identity = match &options.from {
             Some(dir) => Saved::read(dir)?,
             None => Saved::new(options.nodes.unwrap_or(1)),
@@ -53,6 +55,7 @@ impl TestCluster {
         let Plan { nodes, registry, advertised_registry, ports } =
             settings::plan(options, identity.nodes, directory.path())?;
         if let Some(dir) = &options.from {
+            // Copy the saved data.
             identity.load(dir, directory.path())?;
         }
         let nodes = (1..)
@@ -74,7 +77,7 @@ impl TestCluster {
         if options.from.is_some() {
             opening::open(&mut cluster.nodes).await?;
             // Wait for the followers of the partitions that have just got a leader.
-            cluster.settle().await?;
+            cluster.await_stable().await?;
         }
         for user in &options.users {
             access::create_user(&cluster.nodes, user).await?;
@@ -109,7 +112,6 @@ impl TestCluster {
     pub(super) async fn execute(&mut self, command: Command) -> Result<Value, Error> {
         self.nodes.iter_mut().for_each(Node::refresh);
 
-        let done = |()| json!({});
         match command {
             Command::Nodes => {}
             Command::Kill(id) => find(&mut self.nodes, id)?.kill()?,
@@ -121,25 +123,26 @@ impl TestCluster {
             Command::Pause(id) => find(&mut self.nodes, id)?.pause().await?,
             Command::Resume(id) => {
                 find(&mut self.nodes, id)?.resume()?;
-                self.settle().await?;
+                self.await_stable().await?;
             }
             Command::Start(id) => {
                 find(&mut self.nodes, id)?.start(&self.directory, &self.identity.cluster_id)?;
-                self.settle().await?;
+                self.await_stable().await?;
             }
             Command::Fail(rule) => {
-                if let Some(place) = rule.place()
+                // A rule makes requests fail on purpose. A partition that it names must exist.
+                if let Some(partition) = rule.place()
                     && self.has_quorum()
                 {
-                    topics::check_partition(&self.nodes, &place).await?;
+                    topics::check_partition(&self.nodes, &partition).await?;
                 }
                 return self.faults.add(&rule);
             }
             Command::ListRules => return self.faults.list(),
             Command::UnusedRules => return Ok(json!({ "unused": self.faults.unused()? })),
-            Command::RemoveRules => return self.faults.clear().map(done),
+            Command::RemoveRules => return self.faults.clear().map(empty_answer),
             Command::Topic(topic) => {
-                return topics::create(self.nodes_with_quorum()?, *topic).await.map(done);
+                return topics::create(self.nodes_with_quorum()?, *topic).await.map(empty_answer);
             }
             Command::Leader(partition) => {
                 return Ok(
@@ -148,16 +151,22 @@ impl TestCluster {
             }
             Command::Lead(partition, id) => {
                 find(&mut self.nodes, id)?.require(&[State::Running])?;
-                return topics::lead(self.nodes_with_quorum()?, &partition, id).await.map(done);
+                return topics::lead(self.nodes_with_quorum()?, &partition, id)
+                    .await
+                    .map(empty_answer);
             }
-            Command::ExpireGroup(name) => return self.ask_any(&["group", &name]).await.map(done),
+            Command::ExpireGroup(name) => {
+                return self.ask_any(&["group", &name]).await.map(empty_answer);
+            }
             Command::ExpireTransaction(id) => {
-                return self.ask_any(&["transaction", &id]).await.map(done);
+                return self.ask_any(&["transaction", &id]).await.map(empty_answer);
             }
             Command::ExpireTopic(name, time) => {
-                return topics::expire(self.nodes_with_quorum()?, &name, &time).await.map(done);
+                return topics::expire(self.nodes_with_quorum()?, &name, &time)
+                    .await
+                    .map(empty_answer);
             }
-            Command::Save(dir) => return self.save(&dir).await.map(done),
+            Command::Save(dir) => return self.save(&dir).await.map(empty_answer),
         }
         Ok(json!({ "nodes": self.node_list() }))
     }
@@ -167,7 +176,7 @@ impl TestCluster {
         for node in self.nodes.iter_mut().rev() {
             node.start(&self.directory, &self.identity.cluster_id)?;
         }
-        self.settle().await
+        self.await_stable().await
     }
 
     fn controllers(&self) -> &[Node] {
@@ -194,13 +203,14 @@ impl TestCluster {
 
     /// Waits until the running nodes serve, know each other, and have their replicas in sync. Without a quorum they
     /// cannot, so the command that restores it waits for all of them.
-    async fn settle(&mut self) -> Result<(), Error> {
+    async fn await_stable(&mut self) -> Result<(), Error> {
         if !self.has_quorum() {
             return Ok(());
         }
 
         let running: Vec<_> =
             self.nodes.iter().filter(|node| node.is_running()).map(|node| node.id).collect();
+        // First, each node must serve. The wait is cut short from time to time, to notice a node that died.
         for &id in &running {
             until(async || {
                 self.check_alive(&running)?;
@@ -210,11 +220,14 @@ impl TestCluster {
             .await?;
         }
 
+        // Then each node's metadata must show all running nodes, with their replicas in sync.
         for &id in &running {
             until(async || {
                 self.check_alive(&running)?;
-                let metadata = find(&mut self.nodes, id)?.client().metadata(None, false).await;
-                Ok(metadata.is_ok_and(|metadata| is_settled(&metadata, &running)).then_some(()))
+                let allows_creation = false;
+                let metadata =
+                    find(&mut self.nodes, id)?.client().metadata(None, allows_creation).await;
+                Ok(metadata.is_ok_and(|metadata| is_stable(&metadata, &running)).then_some(()))
             })
             .await?;
         }
@@ -263,6 +276,11 @@ impl TestCluster {
     }
 }
 
+/// The answer to a command that has nothing to report.
+fn empty_answer((): ()) -> Value {
+    json!({})
+}
+
 fn find(nodes: &mut [Node], id: NodeId) -> Result<&mut Node, Error> {
     let existing = if nodes.len() == 1 {
         "only node 1".to_owned()
@@ -273,19 +291,19 @@ fn find(nodes: &mut [Node], id: NodeId) -> Result<&mut Node, Error> {
     node.ok_or_else(|| Error::Config(format!("there is no node {id}; the cluster has {existing}")))
 }
 
-/// Whether `metadata` lists all `running` brokers, and each partition is settled.
-fn is_settled(metadata: &MetadataResponse, running: &[NodeId]) -> bool {
+/// Whether `metadata` lists all `running` brokers, and each partition is stable.
+fn is_stable(metadata: &MetadataResponse, running: &[NodeId]) -> bool {
     running.iter().all(|id| metadata.brokers.iter().any(|broker| broker.node_id == *id))
         && metadata
             .topics
             .iter()
             .flat_map(|topic| &topic.partitions)
-            .all(|partition| is_partition_settled(partition, running))
+            .all(|partition| is_partition_stable(partition, running))
 }
 
 /// Whether there is nothing to wait for in `partition`: no election is due, and if its leader runs,
 /// all running replicas are in sync.
-fn is_partition_settled(partition: &MetadataResponsePartition, running: &[NodeId]) -> bool {
+fn is_partition_stable(partition: &MetadataResponsePartition, running: &[NodeId]) -> bool {
     // After a crash of all replicas, the controller compares their logs before it elects one.
     if partition.leader_id < 0 && partition.offline_replicas.is_empty() {
         return !partition.replica_nodes.iter().all(|id| running.contains(id));
@@ -322,7 +340,7 @@ mod tests {
             let brokers = [1, 2]
                 .map(|node_id| MetadataResponseBroker { node_id, ..Default::default() })
                 .into();
-            is_settled(&MetadataResponse { brokers, topics, ..Default::default() }, running)
+            is_stable(&MetadataResponse { brokers, topics, ..Default::default() }, running)
         };
         assert!(!with(&[1, 2], vec![]));
         assert!(with(&[1], vec![]), "the other node may have more records");

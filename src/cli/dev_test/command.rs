@@ -59,6 +59,7 @@ impl Command {
             return Ok(None);
         }
 
+        // `{` is included so that a JSON object gets the error about arrays.
         let owned: Vec<String> = if line.starts_with(['[', '{']) {
             serde_json::from_str(line).map_err(
                 |_| r#"a command in JSON must be an array of strings, such as ["kill","1"]"#,
@@ -85,6 +86,7 @@ impl Command {
             ["expire", "group", name] => Self::ExpireGroup(name.to_owned()),
             ["expire", "transaction", id] => Self::ExpireTransaction(id.to_owned()),
             ["expire", "topic", name, time] => {
+                // Only checks the text, which is passed on as it is.
                 parse_period(time)?;
                 Self::ExpireTopic(name.to_owned(), time.to_owned())
             }

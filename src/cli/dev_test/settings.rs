@@ -106,6 +106,7 @@ impl Ports {
 pub(super) fn plan(options: &Options, count: u16, root: &Path) -> Result<Plan, Error> {
     check(options, count)?;
 
+    // Port 0 asks for any free port.
     let mut ports = Ports::default();
     let clients = (0..count)
         .map(|index| ports.reserve(if options.port == 0 { 0 } else { options.port + index }))
@@ -117,6 +118,8 @@ pub(super) fn plan(options: &Options, count: u16, root: &Path) -> Result<Plan, E
         .map(|(id, port): (u16, _)| format!("{id}@127.0.0.1:{port}"))
         .collect::<Vec<_>>()
         .join(",");
+
+    // With `--advertise`, each node gets a further listener, for clients in containers.
     let host = options.advertise.as_deref();
     let bound = host.map_or(Ok(Ipv4Addr::LOCALHOST), bound_for)?;
 
@@ -132,10 +135,12 @@ pub(super) fn plan(options: &Options, count: u16, root: &Path) -> Result<Plan, E
         let mut advertised = None;
         if let Some(host) = host {
             let port = ports.reserve_at(bound, 0)?;
+            // `listeners` begins with `listeners=`, so this sets `advertised.listeners`.
             settings.push(format!("advertised.{listeners},{ADVERTISED}://{host}:{port}"));
             listeners = format!("{listeners},{ADVERTISED}://{bound}:{port}");
             advertised = Some(format!("{host}:{port}"));
         }
+
         settings.extend(match controllers.get(usize::from(id) - 1) {
             Some(port) => [
                 "process.roles=broker,controller".to_owned(),
@@ -154,6 +159,7 @@ pub(super) fn plan(options: &Options, count: u16, root: &Path) -> Result<Plan, E
             options.overrides.iter().filter(|setting| id == 1 || !is_for_first_node(setting));
         settings.extend(overrides.cloned());
         if host.is_some() {
+            // The listener for containers gets the same security as that for local clients.
             settings.extend(same_security(&settings));
         }
 
@@ -250,7 +256,8 @@ fn defaults(id: u16, count: u16, options: &Options) -> Vec<String> {
         settings.extend(access::LOGINS.map(str::to_owned));
     }
     if options.from.is_some() {
-        // Saved records and offsets may be older than their retention by now.
+        // Saved records and offsets may be older than their retention by now, so put off their
+        // deletion by a day.
         settings.push("log.initial.task.delay.ms=86400000".to_owned());
         settings.push("offsets.retention.check.interval.ms=86400000".to_owned());
     }

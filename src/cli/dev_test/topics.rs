@@ -42,38 +42,48 @@ pub(super) async fn leader(
 
 /// Makes the node `id` the preferred leader, elects it, and waits until all nodes show that. If the
 /// node has no replica of the partition, it takes the place of the last replica.
-pub(super) async fn lead(nodes: &[Node], place: &TopicPartition, id: NodeId) -> Result<(), Error> {
-    let before = partition(nodes, place).await?;
+pub(super) async fn lead(
+    nodes: &[Node],
+    topic_partition: &TopicPartition,
+    id: NodeId,
+) -> Result<(), Error> {
+    let before = partition(nodes, topic_partition).await?;
     if before.leader_id < 0 {
-        return refuse(format!("{place} has no leader; start a node that has its records first"));
+        return refuse(format!(
+            "{topic_partition} has no leader; start a node that has its records first"
+        ));
     }
 
+    // Reassign the partition with the node first, and with as many replicas as before.
     let others = before.replica_nodes.iter().copied().filter(|other| *other != id);
     let replicas: Vec<_> =
         [id].into_iter().chain(others).take(before.replica_nodes.len()).collect();
     let node = first_running(nodes)?;
-    let target = vec![(place, Some(replicas.clone()))];
-    let refused = partitions::reassign(&mut node.client(), target, false, TIMEOUT_MS).await;
+    let target = vec![(topic_partition, Some(replicas.clone()))];
+    let allows_factor_change = false;
+    let refused =
+        partitions::reassign(&mut node.client(), target, allows_factor_change, TIMEOUT_MS).await;
     if let Some((_, error)) = refused.map_err(failed)?.pop() {
         return Err(failed(error));
     }
 
-    let places = BTreeSet::from([place.clone()]);
-    let is_done = |now: &MetadataResponsePartition| {
-        now.partition_index == place.partition
-            && now.leader_id == id
-            && now.replica_nodes == replicas
+    let to_elect = BTreeSet::from([topic_partition.clone()]);
+    let is_done = |current: &MetadataResponsePartition| {
+        current.partition_index == topic_partition.partition
+            && current.leader_id == id
+            && current.replica_nodes == replicas
     };
     until(async || {
-        // The election is refused while the node is not in sync, and when it leads already.
+        // The result is ignored, and the election repeated: it is refused while the node is not in
+        // sync, and when it leads already.
         let mut client = node.client();
-        partitions::elect(&mut client, Election::Preferred, Some(&places), TIMEOUT_MS)
+        partitions::elect(&mut client, Election::Preferred, Some(&to_elect), TIMEOUT_MS)
             .await
             .map_err(failed)?;
-        Ok(is_done(&partition(nodes, place).await?).then_some(()))
+        Ok(is_done(&partition(nodes, topic_partition).await?).then_some(()))
     })
     .await?;
-    await_shown(nodes, &place.topic, |topic| topic.partitions.iter().any(is_done)).await
+    await_shown(nodes, &topic_partition.topic, |topic| topic.partitions.iter().any(is_done)).await
 }
 
 /// Has every running node apply retention and compaction to its replicas of a topic.

@@ -50,7 +50,8 @@ fn pages() -> Vec<Page> {
 
 /// Builds the manual page `vltava(1)`.
 fn program() -> Page {
-    let mut page = Page::new("vltava", 1, "Kafka-compatible streaming platform");
+    let manual_section = 1;
+    let mut page = Page::new("vltava", manual_section, "Kafka-compatible streaming platform");
     page.section("DESCRIPTION");
     page.paragraph(ABOUT);
     page.verbatim(super::USAGE);
@@ -79,7 +80,9 @@ fn program() -> Page {
 
 /// The page of one command, with a section for each sub-command.
 fn command(name: &str, program: &Program) -> Page {
-    let mut page = Page::new(&format!("vltava-{name}"), 1, program.purpose.trim_end_matches('.'));
+    let manual_section = 1;
+    let mut page =
+        Page::new(&format!("vltava-{name}"), manual_section, program.purpose.trim_end_matches('.'));
     for (index, help) in program.helps().enumerate() {
         // The first help is that of the command itself.
         page.section(&if index == 0 {

@@ -142,7 +142,7 @@ fn terse(message: impl Into<String>) -> Failure {
 /// Prints the state of the log directories. Returns 1 if there are problems.
 fn info(config: &Config, out: &mut dyn Write) -> io::Result<i32> {
     let directories = BTreeSet::from_iter(config.all_log_dirs());
-    let mut found = Vec::new();
+    let mut existing = Vec::new();
     let mut problems = Vec::new();
     let mut first_properties = None;
     for directory in &directories {
@@ -155,7 +155,7 @@ fn info(config: &Config, out: &mut dyn Write) -> io::Result<i32> {
         } else if !directory.is_dir() {
             problems.push(format!("{name} is not a directory"));
         } else {
-            found.push(name.to_string());
+            existing.push(name.to_string());
             match MetaProperties::read(&Disk, directory) {
                 Ok(None) => problems.push(format!("{name} is not formatted.")),
                 Ok(Some(properties)) => {
@@ -169,12 +169,12 @@ fn info(config: &Config, out: &mut dyn Write) -> io::Result<i32> {
         }
     }
 
-    print_list(out, "Found log directory:", "Found log directories:", &found)?;
+    print_list(out, "Found log directory:", "Found log directories:", &existing)?;
     if let Some(properties) = first_properties {
         writeln!(out, "Found metadata: {}\n", format_properties(&properties))?;
     }
     print_list(out, "Found problem:", "Found problems:", &problems)?;
-    Ok(i32::from(!problems.is_empty()))
+    Ok(if problems.is_empty() { 0 } else { 1 })
 }
 
 /// Keeps the `meta.properties` of the first directory in `first`. For each later directory, adds a

@@ -1,4 +1,5 @@
-//! The command line of `vltava storage recover`. `node::recover` does the work.
+//! The command line of `vltava storage recover`, which rebuilds the controllers' quorum from surviving
+//! copies of the metadata log. `node::recover` does the work.
 
 use std::io::Write;
 use std::os::unix::fs::MetadataExt;
@@ -55,6 +56,7 @@ fn error_text(error: Error) -> String {
 
 /// Inspects or recovers, as the options say, and returns the exit code.
 fn dispatch(parsed: &Parsed, out: &mut dyn Write) -> Result<i32, Error> {
+    // Refuse options that exclude each other.
     for (option, others) in EXCLUDED {
         if parsed.has(option)
             && let Some(other) = others.iter().find(|other| parsed.has(other))
@@ -63,6 +65,7 @@ fn dispatch(parsed: &Parsed, out: &mut dyn Write) -> Result<i32, Error> {
         }
     }
 
+    // `--from` names copies of the metadata log. Without it, `--inspect` looks at the node's own.
     let from: Vec<_> = parsed.values("from").iter().flat_map(|value| copies(value)).collect();
     let config = parsed.value("config").map(load).transpose()?;
     if parsed.has("inspect") && !from.is_empty() {
@@ -116,6 +119,7 @@ fn recover(
 
     // Ask this first: a node that stops during the checks may write more than the plan has read.
     let is_running = is_in_use(&Disk, config);
+    // Checks the request, and describes its plan in `text`.
     let checked = actix_rt::System::new().block_on(Checked::new(config, &environment, &request))?;
     write!(out, "{}", checked.text)?;
     if !parsed.has("execute") {
@@ -126,6 +130,7 @@ fn recover(
     check_user(config)?;
     crate::cli::container::share_with_group();
     if parsed.has("at-next-start") {
+        // Leaves an order in the node's directory.
         order::place(config, &environment, &request, &checked)?;
         return Ok(writeln!(
             out,

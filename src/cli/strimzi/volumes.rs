@@ -31,7 +31,8 @@ const FIRST_SNAPSHOT: &str = "00000000000000000000-0000000000.checkpoint";
 pub(super) fn prepare(config: &Config, cluster_id: &str, version: &str) -> Result<(), Error> {
     share_with_group();
     let dirs = config.all_log_dirs();
-    if let Some((path, owner)) = dirs.iter().find_map(|dir| unwritable(dir, 2)) {
+    let search_depth = 2;
+    if let Some((path, owner)) = dirs.iter().find_map(|dir| unwritable(dir, search_depth)) {
         return Err(Error::Config(format!(
             "{} belongs to the user {owner}, and the pod runs as {}: set template.pod.securityContext.runAsUser to \
              {owner} in the Kafka resource or the node pool",
@@ -86,6 +87,7 @@ fn move_metadata(old_dir: &Path, new_dir: &Path) -> io::Result<()> {
 
     let old = old_dir.join(METADATA_LOG);
     let new = new_dir.join(METADATA_LOG);
+    // Copy the log, unless an earlier call has done that.
     if !new.exists() || !is_copied(&old, &new)? {
         // What formatting has put there may be replaced, but a log that was in use may not.
         if new.exists() && names(&new)?.iter().any(|name| name != FIRST_SNAPSHOT) {
@@ -93,12 +95,14 @@ fn move_metadata(old_dir: &Path, new_dir: &Path) -> io::Result<()> {
                 "both have a metadata log, and they differ: move the one that is out of date off its volume",
             ));
         }
+        // The copy gets its real name only when it is complete.
         let partial = cleared_beside(new_dir)?;
         copy(&old, &partial)?;
         remove_if_there(&new)?;
         fs::rename(&partial, &new)?;
     }
 
+    // The original is deleted only once the copy is durable and verified.
     Disk.fsync_dir(new_dir)?;
     if !is_copied(&old, &new)? {
         return Err(io::Error::other("the copy differs from the original, which is kept"));
@@ -158,6 +162,7 @@ fn is_copied(original: &Path, copy: &Path) -> io::Result<bool> {
         let left = original_reader.fill_buf()?;
         let right = copy_reader.fill_buf()?;
         let length = left.len().min(right.len());
+        // At a difference or at the end of either file, they are equal only if both have ended.
         if length == 0 || left[..length] != right[..length] {
             return Ok(left.is_empty() && right.is_empty());
         }

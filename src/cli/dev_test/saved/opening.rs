@@ -39,27 +39,31 @@ pub(in crate::cli::dev_test) async fn open(nodes: &mut [Node]) -> Result<(), Err
 /// Reads the first record of each partition that is encrypted, diskless or tiered, and fails if a
 /// read does not succeed within [`READ_MAX`].
 async fn check_reads(client: &mut Cluster) -> Result<(), Error> {
-    let topics = client.metadata(None, false).await.map_err(failed)?.topics;
+    let allows_creation = false;
+    let topics = client.metadata(None, allows_creation).await.map_err(failed)?.topics;
     let names = topics.iter().filter_map(|topic| topic.name.as_deref());
     let keys = [KEY, DISKLESS_ENABLE, "remote.storage.enable"];
     let topic_settings = settings::of_topics(client, names, &keys).await.map_err(failed)?;
 
     for topic in &topics {
         let name = topic.name.as_deref().unwrap_or_default();
-        let enabled = topic_settings.get(name).into_iter().flatten().find(|(key, value)| match key
-            .as_str()
-        {
-            KEY => master_key(value).is_some(),
-            _ => is_true(value),
-        });
+        // The setting, if any, by which the topic depends on something that was not saved.
+        let mut values = topic_settings.get(name).into_iter().flatten();
+        let enabled =
+            values.find(
+                |(key, value)| {
+                    if *key == KEY { master_key(value).is_some() } else { is_true(value) }
+                },
+            );
         let Some((key, value)) = enabled else { continue };
 
         for partition in &topic.partitions {
-            let place = TopicPartition::new(name, partition.partition_index);
+            let topic_partition = TopicPartition::new(name, partition.partition_index);
             let began = Instant::now();
-            until(async || match read_first(client, &place).await {
+            // Retry a failed read: keys and stores may take a moment after the start.
+            until(async || match read_first(client, &topic_partition).await {
                 Err(error) if began.elapsed() > READ_MAX => refuse(format!(
-                    "the saved {place} has {key}={value}, and cannot be read. Give the copy the settings, master keys \
+                    "the saved {topic_partition} has {key}={value}, and cannot be read. Give the copy the settings, master keys \
                      and objects of the original. The read ends with: {error}"
                 )),
                 read => Ok(read.ok()),

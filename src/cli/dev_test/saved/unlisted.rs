@@ -20,7 +20,7 @@ pub(super) fn check(root: &Path, dir: &Path, files: &Files) -> Result<(), Error>
     require(files, &dir.join("meta.properties"))?;
 
     // The files are sorted, so the last segment of a log gives its end offset.
-    let mut ends = BTreeMap::new();
+    let mut end_offsets = BTreeMap::new();
     for (name, (size, _)) in files {
         let Some(log) = name.parent().filter(|log| is_live(log)) else { continue };
         match name.extension().and_then(|extension| extension.to_str()) {
@@ -29,18 +29,19 @@ pub(super) fn check(root: &Path, dir: &Path, files: &Files) -> Result<(), Error>
                 let Some(end) = end_offset(&root.join(name), *size) else {
                     return refuse(format!("{} has changed", name.display()));
                 };
-                ends.insert(log, end);
+                end_offsets.insert(log, end);
             }
             _ => {}
         }
     }
 
-    // The metadata log must have at least one record.
+    // Each log must reach its recovery point, up to which it was flushed. The metadata log must have
+    // at least one record.
     let flushed = recovery_points(&root.join(dir)).filter(|(_, offset)| *offset > 0);
     for (name, offset) in flushed.chain([(format!("{METADATA_TOPIC}-0"), 1)]) {
         let log = dir.join(name);
         require(files, &log.join("partition.metadata"))?;
-        if ends.get(log.as_path()).is_none_or(|end| *end < offset) {
+        if end_offsets.get(log.as_path()).is_none_or(|end| *end < offset) {
             return refuse(format!("{} lacks records", log.display()));
         }
     }
