@@ -243,6 +243,7 @@ impl Event {
         }
 
         for (topic, partitions) in &other.topics {
+            // A topic may be named without any partition.
             if partitions.is_empty() {
                 self.topics.entry(topic.clone()).or_default();
             }
@@ -252,6 +253,7 @@ impl Event {
         }
 
         self.members.extend_from_slice(&other.members);
+        // Members beyond the limit are only counted.
         self.more += other.more + self.members.len().saturating_sub(MEMBERS_MAX);
         self.members.truncate(MEMBERS_MAX);
         self.brokers.extend(&other.brokers);

@@ -54,7 +54,9 @@ impl Field {
     fn is_at(&self, json: &str, rest: Option<&str>, depth: usize) -> bool {
         let Some(depth) = depth.checked_sub(1) else { return false };
         match (json.as_bytes().first(), rest, &self.value) {
+            // The path has ended, and no value is asked for: the field only has to exist.
             (_, None, None) => json != "null",
+            // An array matches if any of its elements does.
             (Some(b'['), ..) => {
                 let Ok(elements) = serde_json::from_str::<Vec<&RawValue>>(json) else {
                     return false;
@@ -73,6 +75,7 @@ impl Field {
                     _ => false,
                 })
             }
+            // The path goes on, but this is no object.
             (_, Some(_), _) => false,
             (Some(b'"'), None, Some(value)) => {
                 serde_json::from_str::<String>(json).is_ok_and(|text| value.is_match(&text))

@@ -101,12 +101,13 @@ pub fn distance(left: &str, right: &str) -> usize {
     let mut row: Vec<usize> = (0..=right.len()).collect();
     for (index, letter) in left.chars().enumerate() {
         let mut diagonal = index;
-        let mut before = index + 1;
+        let mut to_the_left = index + 1;
         for (cell, other) in row.iter_mut().skip(1).zip(&right) {
+            // The cheapest of a substitution (free for equal letters), a deletion and an insertion.
             let substituted = diagonal + usize::from(letter != *other);
             diagonal = *cell;
-            *cell = substituted.min(*cell + 1).min(before + 1);
-            before = *cell;
+            *cell = substituted.min(*cell + 1).min(to_the_left + 1);
+            to_the_left = *cell;
         }
         if let Some(first) = row.first_mut() {
             *first = index + 1;

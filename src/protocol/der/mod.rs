@@ -151,7 +151,7 @@ pub fn from_ber(bytes: &[u8]) -> Option<Vec<u8>> {
     convert(&mut &*bytes, DEPTH_MAX)
 }
 
-/// Converts the element at the start of `rest` to DER, and moves `rest` past it. Returns `None` if
+/// Converts the BER element at the start of `rest` to DER, and moves `rest` past it. Returns `None` if
 /// the element is malformed, or is nested more than `depth` levels deep.
 fn convert(rest: &mut &[u8], depth: usize) -> Option<Vec<u8>> {
     let tag = *rest.first()?;
@@ -160,6 +160,7 @@ fn convert(rest: &mut &[u8], depth: usize) -> Option<Vec<u8>> {
 
     let mut parts = Vec::new();
     if is_constructed && has_indefinite_length {
+        // Behind the tag and the length byte, elements follow until two zeros end them.
         *rest = &rest[2..];
         while !rest.starts_with(&[0, 0]) {
             parts.push(convert(rest, depth.checked_sub(1)?)?);
@@ -168,7 +169,8 @@ fn convert(rest: &mut &[u8], depth: usize) -> Option<Vec<u8>> {
     } else {
         let mut reader = Reader::new(rest);
         let outer = reader.next()?;
-        *rest = reader.0;
+        let Reader(unread) = reader;
+        *rest = unread;
         if !is_constructed {
             return Some(outer.whole.to_vec());
         }

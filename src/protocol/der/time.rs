@@ -12,6 +12,7 @@ pub fn read(element: &Element<'_>) -> Option<i64> {
 
     let (year, rest) = match (element.tag, text.len()) {
         (UTC_TIME, 12) => {
+            // A year of two digits lies between 1950 and 2049 (RFC 5280).
             let year = text.get(..2)?.parse::<i64>().ok()?;
             (if year < 50 { 2000 + year } else { 1900 + year }, text.get(2..)?)
         }

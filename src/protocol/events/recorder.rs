@@ -66,6 +66,7 @@ impl Recorder {
         event.time = self.clock.now();
         let now = self.clock.monotonic();
 
+        // Each class of events has its own queue, so a flood of one class drops no events of another.
         let queue = &mut self.queues.lock()[event.class() as usize];
         for earlier in queue.waiting.iter_mut().rev().take(COMPARED_MAX) {
             if earlier.event.absorb(&event) {

@@ -108,6 +108,7 @@ fn translate(expression: &str) -> Option<String> {
                 depth = depth.saturating_sub(1);
                 out.push(']');
             }
+            // In a class of `fancy-regex` these can be operators, so they are written by their codes.
             ':' | '~' if depth > 0 => out.push_str(&format!("\\x{:02X}", u32::from(next))),
             other => out.push(other),
         }
@@ -115,7 +116,8 @@ fn translate(expression: &str) -> Option<String> {
     Some(out)
 }
 
-/// Translates the escape sequence at the start of `rest`, which follows a backslash. Returns the remaining text.
+/// Appends the translation of the escape sequence at the start of `rest`, which follows a backslash, to
+/// `out`. Returns the remaining text, or `None` if the escape is invalid.
 fn translate_escape<'a>(rest: &'a str, out: &mut String) -> Option<&'a str> {
     if let Some(quoted) = rest.strip_prefix('Q') {
         let (literal, behind) = quoted.split_once("\\E").unwrap_or((quoted, ""));
@@ -138,8 +140,12 @@ fn translate_escape<'a>(rest: &'a str, out: &mut String) -> Option<&'a str> {
         'H' => out.push_str(&format!("[^{HORIZONTAL_SPACE}]")),
         'v' => out.push_str(&format!("[{VERTICAL_SPACE}]")),
         'V' => out.push_str(&format!("[^{VERTICAL_SPACE}]")),
-        'p' | 'P' => return translate_property(letter == 'P', behind, out),
+        'p' | 'P' => {
+            let is_negated = letter == 'P';
+            return translate_property(is_negated, behind, out);
+        }
         'c' => {
+            // A control character: `\cA` is 1, by flipping the bit 64 of the letter.
             let control = behind.chars().next().filter(char::is_ascii)?;
             push_literal(out, char::from_u32(u32::from(control) ^ 64)?);
             return Some(&behind[1..]);

@@ -40,14 +40,15 @@ impl Pattern {
         replacement: &str,
         out: &mut String,
     ) -> Option<()> {
-        let groups = self.groups();
+        let group_count = self.groups();
         let mut rest = replacement.chars().peekable();
         while let Some(letter) = rest.next() {
             match letter {
                 '\\' => out.push(rest.next()?),
                 '$' => {
                     let mut group = rest.next()?.to_digit(10)? as usize;
-                    if group > groups {
+                    // A reference to a group that does not exist stays as text.
+                    if group > group_count {
                         out.push('$');
                         out.push_str(&group.to_string());
                         continue;
@@ -56,7 +57,7 @@ impl Pattern {
                     // Further digits extend the group number after `$` as long as such a group exists.
                     while let Some(digit) = rest.peek().and_then(|next| next.to_digit(10)) {
                         let longer = group * 10 + digit as usize;
-                        if longer > groups {
+                        if longer > group_count {
                             break;
                         }
                         group = longer;

@@ -1,4 +1,8 @@
-//! A link: the connection settings for a source cluster, and the rules for everything mirrored from it. Values only.
+//! The settings of a link, which users know as a "cluster mirror": how to connect to a source cluster,
+//! and which of its topics, groups and other metadata to copy into this one, the destination.
+//!
+//! Usually the destination connects to the source. Where it cannot, the source has a link of its own,
+//! an *offer*, which opens the connections for the destination to use. Values only.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -147,12 +151,12 @@ fn split_expressions(list: &str) -> Vec<&str> {
     let mut item_start = 0;
     let mut position = 0;
     // The expected closing brackets, innermost last.
-    let mut open: Vec<char> = Vec::new();
+    let mut closers: Vec<char> = Vec::new();
 
     while let Some(letter) = list[position..].chars().next() {
         position += letter.len_utf8();
         let rest = &list[position..];
-        let is_in_class = open.last() == Some(&']');
+        let is_in_class = closers.last() == Some(&']');
         match letter {
             '\\' if rest.starts_with('Q') => position += length_through(rest, "\\E"),
             '\\' => position += rest.chars().next().map_or(0, char::len_utf8),
@@ -160,20 +164,21 @@ fn split_expressions(list: &str) -> Vec<&str> {
             '[' if is_in_class && rest.starts_with(':') && rest.contains(":]") => {
                 position += length_through(rest, ":]");
             }
-            _ if open.last() == Some(&letter) => {
-                open.pop();
+            _ if closers.last() == Some(&letter) => {
+                closers.pop();
             }
+            // Within a class, no other character has a meaning here.
             _ if is_in_class => {}
             '[' => {
-                open.push(']');
+                closers.push(']');
                 // A `]` at the start of a character class is a literal.
                 let literal = ["]", "^]"].into_iter().find(|start| rest.starts_with(start));
                 position += literal.map_or(0, str::len);
             }
-            '(' => open.push(')'),
+            '(' => closers.push(')'),
             // Skip a repetition such as `{2,3}`. Any other brace is a literal.
             '{' if continues_repetition(rest) => position += length_through(rest, "}"),
-            ',' if open.is_empty() => {
+            ',' if closers.is_empty() => {
                 items.push(&list[item_start..position - 1]);
                 item_start = position;
             }
@@ -311,7 +316,8 @@ impl Link {
         self.get(PROTOCOL).unwrap_or(PROTOCOLS[0]).trim().to_ascii_uppercase()
     }
 
-    /// Checks the settings without reading a file. The error has no secret.
+    /// Checks the link's settings: their size, the source's address, each value, and the rules between
+    /// settings. Reads no file, and the error has no secret.
     pub fn check(&self) -> Result<(), String> {
         if self.settings.len() > SETTINGS_MAX {
             return Err(format!("A cluster mirror has at most {SETTINGS_MAX} settings."));
@@ -340,7 +346,8 @@ impl Link {
         self.check_opening()
     }
 
-    /// Checks [`PREFIX`], and the settings that only work with it or without it.
+    /// Checks [`PREFIX`], which is put before the names of mirrored topics, and the settings that only
+    /// work with it or without it.
     fn check_prefix(&self) -> Result<(), String> {
         let Some(prefix) = self.prefix() else {
             if self.get(SUBJECTS).is_some() {
@@ -361,7 +368,8 @@ impl Link {
                 "With {PREFIX} no ACLs are copied: they would apply to other topics here."
             ));
         }
-        // A link with a prefix keeps its schemas in a context that is named after the link.
+        // A link with a prefix keeps its schemas in a context of the schema registry that is named
+        // after the link. These names are reserved there.
         if self.name == "tags" || self.name.starts_with('_') {
             return Err(format!(
                 "The schema registry needs the context .{} itself: choose another name.",
@@ -386,15 +394,15 @@ impl Link {
             return Err(format!("{OFFER_LISTENER} and {OFFER_USER} go together."));
         }
 
-        let is_opened = self.get(OPENED_BY).is_some();
-        if is_opened && !self.protocol().starts_with("SASL") {
+        let is_opened_by_source = self.get(OPENED_BY).is_some();
+        if is_opened_by_source && !self.protocol().starts_with("SASL") {
             return Err(format!(
                 "With {OPENED_BY} the link must log in at its source: set {PROTOCOL}=SASL_SSL."
             ));
         }
 
         for key in self.settings.keys().map(String::as_str) {
-            if is_opened && key.starts_with("ssl.") {
+            if is_opened_by_source && key.starts_with("ssl.") {
                 return Err(format!(
                     "{key} has no effect with {OPENED_BY}: the source begins TLS."
                 ));
@@ -431,7 +439,7 @@ impl Link {
         }
     }
 
-    /// Checks that a link has a setting `key`, and that `value` is valid for it.
+    /// Checks that `key` is a known setting of links, and that `value` is valid for it.
     fn check_setting(&self, key: &str, value: &str) -> Result<(), String> {
         if key.len() > KEY_BYTES_MAX || value.len() > VALUE_BYTES_MAX {
             return Err("The name or the value of a setting is too long.".to_owned());

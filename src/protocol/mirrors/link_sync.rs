@@ -1,4 +1,6 @@
-//! The outcome of the last sync round of a mirror link, and its text form in responses. Values only.
+//! A mirror link copies topics from another cluster. In periodic rounds, its *sync* also copies
+//! metadata, of which each kind is a *part*. This has the outcome of the last round, and its text form
+//! in responses. Values only.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -95,6 +97,8 @@ pub struct SyncStatus {
 
 /// A line for each kind of metadata, with the time of day and the outcome of its last sync.
 impl fmt::Display for SyncStatus {
+    /// Writes the principal as which the sync writes, and a line for each part: the time of day of its
+    /// last round, the counts, and the failure if there was one.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "The sync writes as {}.", self.owner)?;
         if self.parts.is_empty() {
@@ -110,6 +114,7 @@ impl fmt::Display for SyncStatus {
             write!(f, "{name:<8}  {hour:02}:{minute:02}:{second:02} UTC  ")?;
 
             match part {
+                // At the source's end of a link, the counts are of brokers and not of copied items.
                 Part::Offers => {
                     write!(f, "{copied} of the destination's {seen} brokers take connections")?
                 }

@@ -1,4 +1,5 @@
-//! The state of mirrored topics and their partitions, and its text in metadata and in responses. Values only.
+//! The state of mirrored topics, which are copies of another cluster's topics, and of their partitions,
+//! with its text in metadata and in responses. Values only.
 //!
 //! A text has one `name=value` on each line. Unknown names are skipped, so that a later release can add some.
 
@@ -340,13 +341,15 @@ impl Stored {
         Self { keep, proposed: None, failure: None, ..self }
     }
 
-    /// Encodes the partition's stored state as `name=value` lines.
+    /// Encodes the partition's stored state as `name=value` lines. A field that is `None` gets no line.
     pub fn encode(&self) -> String {
         let mut text = String::new();
+        // How far the log agrees with the source's, and the truncation that is pending or proposed.
         put(&mut text, "keep", self.keep.map(Point::text));
         put(&mut text, "keep.from", self.keep_from);
         put(&mut text, "may.cut", self.may_cut.then_some(true));
         put(&mut text, "proposed", self.proposed.map(Point::text));
+
         put(&mut text, "expired", self.expired);
         put(&mut text, "caught.up.at", self.caught_up_at);
         put(&mut text, "aside", self.aside.as_ref().map(Aside::text));
@@ -354,6 +357,7 @@ impl Stored {
         put(&mut text, "failure", self.failure.as_deref().map(plain_reason));
 
         if let Some(stop) = &self.stop {
+            // Mirroring has stopped. Each transaction that the stop aborts is `PRODUCER_ID@FIRST_OFFSET`.
             let listed: Vec<_> = stop
                 .aborted
                 .iter()

@@ -216,6 +216,7 @@ impl<'a> Translator<'a> {
             return Ok(());
         }
 
+        // Assertions. RE2/J's word boundary knows only ASCII.
         for (escape, translated) in
             [("\\A", "\\A"), ("\\b", "(?-u:\\b)"), ("\\B", "\\B"), ("\\z", "\\z")]
         {
@@ -243,6 +244,7 @@ impl<'a> Translator<'a> {
             ("\\S", "[^\\t\\n\\f\\r ]"),
             ("\\W", "[^0-9A-Za-z_]"),
         ];
+        // `take_prefix` consumes the escape that matches.
         if let Some((_, class)) = PERL.iter().find(|(escape, _)| self.take_prefix(escape)) {
             self.out.push_str(class);
             return Ok(true);
@@ -268,6 +270,7 @@ impl<'a> Translator<'a> {
             name = inverted.to_owned();
         }
 
+        // A general category is a capital with an optional second letter, such as `L` or `Lu`.
         let is_category = CATEGORIES.iter().any(|(letter, others)| {
             let second = name.strip_prefix(*letter);
             second.is_some_and(|rest| rest.is_empty() || (rest.len() == 1 && others.contains(rest)))

@@ -95,6 +95,7 @@ impl<'a> Lz4Reader<'a> {
             return Ok(false);
         }
 
+        // The highest bit of the size, `PLAIN`, marks a block that is not compressed.
         let size = u32::from_le_bytes(take(&mut self.rest)?);
         let length = (size & !PLAIN) as usize;
         if length == 0 {
@@ -163,6 +164,7 @@ impl Descriptor {
         let descriptor_start = *rest;
         let [flags, sizes] = take(rest)?;
         let has = |flag: u8| flags & flag != 0;
+        // The top two bits of `flags` are the version, which must be 1. Only bits 4 to 6 of `sizes` are used.
         let has_reserved_bits = has(RESERVED) || sizes & 0x8f != 0;
         if flags >> 6 != 1 || has_reserved_bits {
             return Err(invalid("an lz4 frame of an unknown format"));

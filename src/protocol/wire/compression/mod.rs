@@ -105,7 +105,8 @@ enum Sink {
 }
 
 impl Compressor {
-    /// A compressor that appends to `out`.
+    /// Creates a compressor that appends to `out`, in the framing that Kafka uses for the codec. The level
+    /// counts only for gzip and zstd.
     pub(crate) fn new(compression: Compression, out: Vec<u8>) -> io::Result<Self> {
         Ok(Self(match compression.codec {
             Codec::None => Sink::None(out),
@@ -120,6 +121,7 @@ impl Compressor {
             }
             Codec::Snappy => Sink::Snappy(Box::new(SnappyWriter::new(out))),
             Codec::Lz4 => {
+                // Kafka reads only independent blocks.
                 let info = FrameInfo::new()
                     .block_mode(BlockMode::Independent)
                     .block_size(BlockSize::Max64KB);

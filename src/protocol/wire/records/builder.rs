@@ -210,7 +210,7 @@ impl BatchBuilder {
         let out = &mut self.scratch;
         let before = out.len();
         write_varint(out, length(size));
-        out.push(0);
+        out.push(0); // The attributes, which no record uses.
         write_varlong(out, timestamp_delta);
         write_varint(out, delta);
         write_field(out, key);
@@ -222,6 +222,7 @@ impl BatchBuilder {
         }
         self.uncompressed += out.len() - before;
 
+        // Without compression `scratch` keeps the records. With it, it only passes each one on.
         if let Some(compressor) = &mut self.compressor {
             compressor.write_all(out).expect(MEMORY);
             out.clear();

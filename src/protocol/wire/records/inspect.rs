@@ -79,8 +79,9 @@ impl<'a> Inspector<'a> {
         }
     }
 
-    /// Notes the error of a suspect record, with Kafka's text. If the record neither `lacks_key` nor
-    /// `is_out_of_range`, it is suspect because its batch claims `LogAppendTime`.
+    /// Notes the error of a record that may be invalid, with Kafka's text. If the record neither
+    /// `lacks_key` nor `is_out_of_range`, its batch claims `LogAppendTime`, which is an error only in the
+    /// cases below. `class` is the name of the Java class that Kafka's text has for the record.
     #[cold]
     fn report_error(
         &mut self,

@@ -312,7 +312,8 @@ impl<'a> Record<'a> {
         Ok(Self::body(base, size, &mut Cursor { data: body, position: 0 })?)
     }
 
-    /// Reads a record after its length field, and checks that it has `size` bytes.
+    /// Reads a record after its length field, and checks that it has `size` bytes. `base` has the batch's
+    /// first offset, timestamp and sequence number, to which the record's deltas are added.
     #[inline(always)]
     fn body(base: &Base, size: i32, cursor: &mut Cursor<'a>) -> Result<Self, Fault> {
         let begin = cursor.position;

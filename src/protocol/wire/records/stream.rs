@@ -28,6 +28,8 @@ pub struct RecordStream<'a> {
 }
 
 impl<'a> RecordStream<'a> {
+    /// Begins to read `packed`, the compressed records of the batch with this `header`. They may have at
+    /// most `max_bytes` once they are decompressed.
     pub(super) fn new(
         header: BatchHeader,
         packed: &'a [u8],
@@ -105,6 +107,7 @@ impl<'a> RecordStream<'a> {
         let (size, _) = self.varint(size_error)?;
         self.check_record_size(size)?;
 
+        // `taken` counts the bytes of this record, to compare them with its stated size.
         self.taken = 0;
         self.skip_bytes(1)?; // Skip the record's attributes.
         let timestamp_delta = self.varlong()?;
@@ -243,12 +246,14 @@ impl<'a> RecordStream<'a> {
                 let mut length = available;
                 while length < length_max && self.reader.read(&mut bytes[length..=length])? == 1 {
                     length += 1;
+                    // A byte without the high bit ends a varint.
                     if bytes[length - 1] < 0x80 {
                         break;
                     }
                 }
 
                 if length == available {
+                    // No more bytes came: perhaps because the batch has reached its size limit.
                     self.check_limit()?;
                 }
                 self.taken += length;

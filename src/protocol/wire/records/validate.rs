@@ -206,6 +206,7 @@ pub fn check_request(records: &[u8], version: i16) -> Result<(), Rejected> {
     }
 
     match batches.next() {
+        // A second batch is refused, in an old format too. A damaged one gets its own error.
         None => Ok(()),
         Some(Err(error)) if !matches!(error, RecordsError::OldMagic(_)) => Err(error.into()),
         Some(_) => refuse(
@@ -231,7 +232,11 @@ pub fn check(records: Bytes, options: &Options<'_>) -> Result<Validated, Rejecte
 /// A further check of each record. Its error is the message for the producer.
 pub type Judge<'a> = &'a mut dyn FnMut(&Record<'_>) -> Result<(), String>;
 
-/// As [`check`], and shows each record to `judge` on the way, so that the batch is unpacked only once.
+/// Checks the one batch in `records`, and converts it to the form that the topic stores. An incomplete
+/// batch after it is dropped.
+///
+/// `judge` is a further check of each record. It runs in the same pass, so that the batch is
+/// decompressed only once.
 pub fn check_each(
     mut records: Bytes,
     options: &Options<'_>,
@@ -249,6 +254,7 @@ pub fn check_each(
     };
 
     let header = *batch.header();
+    // With the same codec the batch is kept, and only its header may change. Otherwise it is built anew.
     let validated = if source == target.codec {
         let max_timestamp = match (source, judge) {
             (Codec::None, None) => check_uncompressed(&batch, options)?,
@@ -369,7 +375,8 @@ fn judge_uncompressed(
     inspector.finish()
 }
 
-/// Checks compressed records as far as needed, and returns their latest timestamp.
+/// Checks compressed records, and returns their latest timestamp. Decompresses them only if the topic's
+/// settings need that, or if there is a `judge`, a further check of each record.
 ///
 /// Offsets must be 0, 1, 2 and so on. Kafka refuses others as well: it tries to assign new offsets, and fails because
 /// it has skipped the keys and values. Only a change of the codec assigns new offsets.
@@ -391,6 +398,7 @@ fn check_compressed(
         in_order &= offset == expected;
         expected = expected.wrapping_add(1);
     };
+    // Without a judge, keys and values are skipped. The class names are for Kafka's error texts.
     match judge {
         None => stream.walk(|partial| {
             note_offset(partial.offset);
@@ -455,8 +463,9 @@ fn stamp_in_place(
     Ok(Validated { bytes: bytes.freeze(), header, log_append_time, is_converted: false })
 }
 
-/// Checks the records, and compresses them again with the codec `target`. Needs memory for one
-/// record and the result, and stops as soon as the result exceeds `max.message.bytes`.
+/// Checks the records, also by the caller's `judge`, and builds a new batch with the codec `target`.
+/// Needs memory for one record and the result, and stops as soon as the result exceeds
+/// `max.message.bytes`.
 fn rebuild(
     batch: &Batch<'_>,
     target: Compression,
