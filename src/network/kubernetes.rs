@@ -109,8 +109,10 @@ impl Api {
         let address = variable("KUBERNETES_MASTER").or_else(service_address).ok_or(
             "KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT name no API server: is this a pod of Kubernetes?",
         )?;
-        let url =
-            Url::parse(&address).ok_or("the address of Kubernetes' API server is no valid URL")?;
+        let url = Url::parse(&address).ok_or(
+            "the address of Kubernetes' API server is not a valid URL: check \
+                 KUBERNETES_MASTER or KUBERNETES_SERVICE_HOST",
+        )?;
 
         // The token and the authority are files of the service account, unless variables name others.
         let file = |name: &str, usual: &str| variable(name).unwrap_or(format!("{ACCOUNT}/{usual}"));

@@ -33,7 +33,9 @@ pub(super) async fn ask(realm: &str, kdcs: &[String], request: &[u8]) -> Result<
         Err(errors) => errors,
     };
     if errors.is_empty() {
-        return Err(format!("krb5.conf names no kdc of the realm {realm}"));
+        return Err(format!(
+            "krb5.conf names no kdc for the realm {realm}: add one in its section [realms]"
+        ));
     }
     let causes: Vec<_> = errors.iter().map(|(kdc, error)| format!("{kdc}: {error}")).collect();
     Err(format!("no KDC of the realm {realm} answers ({})", causes.join("; ")))

@@ -118,7 +118,10 @@ fn refusal(logged: String) -> Failure {
 
 /// A temporary failure, because the directory has not answered about the user `name`.
 fn no_answer(name: &str, trouble: &Trouble) -> Failure {
-    let logged = format!("the directory cannot tell about {name:?}: {}", trouble.text());
+    let logged = format!(
+        "the directory has given no usable answer about the user {name:?}: {}",
+        trouble.text()
+    );
     Failure { is_temporary: true, told: String::new(), logged }
 }
 

@@ -70,7 +70,7 @@ impl Unread {
     fn number(&mut self, key: &str, default: u32) -> Result<u32, String> {
         match self.text(key, "0").parse() {
             Ok(0) => Ok(default),
-            number => number.map_err(|_| format!("ldap.{key} is not a positive number")),
+            number => number.map_err(|_| format!("ldap.{key} must be a positive number")),
         }
     }
 

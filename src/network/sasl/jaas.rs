@@ -94,7 +94,10 @@ pub(super) fn load(
 /// The single login module in `modules`; an error unless there is exactly one.
 pub(super) fn only(modules: Vec<Module>) -> Result<Module, String> {
     <[Module; 1]>::try_from(modules).map(|[module]| module).map_err(|modules| {
-        format!("The mechanism takes one JAAS login module, and has {}", modules.len())
+        format!(
+            "The mechanism needs exactly one JAAS login module, but {} are configured",
+            modules.len()
+        )
     })
 }
 

@@ -60,7 +60,8 @@ impl Revocations {
                 // An outdated list is still used.
                 if let Some(next) = list.next.filter(|next| *next < now) {
                     tracing::warn!(
-                        "{KEY}={path}: the list should have been replaced on {}",
+                        "{KEY}={path}: the revocation list has been outdated since {}, but \
+                             is still used. Replace it with a current one",
                         time::show(next)
                     );
                 }

@@ -97,7 +97,9 @@ fn provider(settings: &Settings) -> Result<Arc<CryptoProvider>, String> {
     let unknown = unknown.join(", ");
     if supported.is_empty() {
         let names = names.join(", ");
-        return Err(format!("ssl.cipher.suites: none of {unknown} is supported, only {names}"));
+        return Err(format!(
+            "ssl.cipher.suites: none of {unknown} is supported. Choose from {names}"
+        ));
     }
     if !unknown.is_empty() {
         tracing::warn!(

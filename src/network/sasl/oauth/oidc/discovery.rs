@@ -53,7 +53,10 @@ impl Endpoints {
     fn read(document: Value, settings: &Settings) -> Result<Self, String> {
         let issuer = document["issuer"].as_str().unwrap_or_default().to_owned();
         if issuer.trim_end_matches('/') != settings.issuer {
-            return Err(format!("the issuer is {issuer:?}, not that of console.oidc.issuer.url"));
+            return Err(format!(
+                "the provider names its issuer {issuer:?}, which differs from \
+                 console.oidc.issuer.url"
+            ));
         }
 
         // Browsers are sent to some of these, so no other protocol may pass.
