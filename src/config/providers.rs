@@ -136,7 +136,8 @@ pub(crate) fn resolve_some(
         // address in a file is no secret. An unknown setting may be one.
         let is_secret = matches!(keys::broker_kind(name), None | Some(Kind::Password));
         for file in std::mem::take(&mut providers.open_files) {
-            let warning = format!("{file} holds secrets and everyone may read it: chmod o-r");
+            let warning =
+                format!("{file} holds secrets and everyone may read it: run chmod o-r on it");
             if is_secret && !warnings.contains(&warning) {
                 warnings.push(warning);
             }
@@ -354,7 +355,9 @@ impl Providers<'_> {
             let pattern =
                 Regex::new(&format!("^(?:{pattern})$")).map_err(|error| error.to_string())?;
             if !pattern.is_match(name) {
-                return Err("the allowlist.pattern does not allow that variable".to_string());
+                return Err(
+                    "the variable does not match the provider's allowlist.pattern".to_string()
+                );
             }
         }
         self.variables.get(name).cloned().ok_or_else(|| "there is no such variable".to_string())
@@ -368,7 +371,7 @@ impl Providers<'_> {
             let inside =
                 |root: &String| fs::canonicalize(root).is_ok_and(|root| real.starts_with(root));
             if !parse_list(allowed).iter().any(inside) {
-                return Err("it lies outside the allowed.paths".to_string());
+                return Err("the file lies outside the provider's allowed.paths".to_string());
             }
         }
 
@@ -389,7 +392,7 @@ fn glob(pattern: &str) -> Result<Regex, String> {
         .replace(r"\[", "[")
         .replace(r"\]", "]")
         .replace(r"\-", "-");
-    Regex::new(&format!("^{translated}$")).map_err(|_| "the key is no valid pattern".to_owned())
+    Regex::new(&format!("^{translated}$")).map_err(|_| "the key is not a valid pattern".to_owned())
 }
 
 #[cfg(test)]

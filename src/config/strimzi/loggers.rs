@@ -66,6 +66,10 @@ fn level(file: &Map, logger: &str) -> Result<Option<&'static str>, String> {
         "WARN" => "WARN",
         "ERROR" => "ERROR",
         "FATAL" | "OFF" => "FATAL",
-        _ => return Err(format!("{logger} has the unknown level {text}")),
+        _ => {
+            return Err(format!(
+                "{logger} has the unknown level {text}: use TRACE, DEBUG, INFO, WARN, ERROR or FATAL"
+            ));
+        }
     }))
 }

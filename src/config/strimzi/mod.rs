@@ -145,7 +145,8 @@ pub fn complete(
             settings.insert(name, value);
         } else {
             warnings.push(format!(
-                "the variable for {name} is ignored: Kafka's own settings belong into the Kafka resource"
+                "the variable for {name} is ignored: put Kafka's own settings in the Kafka \
+                     resource"
             ));
         }
     }
