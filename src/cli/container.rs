@@ -29,9 +29,10 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     };
     if parsed.value("like") == Some("strimzi") {
         if parsed.has("configure") {
-            return server::unparsed(
-                CONTAINER.wrong("Strimzi's operator writes the settings itself"),
-            );
+            return server::unparsed(CONTAINER.wrong(
+                "--configure cannot be used with --like strimzi: Strimzi's operator writes \
+                     the settings itself",
+            ));
         }
         return super::strimzi::run();
     }
@@ -61,7 +62,9 @@ fn named_image(parsed: &Parsed) -> Result<Option<Image>, Stop> {
     let Some(name) = parsed.value("like") else { return Ok(None) };
     let image = Image::from_name(name);
     image.map(Some).ok_or_else(|| {
-        CONTAINER.wrong(format!("there is no image {name}: apache, confluent, bitnami or strimzi"))
+        CONTAINER.wrong(format!(
+            "there is no image {name}: --like takes apache, confluent, bitnami or strimzi"
+        ))
     })
 }
 

@@ -122,7 +122,10 @@ fn any_free_ports(count: u16) -> std::io::Result<Vec<u16>> {
 /// Returns `count` ports from `port` on, and fails unless all of them are free.
 fn free_ports_from(port: u16, count: u16) -> Result<Vec<u16>, Error> {
     if port > u16::MAX - count {
-        return Err(Error::Config(format!("there are no {count} ports from {port} on")));
+        return Err(Error::Config(format!(
+            "the cluster needs {count} ports, which do not fit between {port} and 65535: choose \
+             a lower --port"
+        )));
     }
     if let Some(taken) = (port..port + count).find(|port| !dev::is_free(*port)) {
         return Err(Error::Config(format!(
@@ -362,7 +365,9 @@ async fn await_serving(members: &mut [Member]) -> Result<(), Error> {
             return Ok(());
         }
         if Instant::now() >= deadline {
-            return Err(Error::Config("the nodes do not serve in time: see their logs".to_owned()));
+            return Err(Error::Config(
+                "the nodes have not started in time: see their logs".to_owned(),
+            ));
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
     }

@@ -232,7 +232,10 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
                 options.planted = PLANTED.iter().copied().find(|bug| *bug == bug_name);
                 options.plants_all = bug_name == "all" && !PLANTED.is_empty();
                 if options.planted.is_none() && !options.plants_all {
-                    return Err(format!("{bug_name} is not a mistake that this build can plant"));
+                    return Err(format!(
+                        "--plant {bug_name}: this build has no deliberate bug of that name. \
+                         Only a debug build, or one with the feature faults, has any"
+                    ));
                 }
             }
             other => return Err(format!("there is no option {other}")),

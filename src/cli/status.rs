@@ -173,8 +173,10 @@ fn report(address: &str, options: &Options) -> Result<(String, bool), String> {
     for path in ["/healthz", "/readyz"] {
         let answer =
             serde_json::from_str::<Value>(&fetch(address, path, as_json)?).unwrap_or_default();
-        let listed =
-            answer["causes"].as_array().ok_or(format!("{address} has no verdict at {path}"))?;
+        let listed = answer["causes"].as_array().ok_or(format!(
+            "{address} has no health report at {path}: check that it is a node's endpoint \
+                 for monitoring"
+        ))?;
         for cause in listed.iter().filter_map(Value::as_str).map(str::to_owned) {
             if !causes.contains(&cause) {
                 causes.push(cause);

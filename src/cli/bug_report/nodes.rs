@@ -48,7 +48,11 @@ pub(super) async fn gather(report: &mut Report, cluster: &mut Cluster, seen: &mu
     // The first description fixes the cluster's id. That of the controllers comes later, and must match.
     let cluster_id = seen.cluster_id.get_or_insert_with(|| description.cluster_id.clone());
     if *cluster_id != description.cluster_id {
-        return report.miss("the controllers", "from here their address leads to another cluster");
+        return report.miss(
+            "the controllers",
+            "from this machine their address leads to another cluster; name the right one with \
+             --controllers",
+        );
     }
 
     for node in &description.brokers {
@@ -150,7 +154,8 @@ fn endpoint(node: &DescribeClusterBroker, settings: &[Setting]) -> Result<String
     let is_taken = devs.iter().any(|dev| dev.status == Some(host_port("127.0.0.1", port)));
     if port == 0 || (is_local(host) && (is_taken || !is_local(&node.host))) {
         return Err(format!(
-            "{host}:{port} does not lead there from here; add --metrics HOST:PORT"
+            "its endpoint {host}:{port} cannot be reached from this machine; add --metrics \
+                 HOST:PORT"
         ));
     }
     Ok(host_port(host, port))

@@ -51,7 +51,7 @@ pub(super) fn check(
                 "log.dirs: a process uses {} already, so ports that are taken are not reported",
                 directory.display()
             ),
-            "stop it before the start, if it is not this very node",
+            "stop that process before the start, unless it is the node that you are checking",
         );
     }
 

@@ -91,7 +91,10 @@ impl Command {
                 Self::ExpireTopic(name.to_owned(), time.to_owned())
             }
             ["save", dir] if dir.starts_with(['~', '$', '"', '\'']) => {
-                return Err(format!("no shell reads {dir}; write the directory's plain path"));
+                return Err(format!(
+                    "{dir} is not expanded, because no shell reads this command; write the \
+                     directory's plain path"
+                ));
             }
             ["save", dir] if !dir.is_empty() => Self::Save(dir.into()),
             _ => return Err(usage(words.first().copied().unwrap_or_default())),

@@ -192,7 +192,11 @@ pub(super) fn load(settings: &[String]) -> Result<Config, Error> {
 /// Refuses a port range that does not fit, and overrides of the [`FIXED`] settings.
 fn check(options: &Options, count: u16) -> Result<(), Error> {
     if options.port.checked_add(count - 1).is_none() {
-        return refuse(format!("there are no {count} ports from {} on", options.port));
+        return refuse(format!(
+            "the cluster needs {count} ports, which do not fit between {} and 65535: choose a \
+             lower --port",
+            options.port
+        ));
     }
     let mut keys =
         options.overrides.iter().filter_map(|setting| Some(setting.split_once('=')?.0.trim()));

@@ -30,7 +30,11 @@ fn apply_if_changed(path: &Path, last_read: &mut Option<Result<Vec<u8>, String>>
     }
 
     if let Err(why) = read.clone().and_then(|file| apply(path, &file)) {
-        tracing::warn!(path = %path.display(), why, "the levels of the log stay as they are");
+        tracing::warn!(
+            path = %path.display(),
+            why,
+            "cannot apply log4j2.properties, so the log levels stay as they are"
+        );
     }
     *last_read = Some(read);
 }
