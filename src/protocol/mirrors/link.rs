@@ -372,7 +372,8 @@ impl Link {
         // after the link. These names are reserved there.
         if self.name == "tags" || self.name.starts_with('_') {
             return Err(format!(
-                "The schema registry needs the context .{} itself: choose another name.",
+                "The schema registry reserves the context .{}, which a cluster mirror of \
+                     this name would use: choose another name.",
                 self.name
             ));
         }
