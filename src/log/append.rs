@@ -15,7 +15,7 @@ use crate::producers::{
     AppendedBatch, Beginning, Candidate, Guard, Origin, Staged, VerificationGuard, Verifications,
     marker,
 };
-use crate::reference::bytes_elsewhere;
+use crate::reference::extra_referenced_bytes;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
 use vltava_protocol::wire::records::{Batch, BatchHeader, NO_TIMESTAMP, TimestampType, split};
@@ -88,10 +88,12 @@ pub(super) struct Size {
 }
 
 impl Log {
-    /// Appends the records of many producers in order, with as few writes as the segments allow: usually one. Each
-    /// append gets its own result. An error of the file system ends the call, and the remaining appends get
-    /// `KAFKA_STORAGE_ERROR`. A full disk leaves the log as it was before; any other error makes it unusable. Nothing
-    /// is synced: see [`Log::is_flush_due`].
+    /// Appends the records of many producers in order, with as few writes as the segments allow:
+    /// usually one. Sets the `result` of each append.
+    ///
+    /// An error of the file system ends the call, and all appends that were not refused for another
+    /// reason get `KAFKA_STORAGE_ERROR`. A full disk leaves the log as it was before; any other
+    /// error makes it unusable. Nothing is synced: see [`Log::is_flush_due`].
     pub fn append_as_leader(
         &mut self,
         appends: &mut [PendingAppend],
@@ -101,11 +103,13 @@ impl Log {
         let mut summary = AppendSummary::default();
         // No other replica can supply records that the leader lacks, so any gap in its log is accepted.
         self.accept_gap();
+
         self.buffer.take_spare();
-        let done = self.append_all(appends, leader_epoch, now, &mut summary);
+        let outcome = self.append_all(appends, leader_epoch, now, &mut summary);
         self.buffer.recycle();
-        let done = self.without_refusal(done, appends);
-        if done.is_err() {
+
+        let outcome = self.handle_missing_key(outcome, appends);
+        if outcome.is_err() {
             // Fail the written appends too: after a failed sync their records may be lost.
             for append in appends.iter_mut() {
                 if append.result.as_ref().is_none_or(Result::is_ok) {
@@ -113,30 +117,35 @@ impl Log {
                 }
             }
         }
+
         summary.log_end_offset = self.log_end_offset();
         self.assert_invariants();
-        done.map(|()| summary)
+        outcome.map(|()| summary)
     }
 
-    /// Fails the untried appends if the topic's master key is missing. The log itself stays usable.
-    fn without_refusal(
+    /// Handles the refusal of an encrypted log whose master key is missing: fails the appends that
+    /// were not tried, and returns `Ok`, because the log stays usable. Any other `outcome` is
+    /// returned unchanged.
+    fn handle_missing_key(
         &mut self,
-        done: Result<(), Error>,
+        outcome: Result<(), Error>,
         appends: &mut [PendingAppend],
     ) -> Result<(), Error> {
-        let refusal = match done {
+        let refusal = match outcome {
             Err(Error::Api(refusal)) if !self.is_failed() => refusal,
-            done => {
-                self.is_locked &= done.is_err();
-                return done;
+            outcome => {
+                self.is_locked &= outcome.is_err();
+                return outcome;
             }
         };
+
         // Logged only once: producers retry their appends, perhaps for hours.
         if !std::mem::replace(&mut self.is_locked, true) {
             tracing::error!(why = refusal.text(), "rejecting appends to an encrypted log");
         }
-        let untried = appends.iter_mut().filter(|append| append.result.is_none());
-        untried.for_each(|append| append.result = Some(Err(refusal.clone())));
+        for append in appends.iter_mut().filter(|append| append.result.is_none()) {
+            append.result = Some(Err(refusal.clone()));
+        }
         Ok(())
     }
 
@@ -159,6 +168,8 @@ impl Log {
         self.producers.resume_verifications(verifications);
     }
 
+    /// Buffers each of `appends` and writes the buffer, rolling the segment whenever the next
+    /// append does not fit. An append that is refused gets its error, and the others go on.
     fn append_all(
         &mut self,
         appends: &mut [PendingAppend],
@@ -167,9 +178,11 @@ impl Log {
         summary: &mut AppendSummary,
     ) -> Result<(), Error> {
         self.check_usable()?;
+
         // The epoch is stored before its first batch. If the process dies in between, the next start removes the epoch,
         // which has no records. In the other order there could be batches of an epoch that the file does not have.
         self.assign_epoch(leader_epoch, self.log_end_offset())?;
+
         self.begin_buffer()?;
         for index in 0..appends.len() {
             let size = match self.measure(&appends[index].records) {
@@ -179,17 +192,20 @@ impl Log {
                     continue;
                 }
             };
+
             if self.should_roll(&size, self.buffer.next_offset, now) {
                 self.write_buffer(appends, now, summary)?;
                 self.roll(None, now)?;
                 summary.rolled = true;
                 self.begin_buffer()?;
             }
+
             match self.place(&appends[index], leader_epoch, now) {
                 Ok(appended) => self.buffer.results.push((index, appended)),
                 Err(error) => appends[index].result = Some(Err(error)),
             }
         }
+
         self.write_buffer(appends, now, summary)
     }
 
@@ -214,17 +230,19 @@ impl Log {
         self.load_encryption()
     }
 
-    /// The size of an append. Error: it does not consist of whole batches, or does not fit a segment.
+    /// Parses the batch headers of an append into `buffer.parsed`, and returns the append's size.
+    ///
+    /// Fails if `records` does not consist of whole batches, or cannot fit into a segment.
     fn measure(&mut self, records: &Bytes) -> Result<Size, ApiError> {
         self.buffer.parsed.clear();
         let mut size =
             Size { bytes: records.len() as u64, max_timestamp: NO_TIMESTAMP, offsets: 0 };
         let mut batches = split(records);
-        let mut elsewhere = 0;
+        let mut referenced_bytes = 0;
         for batch in &mut batches {
             let batch = batch.map_err(|error| ApiError::new(error.code(), error.to_string()))?;
             let header = *batch.header();
-            elsewhere += bytes_elsewhere(&header, batch.bytes());
+            referenced_bytes += extra_referenced_bytes(&header, batch.bytes());
             if header.last_offset_delta < 0 {
                 return Err(ErrorCode::InvalidRecord.into());
             }
@@ -238,6 +256,7 @@ impl Log {
                 "the records do not end with a whole batch",
             ));
         }
+
         let overhead = self.buffer.overhead(self.buffer.parsed.len());
         if size.bytes > u64::from(self.settings.segment_bytes)
             || size.bytes + overhead > i32::MAX as u64
@@ -248,55 +267,63 @@ impl Log {
             );
             return Err(ApiError::new(ErrorCode::RecordListTooLarge, text));
         }
-        size.bytes = (size.bytes + overhead).saturating_add_signed(elsewhere);
+
+        // A reference to a diskless batch counts with the size of the batch that it stands for.
+        size.bytes = (size.bytes + overhead).saturating_add_signed(referenced_bytes);
         Ok(size)
     }
 
-    /// Gives a measured append its offsets and adds it to the buffer, or finds out that it is in the log already.
+    /// Assigns offsets to the append that was measured last, and adds its batches to the buffer.
+    ///
+    /// If a producer repeats a batch, nothing is added, and the result has the offsets that the
+    /// batch got the first time.
     fn place(
         &mut self,
         append: &PendingAppend,
         leader_epoch: LeaderEpoch,
         now: Millis,
     ) -> Result<Appended, ApiError> {
-        let stamped = self.settings.log_append_time;
+        let uses_append_time = self.settings.log_append_time;
         let mut parsed = std::mem::take(&mut self.buffer.parsed);
-        let mut next = self.buffer.next_offset;
+        let mut next_offset = self.buffer.next_offset;
         for header in &mut parsed {
-            header.base_offset = next;
+            header.base_offset = next_offset;
             header.partition_leader_epoch = leader_epoch;
-            if stamped {
+            if uses_append_time {
                 header.set_timestamp_type(TimestampType::LogAppendTime);
                 header.max_timestamp = now;
             }
-            next = header.next_offset();
+            next_offset = header.next_offset();
         }
+
         // Staged only after the batches have their offsets, because the producers' state includes offsets.
         let duplicate = self.stage_all(append, &parsed);
         let base_offset = self.buffer.next_offset;
         let log_start_offset = self.log_start_offset();
         if matches!(duplicate, Ok(None)) {
-            let mut at = 0;
+            let mut position = 0;
             for header in &parsed {
-                self.buffer.push(header, &append.records, at, stamped);
-                at += header.size_in_bytes();
+                self.buffer.push(header, &append.records, position, uses_append_time);
+                position += header.size_in_bytes();
             }
         }
+
         let last_stamped =
             parsed.last().filter(|last| last.timestamp_type() == TimestampType::LogAppendTime);
         let append_time = last_stamped.map_or(NO_TIMESTAMP, |last| last.max_timestamp);
         self.buffer.parsed = parsed;
+
         Ok(match duplicate? {
-            Some(known) => Appended {
-                base_offset: known.first_offset(),
-                last_offset: known.last_offset,
-                append_time: known.timestamp,
+            Some(original) => Appended {
+                base_offset: original.first_offset(),
+                last_offset: original.last_offset,
+                append_time: original.timestamp,
                 log_start_offset,
                 duplicate: true,
             },
             None => Appended {
                 base_offset,
-                last_offset: next - 1,
+                last_offset: next_offset - 1,
                 append_time,
                 log_start_offset,
                 duplicate: false,
@@ -304,7 +331,10 @@ impl Log {
         })
     }
 
-    /// Stages the batches of an append that have a producer: all of them, or none if one is refused or a duplicate.
+    /// Checks the batches that have a producer id against the producers' state, and stages their
+    /// changes to it: those of all batches, or none if a batch is refused or is a duplicate.
+    ///
+    /// Returns the original of the first duplicate, or `None` if all batches are new.
     fn stage_all(
         &mut self,
         append: &PendingAppend,
@@ -313,22 +343,24 @@ impl Log {
         if !headers.iter().any(BatchHeader::has_producer_id) {
             return Ok(None);
         }
+
         self.producers.begin();
-        let mut at = 0;
+        let mut position = 0;
         for header in headers {
-            let batch = append.records.get(at..).unwrap_or_default();
-            at += header.size_in_bytes();
+            let batch = append.records.get(position..).unwrap_or_default();
+            position += header.size_in_bytes();
             if !header.has_producer_id() {
                 continue;
             }
+
             if append.origin == Origin::Client {
                 self.recall_batches(header);
             }
             match self.stage(append, header, batch) {
                 Ok(Staged::Fresh) => {}
-                Ok(Staged::Duplicate(known)) => {
+                Ok(Staged::Duplicate(original)) => {
                     self.producers.undo();
-                    return Ok(Some(known));
+                    return Ok(Some(original));
                 }
                 Err(error) => {
                     self.producers.undo();
@@ -346,10 +378,14 @@ impl Log {
         header: &BatchHeader,
         batch: &[u8],
     ) -> Result<Staged, ApiError> {
-        let marker = || marker(&Batch::parse(batch).ok()??);
+        let marker = if header.is_control() {
+            Batch::parse(batch).ok().flatten().and_then(|batch| marker(&batch))
+        } else {
+            None
+        };
         self.producers.stage(&Candidate {
             header,
-            marker: if header.is_control() { marker() } else { None },
+            marker,
             transaction_version: append.transaction_version,
             verification_guard: append.verification_guard,
             origin: append.origin,

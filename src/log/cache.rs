@@ -58,26 +58,31 @@ struct Ring {
 }
 
 impl Ring {
-    /// Adds a segment that costs `cost`, and calls `give_back` on others until the total is at most `limit`. Passes
-    /// over segments that were used since the last time, and over some that `is_precious`.
+    /// Adds a segment that costs `cost`, then calls `evict` on the oldest segments until the total
+    /// is at most `limit`.
+    ///
+    /// A segment moves to the back of the ring instead if it was used since the hand last passed
+    /// it, or, a limited number of times, if `should_keep` accepts it.
     fn admit(
         &mut self,
         segment: &Arc<Segment>,
         cost: usize,
         limit: usize,
-        is_precious: impl Fn(&Segment) -> bool,
-        give_back: impl Fn(&Segment),
+        should_keep: impl Fn(&Segment) -> bool,
+        evict: impl Fn(&Segment),
     ) {
         if self.segments.len() >= self.purge_at {
             self.segments.retain(|(segment, _)| segment.strong_count() > 0);
             self.total = self.segments.iter().map(|(_, cost)| cost).sum();
             self.purge_at = self.segments.len() * 2 + 16;
         }
+
         self.segments.push_back((Arc::downgrade(segment), cost));
         self.total += cost;
+
         // Each segment gets one second chance at most, or the eviction would never end if all are in use.
         let mut chances = self.segments.len();
-        let mut precious_chances = chances.min(UNSYNCED_PASSES_MAX);
+        let mut keep_chances = chances.min(UNSYNCED_PASSES_MAX);
         while self.total > limit
             && self.segments.len() > 1
             && let Some((oldest, cost)) = self.segments.pop_front()
@@ -87,12 +92,12 @@ impl Ring {
                     chances -= 1;
                     self.segments.push_back((oldest, cost));
                 }
-                Some(precious) if precious_chances > 0 && is_precious(&precious) => {
-                    precious_chances -= 1;
+                Some(kept) if keep_chances > 0 && should_keep(&kept) => {
+                    keep_chances -= 1;
                     self.segments.push_back((oldest, cost));
                 }
                 Some(unused) => {
-                    give_back(&unused);
+                    evict(&unused);
                     self.total -= cost;
                 }
                 None => self.total -= cost,
@@ -108,7 +113,7 @@ pub struct Cache {
     files: Mutex<Ring>,
     indexes: Mutex<Ring>,
     recent: Mutex<Ring>,
-    /// Each slice of a file has a clone.
+    /// Counts the files that readers hold open: each slice of a file has a clone of this `Arc`.
     holds: Arc<()>,
     /// The disk space that is preallocated for growing segments.
     pub(super) reserves: Reserves,
@@ -149,15 +154,19 @@ impl Cache {
     pub(super) fn loaded(&self, segment: &Arc<Segment>, bytes: usize) {
         if bytes > 0 {
             let limit = self.limits.index_bytes_max;
-            self.indexes.lock().admit(segment, bytes, limit, |_| false, Segment::rest);
+            self.indexes.lock().admit(segment, bytes, limit, |_| false, Segment::unload_indexes);
         }
     }
 
     /// Registers that a segment keeps its newest records in memory.
     pub(super) fn keeps_recent(&self, segment: &Arc<Segment>) {
-        let cost = RECENT_BYTES;
-        let limit = RECENT_BYTES_MAX;
-        self.recent.lock().admit(segment, cost, limit, |_| false, Segment::forget_recent);
+        self.recent.lock().admit(
+            segment,
+            RECENT_BYTES,
+            RECENT_BYTES_MAX,
+            |_| false,
+            Segment::forget_recent,
+        );
     }
 
     /// Upper bounds of the number of open files and of the bytes of loaded indexes.

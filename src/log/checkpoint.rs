@@ -43,8 +43,12 @@ pub fn encode<T: Display>(lines: impl ExactSizeIterator<Item = T>) -> String {
     text
 }
 
-/// The entries of a checkpoint. `entry` parses the words of a line. Error: a description of the damage.
-pub fn decode<T>(bytes: &[u8], entry: impl Fn(&[&str]) -> Option<T>) -> Result<Vec<T>, String> {
+/// Parses a checkpoint file, calling `parse_entry` with the words of each line. The error
+/// describes the damage.
+pub fn decode<T>(
+    bytes: &[u8],
+    parse_entry: impl Fn(&[&str]) -> Option<T>,
+) -> Result<Vec<T>, String> {
     let text = std::str::from_utf8(bytes).map_err(|_| "not text")?;
     let mut lines = text.lines();
     match lines.next().map(str::trim) {
@@ -53,13 +57,15 @@ pub fn decode<T>(bytes: &[u8], entry: impl Fn(&[&str]) -> Option<T>) -> Result<V
         None => return Err("empty".into()),
     }
     let count: usize = lines.next().and_then(|line| line.trim().parse().ok()).ok_or("no count")?;
+
     let entries = lines
         .filter(|line| !line.trim().is_empty())
         .map(|line| {
             let words: Vec<_> = line.split_whitespace().collect();
-            entry(&words).ok_or_else(|| format!("malformed line {line:?}"))
+            parse_entry(&words).ok_or_else(|| format!("malformed line {line:?}"))
         })
         .collect::<Result<Vec<_>, _>>()?;
+
     if entries.len() == count {
         Ok(entries)
     } else {
@@ -75,23 +81,24 @@ pub fn read(files: &dyn Files, path: &Path) -> Result<Offsets, Error> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Offsets::new()),
         Err(error) => return Err(Error::io(path.display())(error)),
     };
+
     let entries = decode(&bytes, |words| match words {
         [topic, partition, offset] => {
             Some((TopicPartition::new(*topic, partition.parse().ok()?), offset.parse().ok()?))
         }
         _ => None,
-    });
-    Ok(entries
-        .map_err(|what| Error::Corrupt(format!("{}: {what}", path.display())))?
-        .into_iter()
-        .collect())
+    })
+    .map_err(|what| Error::Corrupt(format!("{}: {what}", path.display())))?;
+    Ok(entries.into_iter().collect())
 }
 
 /// The text of a checkpoint of offsets.
 pub(crate) fn text<'a>(offsets: impl IntoIterator<Item = (&'a TopicPartition, Offset)>) -> String {
-    let lines =
-        offsets.into_iter().map(|(at, offset)| format!("{} {} {offset}", at.topic, at.partition));
-    encode(lines.collect::<Vec<_>>().iter())
+    let lines: Vec<_> = offsets
+        .into_iter()
+        .map(|(id, offset)| format!("{} {} {offset}", id.topic, id.partition))
+        .collect();
+    encode(lines.iter())
 }
 
 /// Replaces the text in `path`, durably.

@@ -45,6 +45,7 @@ enum Use {
     Closed,
 }
 
+/// What is checkpointed for one log.
 #[derive(Clone, Copy, Debug)]
 struct Entry {
     /// The log's offset in each checkpoint file, in the order of [`FILES`].
@@ -60,7 +61,7 @@ impl Default for Entry {
 
 /// The checkpointed offsets of a log, for opening it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Known {
+pub(super) struct LogCheckpoint {
     pub(super) recovery_point: Offset,
     pub(super) log_start_offset: Offset,
     pub(super) high_watermark: Offset,
@@ -73,24 +74,27 @@ pub(super) struct Known {
 pub(super) struct CheckpointedOffsets {
     logs: BTreeMap<TopicPartition, Entry>,
     /// For each checkpoint file, whether it is up to date. False at first: a file may be missing or damaged.
-    same: [bool; FILES.len()],
+    is_up_to_date: [bool; FILES.len()],
     /// For each checkpoint file, the logs that were deleted since it was written.
-    gone: [BTreeSet<TopicPartition>; FILES.len()],
+    deleted: [BTreeSet<TopicPartition>; FILES.len()],
     /// The deleted logs that are left out of the file that is being written now.
-    leaving: BTreeSet<TopicPartition>,
+    deleted_in_flight: BTreeSet<TopicPartition>,
     /// For each checkpoint file, the logs whose offset may be higher in the file than in the log.
     lowered: [BTreeSet<TopicPartition>; FILES.len()],
     /// The entries of `lowered` for the file that is being written now.
-    lowering: BTreeSet<TopicPartition>,
+    lowered_in_flight: BTreeSet<TopicPartition>,
     /// The logs that had committed records according to the checkpoints, but whose directory was missing at startup.
     pub(super) vanished: BTreeSet<TopicPartition>,
     /// Whether the node is stopping, and opens no more logs.
-    pub(super) over: bool,
+    pub(super) is_stopping: bool,
 }
 
 impl CheckpointedOffsets {
-    /// Reads the files in `dir`, for logs that still exist. A damaged file counts as empty: the logs are then checked
-    /// or compacted from their beginnings.
+    /// Reads the four checkpoint files in `dir`, and keeps the offsets of the logs that still
+    /// exist.
+    ///
+    /// A damaged file counts as empty: the logs are then checked or compacted from their
+    /// beginnings.
     pub(super) fn read(files: &dyn Files, dir: &Path) -> Result<Self, Error> {
         let mut checkpointed = Self::default();
         for (file, name) in FILES.into_iter().enumerate() {
@@ -101,31 +105,40 @@ impl CheckpointedOffsets {
                 }
                 other => other?,
             };
-            for (at, offset) in offsets {
-                checkpointed.logs.entry(at).or_default().offsets[file] = offset.max(NONE_OFFSET);
+            for (partition, offset) in offsets {
+                checkpointed.logs.entry(partition).or_default().offsets[file] =
+                    offset.max(NONE_OFFSET);
             }
         }
-        let here: HashSet<_> = files
+
+        let existing: HashSet<_> = files
             .list(dir)
             .map_err(Error::io(dir.display()))?
             .into_iter()
             .map(|entry| entry.name)
             .collect();
-        let is_gone = |at: &&TopicPartition| !here.contains(&names::partition(at));
-        let gone: Vec<_> = checkpointed.logs.keys().filter(is_gone).cloned().collect();
-        for at in gone {
-            let had_records = checkpointed.known(&at).high_watermark > 0;
-            checkpointed.forget(&at);
-            checkpointed.vanished.extend(had_records.then_some(at));
+        let missing: Vec<_> = checkpointed
+            .logs
+            .keys()
+            .filter(|partition| !existing.contains(&names::partition(partition)))
+            .cloned()
+            .collect();
+        for partition in missing {
+            let had_records = checkpointed.get(&partition).high_watermark > 0;
+            checkpointed.forget(&partition);
+            if had_records {
+                checkpointed.vanished.insert(partition);
+            }
         }
+
         Ok(checkpointed)
     }
 
-    /// The offsets of a log; all 0 for a new one.
-    pub(super) fn known(&self, at: &TopicPartition) -> Known {
-        let entry = self.logs.get(at).copied().unwrap_or_default();
+    /// Returns the offsets with which a log is opened. They are all 0 for a new log.
+    pub(super) fn get(&self, partition: &TopicPartition) -> LogCheckpoint {
+        let entry = self.logs.get(partition).copied().unwrap_or_default();
         let offset = |file: usize| entry.offsets[file].max(0);
-        Known {
+        LogCheckpoint {
             recovery_point: offset(RECOVERY_POINT),
             log_start_offset: offset(LOG_START),
             high_watermark: offset(HIGH_WATERMARK),
@@ -133,145 +146,175 @@ impl CheckpointedOffsets {
         }
     }
 
-    pub(super) fn opened(&mut self, at: &TopicPartition) {
-        self.logs.entry(at.clone()).or_default().used = Use::Unclosed;
+    /// Records that this process has opened the log.
+    pub(super) fn opened(&mut self, partition: &TopicPartition) {
+        self.logs.entry(partition.clone()).or_default().used = Use::Unclosed;
     }
 
     /// Sets a log's offsets for the next checkpoint.
-    pub(super) fn note(&mut self, at: &TopicPartition, offsets: LogOffsets) {
+    pub(super) fn note(&mut self, partition: &TopicPartition, offsets: LogOffsets) {
         let new = [
             (RECOVERY_POINT, offsets.recovery_point),
             (HIGH_WATERMARK, offsets.high_watermark),
             (LOG_START, offsets.log_start_offset.unwrap_or(NONE_OFFSET)),
         ];
         // Most logs are idle: one lookup shows that their offsets are unchanged.
-        let is_same =
-            |entry: &Entry| new.iter().all(|(file, offset)| entry.offsets[*file] == *offset);
-        if !self.logs.get(at).is_some_and(is_same) {
-            new.into_iter().for_each(|(file, offset)| self.set(at, file, offset));
+        let is_unchanged = self
+            .logs
+            .get(partition)
+            .is_some_and(|entry| new.iter().all(|(file, offset)| entry.offsets[*file] == *offset));
+        if is_unchanged {
+            return;
+        }
+
+        for (file, offset) in new {
+            self.set(partition, file, offset);
         }
     }
 
     /// Whether the checkpoint file `name` may have a higher offset for the log than the log itself.
-    pub(super) fn overstates(&self, name: &str, at: &TopicPartition) -> bool {
-        let file = FILES.iter().position(|one| *one == name);
-        file.is_some_and(|file| self.lowered[file].contains(at)) || self.lowering.contains(at)
+    pub(super) fn overstates(&self, name: &str, partition: &TopicPartition) -> bool {
+        file_index(name).is_some_and(|file| self.lowered[file].contains(partition))
+            || self.lowered_in_flight.contains(partition)
     }
 
-    pub(super) fn closed(&mut self, at: &TopicPartition) {
-        if let Some(entry) = self.logs.get_mut(at).filter(|entry| entry.used == Use::Unclosed) {
+    /// Records that the log was closed cleanly.
+    pub(super) fn closed(&mut self, partition: &TopicPartition) {
+        if let Some(entry) =
+            self.logs.get_mut(partition).filter(|entry| entry.used == Use::Unclosed)
+        {
             entry.used = Use::Closed;
         }
     }
 
-    /// Removes a log.
-    pub(super) fn forget(&mut self, at: &TopicPartition) {
-        let Some(entry) = self.logs.remove(at) else { return };
+    /// Removes the offsets of a deleted log, and notes which files may still have them.
+    pub(super) fn forget(&mut self, partition: &TopicPartition) {
+        let Some(entry) = self.logs.remove(partition) else { return };
         for (file, offset) in entry.offsets.into_iter().enumerate() {
-            self.same[file] &= offset == NONE_OFFSET;
-            if !self.same[file] {
-                self.gone[file].insert(at.clone());
+            self.is_up_to_date[file] &= offset == NONE_OFFSET;
+            if !self.is_up_to_date[file] {
+                self.deleted[file].insert(partition.clone());
             }
         }
     }
 
     /// The last high watermark of a log.
-    pub(super) fn high_watermark(&self, at: &TopicPartition) -> Option<Offset> {
-        self.logs.get(at).map(|entry| entry.offsets[HIGH_WATERMARK]).filter(|offset| *offset >= 0)
+    pub(super) fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset> {
+        self.logs
+            .get(partition)
+            .map(|entry| entry.offsets[HIGH_WATERMARK])
+            .filter(|offset| *offset >= 0)
     }
 
     /// The end offset of a log that is not open, if it was closed cleanly and all its records were committed then.
     /// `was_clean`: the previous process closed all logs cleanly.
     pub(super) fn end_without_opening(
         &self,
-        at: &TopicPartition,
+        partition: &TopicPartition,
         was_clean: bool,
     ) -> Option<Offset> {
-        let entry = self.logs.get(at)?;
+        let entry = self.logs.get(partition)?;
         let is_closed = entry.used == Use::Closed || (entry.used == Use::None && was_clean);
-        let synced = entry.offsets[RECOVERY_POINT];
-        let is_whole = is_closed && synced == entry.offsets[HIGH_WATERMARK];
-        Some(synced).filter(|synced| is_whole && *synced >= 0)
+        let recovery_point = entry.offsets[RECOVERY_POINT];
+        let is_all_committed = recovery_point == entry.offsets[HIGH_WATERMARK];
+        (is_closed && is_all_committed && recovery_point >= 0).then_some(recovery_point)
     }
 
     /// Whether a file may still have the offsets of a deleted log of that name.
-    pub(super) fn has_trace(&self, at: &TopicPartition) -> bool {
-        self.leaving.contains(at) || self.gone.iter().any(|gone| gone.contains(at))
+    pub(super) fn has_trace(&self, partition: &TopicPartition) -> bool {
+        self.deleted_in_flight.contains(partition)
+            || self.deleted.iter().any(|deleted| deleted.contains(partition))
     }
 
     /// All records of a log below this offset are compacted, as far as is known.
-    pub(super) fn cleaned(&self, at: &TopicPartition) -> Option<Offset> {
-        self.logs.get(at).map(|entry| entry.offsets[CLEANED]).filter(|offset| *offset >= 0)
+    pub(super) fn cleaned(&self, partition: &TopicPartition) -> Option<Offset> {
+        self.logs.get(partition).map(|entry| entry.offsets[CLEANED]).filter(|offset| *offset >= 0)
     }
 
     /// Records that the log is compacted below `offset`.
-    pub(super) fn note_cleaned(&mut self, at: &TopicPartition, offset: Offset) {
-        self.set(at, CLEANED, offset);
+    pub(super) fn note_cleaned(&mut self, partition: &TopicPartition, offset: Offset) {
+        self.set(partition, CLEANED, offset);
     }
 
     /// Records that the log is not compacted from `offset` on.
-    pub(super) fn limit_cleaned(&mut self, at: &TopicPartition, offset: Offset) {
-        if self.cleaned(at).is_some_and(|cleaned| cleaned > offset) {
-            self.set(at, CLEANED, offset);
+    pub(super) fn limit_cleaned(&mut self, partition: &TopicPartition, offset: Offset) {
+        if self.cleaned(partition).is_some_and(|cleaned| cleaned > offset) {
+            self.set(partition, CLEANED, offset);
         }
     }
 
-    fn set(&mut self, at: &TopicPartition, file: usize, offset: Offset) {
-        if !self.logs.contains_key(at) {
-            self.logs.insert(at.clone(), Entry::default());
+    /// Sets the log's offset in one checkpoint file, and marks the file as stale if that is a
+    /// change.
+    fn set(&mut self, partition: &TopicPartition, file: usize, offset: Offset) {
+        if !self.logs.contains_key(partition) {
+            self.logs.insert(partition.clone(), Entry::default());
         }
-        let Some(entry) = self.logs.get_mut(at) else { return };
+        let Some(entry) = self.logs.get_mut(partition) else { return };
+
         let before = std::mem::replace(&mut entry.offsets[file], offset);
-        self.same[file] &= before == offset;
+        self.is_up_to_date[file] &= before == offset;
         if offset < before {
-            self.lowered[file].insert(at.clone());
+            self.lowered[file].insert(partition.clone());
         }
     }
 
     /// The text for a checkpoint file; none if the file is up to date. The caller writes one file at a time, and calls
     /// [`CheckpointedOffsets::written`] after each.
     pub(super) fn take_text(&mut self, name: &str) -> Option<String> {
-        let file = FILES.iter().position(|one| *one == name)?;
-        if std::mem::replace(&mut self.same[file], true) {
+        let file = file_index(name)?;
+        if std::mem::replace(&mut self.is_up_to_date[file], true) {
             return None;
         }
-        self.leaving = std::mem::take(&mut self.gone[file]);
-        self.lowering = std::mem::take(&mut self.lowered[file]);
-        let offsets = self.logs.iter().map(|(at, entry)| (at, entry.offsets[file]));
+
+        self.deleted_in_flight = std::mem::take(&mut self.deleted[file]);
+        self.lowered_in_flight = std::mem::take(&mut self.lowered[file]);
+        let offsets = self.logs.iter().map(|(partition, entry)| (partition, entry.offsets[file]));
         Some(checkpoint::text(offsets.filter(|(_, offset)| *offset >= 0)))
     }
 
-    /// Ends the write that [`CheckpointedOffsets::take_text`] has begun. `is_done` is false if it has failed.
-    pub(super) fn written(&mut self, name: &str, is_done: bool) {
-        let mut left_out = std::mem::take(&mut self.leaving);
-        let mut lowering = std::mem::take(&mut self.lowering);
-        if let Some(file) = FILES.iter().position(|one| *one == name)
-            && !is_done
+    /// Ends the write that [`CheckpointedOffsets::take_text`] has begun. If it has failed, the file
+    /// is stale again, and may still have the offsets of deleted or truncated logs.
+    pub(super) fn written(&mut self, name: &str, has_succeeded: bool) {
+        let mut left_out = std::mem::take(&mut self.deleted_in_flight);
+        let mut lowered_in_flight = std::mem::take(&mut self.lowered_in_flight);
+        if let Some(file) = file_index(name)
+            && !has_succeeded
         {
-            self.same[file] = false;
-            self.gone[file].append(&mut left_out);
-            self.lowered[file].append(&mut lowering);
+            self.is_up_to_date[file] = false;
+            self.deleted[file].append(&mut left_out);
+            self.lowered[file].append(&mut lowered_in_flight);
         }
     }
 
     /// Whether all files have the present offsets.
     pub(super) fn is_written(&self) -> bool {
-        self.same.iter().all(|same| *same)
+        self.is_up_to_date.iter().all(|&is_up_to_date| is_up_to_date)
     }
 
     /// The number of logs that were opened and not closed, and one of them.
     pub(super) fn unclosed(&self) -> Option<(usize, &TopicPartition)> {
-        let is_unclosed = |(_, entry): &(&TopicPartition, &Entry)| entry.used == Use::Unclosed;
-        let mut unclosed = self.logs.iter().filter(is_unclosed).map(|(at, _)| at);
+        let mut unclosed = self
+            .logs
+            .iter()
+            .filter(|(_, entry)| entry.used == Use::Unclosed)
+            .map(|(partition, _)| partition);
         let first = unclosed.next()?;
         Some((1 + unclosed.count(), first))
     }
 
     /// The logs that this process has opened.
     pub(super) fn used(&self) -> BTreeSet<TopicPartition> {
-        let used = self.logs.iter().filter(|(_, entry)| entry.used != Use::None);
-        used.map(|(at, _)| at.clone()).collect()
+        self.logs
+            .iter()
+            .filter(|(_, entry)| entry.used != Use::None)
+            .map(|(partition, _)| partition.clone())
+            .collect()
     }
+}
+
+/// Returns the position of the checkpoint file `name` in [`FILES`].
+fn file_index(name: &str) -> Option<usize> {
+    FILES.iter().position(|file| *file == name)
 }
 
 #[cfg(test)]
@@ -329,12 +372,12 @@ mod tests {
         }
         files.create(&dir.join(HIGH_WATERMARKS)).unwrap().write_at(b"x", 0).unwrap();
         let checkpointed = CheckpointedOffsets::read(&files, dir).unwrap();
-        let known = checkpointed.known(&at(0));
+        let known = checkpointed.get(&at(0));
         assert_eq!((known.recovery_point, known.log_start_offset), (5, 2));
         assert_eq!((known.high_watermark, known.used), (0, false), "the file is damaged");
         assert_eq!((checkpointed.cleaned(&at(0)), checkpointed.cleaned(&at(3))), (None, Some(9)));
-        assert_eq!(checkpointed.known(&at(3)).recovery_point, 0);
-        assert_eq!(checkpointed.known(&at(4)).log_start_offset, 0, "it has no directory");
+        assert_eq!(checkpointed.get(&at(3)).recovery_point, 0);
+        assert_eq!(checkpointed.get(&at(4)).log_start_offset, 0, "it has no directory");
         assert!(checkpointed.has_trace(&at(4)) && !checkpointed.has_trace(&at(3)));
     }
 
@@ -365,7 +408,7 @@ mod tests {
         assert_eq!(checkpointed.unclosed(), Some((2, &at(1))));
         checkpointed.closed(&at(1));
         assert_eq!(checkpointed.unclosed(), Some((1, &at(2))));
-        assert!(checkpointed.known(&at(1)).used && !checkpointed.known(&at(7)).used);
+        assert!(checkpointed.get(&at(1)).used && !checkpointed.get(&at(7)).used);
         checkpointed.forget(&at(2));
         assert_eq!((checkpointed.unclosed(), checkpointed.used()), (None, [at(1)].into()));
     }

@@ -1,5 +1,6 @@
-//! The end of an append, a leader's or a follower's: one `pwritev`; then indexes and producers; then the end that
-//! readers see. The batches were checked before, and their leader epochs are known.
+//! The last step of a leader's or a follower's append: writes the buffered batches with one
+//! `pwritev`, updates the indexes and the producers' state, and then publishes the new log end to
+//! readers. The batches were checked before, and their leader epochs are known.
 //!
 //! A full disk leaves the log unchanged. If the process dies during the write, a torn batch is left after the published
 //! end. The next start truncates it; it was never acknowledged to a client.
@@ -29,6 +30,7 @@ impl Log {
             self.buffer.next_offset > self.log_end_offset(),
             "a written buffer must advance the log end offset"
         );
+
         let position = match self.write_records(now) {
             Ok(position) => position,
             Err(error) => {
@@ -37,9 +39,11 @@ impl Log {
                 return Err(error);
             }
         };
+        // Waiting fetches and the journal are about to read these bytes, so keep them in memory.
         if !self.view.waiters().is_empty() || self.uses_journal() {
             self.active.segment.keep_recent(position, &self.buffer.slices());
         }
+
         // If the indexes or the aborted transactions cannot be written now, memory and disk no longer agree.
         let published = self.publish_batches(position);
         if published.is_err() {
@@ -51,6 +55,7 @@ impl Log {
         let records = self.buffer.next_offset - self.log_end_offset();
         self.unflushed += records;
         published?;
+
         // Publish the log end last: a reader that sees it must find the bytes, indexes and producer state below it.
         self.publish_end(self.buffer.next_offset);
         Ok(())
@@ -65,6 +70,7 @@ impl Log {
         loop {
             let position = self.active.segment.size();
             let Err(error) = self.write_at(position)? else { return Ok(position) };
+
             if is_disk_full(&error) && std::mem::take(&mut may_release) {
                 if self.place.release_reserves() {
                     continue;
@@ -84,7 +90,10 @@ impl Log {
         Error::io(format_args!("appending to {}", self.topic_partition))(error)
     }
 
-    /// One attempt to write the buffer. The inner error is one that leaves the file as it was before.
+    /// Tries once to write the buffer at `position` of the active segment.
+    ///
+    /// An inner error leaves the file as it was, so the write may be repeated. After an outer error
+    /// the log is unusable.
     fn write_at(&mut self, position: u64) -> Result<io::Result<()>, Error> {
         let file = match self.active.segment.file() {
             Err(error) if is_shortage(&error) => return Ok(Err(error)),
@@ -94,6 +103,7 @@ impl Log {
             }
             Ok(file) => file,
         };
+
         self.reserve(&*file);
         let written = {
             // Another log may release this segment's preallocated space, but not during a write.
@@ -104,6 +114,7 @@ impl Log {
             self.active.segment.note_written();
             return Ok(Ok(()));
         };
+
         // Truncating the partial write restores the file. After any other error, or if the truncation fails as well,
         // the file's content is unknown.
         let restored = file.truncate(position);
@@ -125,6 +136,7 @@ impl Log {
         if !self.settings.preallocate || self.active.reserve.is_some() {
             return;
         }
+
         let size = self.active.segment.size();
         let up_to = u64::from(self.settings.segment_bytes);
         // If preallocation fails, the write goes ahead and reports any lack of space itself. Truncate then, because
@@ -135,7 +147,8 @@ impl Log {
         self.active.reserve = Some(self.place.add_reserve(segment));
     }
 
-    /// Enters the written batches into indexes and producers.
+    /// Adds the batches that were just written at `position` to the indexes and to the producers'
+    /// state, and publishes the segment's new size.
     fn publish_batches(&mut self, mut position: u64) -> Result<(), Error> {
         let batches = std::mem::take(&mut self.buffer.batches);
         let segment = self.active.segment.clone();
@@ -156,14 +169,19 @@ impl Log {
         }
         self.buffer.batches = batches;
         segment.set_newest(self.active.newest);
+
         // The producers are updated after the indexes: `keep` returns the last stable offset after each completed
         // transaction, which goes into its `.txnindex` entry.
         let completed = self.producers.keep();
-        for aborted in completed.iter().filter_map(|(txn, stable)| AbortedTxn::of(txn, *stable)) {
+        for (txn, last_stable_offset) in &completed {
+            let Some(aborted) = AbortedTxn::from_completed(txn, *last_stable_offset) else {
+                continue;
+            };
             segment.append_aborted(aborted)?;
             // The transaction index file may have just been created.
             self.unsynced.names_changed();
         }
+
         // Set the size after the index entries: a reader comparing them with the batches needs one for each marker.
         segment.set_size(position);
         self.publish_unstable();

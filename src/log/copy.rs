@@ -17,18 +17,21 @@ use vltava_protocol::wire::records::{Batch, BatchHeader, PartialRecord, split};
 /// The last entry of an offset index whose batch ends before the relative `offset`. The batch at its position must be
 /// compared with it: an index has no checksum.
 pub fn entry_before(index: &[u8], offset: u32) -> Option<OffsetEntry> {
-    let entry = |at: usize| OffsetEntry::decode(&index[at * OffsetEntry::SIZE..]);
     let mut low = 0;
     let mut high = index.len() / OffsetEntry::SIZE;
-    let mut found = None;
+    let mut last_before = None;
     while low < high {
         let middle = low.midpoint(high);
-        match entry(middle).filter(|entry| entry.offset < offset) {
-            Some(before) => (low, found) = (middle + 1, Some(before)),
-            None => high = middle,
+        if let Some(entry) = OffsetEntry::decode(&index[middle * OffsetEntry::SIZE..])
+            && entry.offset < offset
+        {
+            last_before = Some(entry);
+            low = middle + 1;
+        } else {
+            high = middle;
         }
     }
-    found
+    last_before
 }
 
 /// A relative offset before which all records are older than `timestamp`, by a time index.
@@ -47,8 +50,9 @@ pub fn offset_before_time(index: &[u8], timestamp: Millis) -> u32 {
     last.map_or(0, |last| last.offset)
 }
 
-/// The entries of a transaction index, for a segment with these offsets. Error: `Corrupt`. No entry may be left out,
-/// or consumers would get aborted records.
+/// Parses the transaction index of a segment that has `offsets`.
+///
+/// Fails with `Corrupt` if any entry is damaged: without it, consumers would get aborted records.
 pub fn aborted_in_index(index: &[u8], offsets: Range<Offset>) -> Result<Vec<AbortedTxn>, Error> {
     let entries = txn_index::parse(index);
     let fits = |entry: &AbortedTxn| {
@@ -78,29 +82,37 @@ pub struct Checked {
 /// A batch that does not continue the one before it counts only when the next header or the segment's end confirms its
 /// offsets. So `bytes` should have one header more than the wanted batches.
 pub fn check_batches(bytes: &[u8], offsets: Range<Offset>, is_end: bool) -> Checked {
-    let mut len = 0;
+    // The bytes before `confirmed_len` are valid. A batch that follows a gap in the offsets lies
+    // between `confirmed_len` and `position` until something confirms it.
+    let mut confirmed_len = 0;
     let mut position = 0;
-    let mut next = offsets.start;
+    let mut next_offset = offsets.start;
+
     let damage = loop {
         let rest = &bytes[position..];
         let header = match BatchHeader::parse(rest) {
             Ok(Some(header)) => header,
             Ok(None) if is_end && !rest.is_empty() => break Some("a header is cut short".into()),
             Ok(None) => {
-                len = if is_end { position } else { len };
+                if is_end {
+                    confirmed_len = position;
+                }
                 break None;
             }
             Err(error) => {
-                len = position;
+                confirmed_len = position;
                 break Some(error.to_string());
             }
         };
+
         let base = header.base_offset;
         let delta = Offset::from(header.last_offset_delta);
-        if base < next {
+        if base < next_offset {
             break Some(format!("the batch at offset {base} is out of order"));
         }
-        len = position;
+
+        // This batch is in order, which confirms the offsets of the one before it.
+        confirmed_len = position;
         if delta < 0 || base.saturating_add(delta) >= offsets.end {
             break Some(format!("the batch at offset {base} ends beyond the end of the segment"));
         }
@@ -116,16 +128,19 @@ pub fn check_batches(bytes: &[u8], offsets: Range<Offset>, is_end: bool) -> Chec
         if is_reference(&header) {
             break Some(format!("the batch at offset {base} is a reference to a shared object"));
         }
+
         position += header.size_in_bytes();
-        if base == next {
-            len = position;
+        if base == next_offset {
+            confirmed_len = position;
         }
-        next = header.next_offset();
+        next_offset = header.next_offset();
     };
-    Checked { len, damage }
+
+    Checked { len: confirmed_len, damage }
 }
 
-/// The first record from `from` on that is not older than `timestamp`, in valid batches.
+/// Finds the first record in `batches` whose offset is at least `from` and whose timestamp is at
+/// least `timestamp`. The batches must have passed [`check_batches`].
 pub fn first_since_in(
     batches: &[u8],
     timestamp: Millis,

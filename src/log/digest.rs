@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use twox_hash::XxHash3_64;
 
-use crate::cleaner::{OffsetMap, each};
+use crate::cleaner::{OffsetMap, for_each_record};
 use crate::files::File;
 use crate::reference::Reference;
 use crate::scan::{Bad, Scanner};
@@ -39,34 +39,40 @@ pub struct Digest {
     aborted: BTreeMap<(i64, Offset), Offset>,
     /// The last offset of each key that may have several records.
     latest: OffsetMap,
-    /// Whether `latest` is being filled. The sums follow in a second pass.
+    /// Whether this is the first pass, which fills `latest`. A second pass computes the sums.
     is_mapping: bool,
     /// The first offset that this pass has not read.
     next: Offset,
+    /// The sum of the hashes in each of the [`PARTS`] equal ranges of the scope's offsets.
     sums: Vec<u64>,
 }
 
 impl Digest {
-    /// Begins a digest of a log whose records below `cleaned` are compacted. Reads the disk.
+    /// Begins a digest of a log whose records below the offset `cleaned` are compacted. Reads the
+    /// disk.
     pub fn begin(view: Arc<PartitionView>, scope: Scope, cleaned: Offset) -> Result<Self, Error> {
         let aborted = view.aborted_transactions(scope.from, scope.to.max(scope.stable))?;
         view.raise_compacted_end(cleaned);
-        let dirty = cleaned.max(scope.from);
-        let keys_max = scope.keys.map_or(0, |_| scope.stable.saturating_sub(dirty).max(0));
+        let first_dirty = cleaned.max(scope.from);
+
+        // Only the part that is not compacted can have several records for a key.
+        let keys_max =
+            if scope.keys.is_some() { scope.stable.saturating_sub(first_dirty).max(0) } else { 0 };
         Ok(Self {
             scope,
             view,
             aborted: BTreeMap::from_iter(
-                aborted.iter().map(|it| ((it.producer_id, it.last_offset), it.first_offset)),
+                aborted.iter().map(|txn| ((txn.producer_id, txn.last_offset), txn.first_offset)),
             ),
             latest: OffsetMap::new(keys_max.unsigned_abs(), KEYS_BYTES_MAX, 0.9),
             is_mapping: scope.keys.is_some(),
-            next: if scope.keys.is_some() { dirty } else { scope.from },
+            next: if scope.keys.is_some() { first_dirty } else { scope.from },
             sums: vec![0; PARTS],
         })
     }
 
-    /// Reads the next batches. Returns the answer, or [`Answer::Pending`]. Reads the disk.
+    /// Reads the next megabyte or so of batches from the disk. Returns [`Answer::Pending`] as long
+    /// as more steps are needed.
     pub fn step(&mut self) -> Result<Answer, Error> {
         let end = if self.is_mapping { self.scope.stable } else { self.scope.to };
         // A digest may take hours, and the files of replaced segments do not stay that long.
@@ -74,45 +80,62 @@ impl Digest {
         if self.is_overtaken() {
             return Ok(overtaken());
         }
-        let at = segments.partition_point(|it| it.base_offset() <= self.next).saturating_sub(1);
-        let Some(segment) = segments.get(at).filter(|_| self.next < end) else {
-            if !std::mem::take(&mut self.is_mapping) {
-                return Ok(Answer::Digest(std::mem::take(&mut self.sums)));
-            }
-            self.next = self.scope.from;
-            return Ok(Answer::Pending);
+
+        let index = segments
+            .partition_point(|segment| segment.base_offset() <= self.next)
+            .saturating_sub(1);
+        let segment = match segments.get(index) {
+            Some(segment) if self.next < end => segment,
+            _ => return Ok(self.finish_pass()),
         };
-        let before = self.next;
+
+        let next_before = self.next;
         let answer = match self.read(segment, end) {
             Err(_) if segment.is_deleted() => overtaken(),
             Err(Error::Corrupt(_)) => Answer::Damaged(self.next),
             answer => answer?,
         };
-        if self.next == before {
-            self.next = segments.get(at + 1).map_or(end, |later| later.base_offset());
+
+        // No batch was read, so go on with the following segment.
+        if self.next == next_before {
+            self.next = segments.get(index + 1).map_or(end, |following| following.base_offset());
         }
         Ok(answer)
     }
 
-    /// Whether records that count may be gone. Compaction within the scope removes none of the last values of keys.
-    fn is_overtaken(&self) -> bool {
-        let Scope { from, stable, keys, .. } = self.scope;
-        self.view.compacted_end() > keys.map_or(from, |_| stable)
-            || self.view.local_start_offset() > if self.is_mapping { from } else { self.next }
+    /// Begins the second pass after the mapping of keys, or returns the finished digest.
+    fn finish_pass(&mut self) -> Answer {
+        if self.is_mapping {
+            self.is_mapping = false;
+            self.next = self.scope.from;
+            return Answer::Pending;
+        }
+        Answer::Digest(std::mem::take(&mut self.sums))
     }
 
+    /// Whether compaction or retention may have removed records that the digest must cover.
+    fn is_overtaken(&self) -> bool {
+        let Scope { from, stable, keys, .. } = self.scope;
+        // Compaction below `stable` removes none of the last values of keys.
+        let compaction_allowed_to = if keys.is_some() { stable } else { from };
+        let first_needed = if self.is_mapping { from } else { self.next };
+        self.view.compacted_end() > compaction_allowed_to
+            || self.view.local_start_offset() > first_needed
+    }
+
+    /// Adds about [`STEP_BYTES`] of the batches of `segment`, from `self.next` up to the offset
+    /// `end`.
     fn read(&mut self, segment: &Arc<Segment>, end: Offset) -> Result<Answer, Error> {
         let size = segment.size();
         // A handle of its own, so that the kernel's read-ahead for consumers stays as it is.
         let file = segment.open_file()?;
-        let advise = |from: u64, to: u64, advice| {
-            file.as_std().map(|it| system().advise(it, from, NonZeroU64::new(to - from), advice))
-        };
-        advise(0, 0, Advice::Random);
+        advise(&*file, 0, 0, Advice::Random);
+
         let from = self.next.max(segment.base_offset());
         let Some(first) = segment.locate(from, size)? else { return Ok(Answer::Pending) };
         let stop = size.min(first.position + STEP_BYTES);
         let was_cold = is_cold(&*file, first.position, stop);
+
         let mut scanner =
             Scanner::batches(&*file, first.position, size, segment.base_offset()).stopping_at(stop);
         let mut answer = Answer::Pending;
@@ -120,39 +143,45 @@ impl Digest {
         while answer == Answer::Pending && self.next < end && scanner.position() < stop {
             let position = scanner.position();
             let corrupt = |bad: Bad| segment.corrupt(position, &bad);
-            let Some(found) = scanner.next_header().map_err(corrupt)? else { break };
-            let batch = scanner.batch(&found).map_err(corrupt)?;
+            let Some(located) = scanner.next_header().map_err(corrupt)? else { break };
+            let batch = scanner.batch(&located).map_err(corrupt)?;
             batch.check_crc().map_err(|error| corrupt(error.into()))?;
             answer = self.add(&segment.place().plain(batch, &mut buffer)?)?;
-            self.next = found.header.next_offset();
+            self.next = located.header.next_offset();
         }
+
+        // Leave the page cache as it was, so that a digest does not push out what consumers need.
         if was_cold {
             let from = first.position / PAGE_BYTES * PAGE_BYTES;
-            advise(from, scanner.position().max(stop) + PAGE_BYTES, Advice::DontNeed);
+            advise(&*file, from, scanner.position().max(stop) + PAGE_BYTES, Advice::DontNeed);
         }
         Ok(answer)
     }
 
+    /// Adds a decrypted batch to the digest: as a whole, or record by record if keys are compared.
+    /// Any answer but [`Answer::Pending`] ends the digest.
     fn add(&mut self, batch: &Batch<'_>) -> Result<Answer, Error> {
         let header = batch.header();
         let reference = Reference::of(batch)?;
         let is_aborted = self.is_aborted(header);
+
         let Some(keys) = self.scope.keys else {
             let crc = reference.map_or(header.crc, |real| real.crc);
             let epoch = header.partition_leader_epoch;
             let fields = [header.last_offset(), epoch.into(), crc.into(), is_aborted.into()];
-            self.count(
+            self.add_to_sum(
                 header.base_offset,
                 XxHash3_64::oneshot(fields.map(i64::to_be_bytes).as_flattened()),
             );
             return Ok(Answer::Pending);
         };
+
         if reference.is_some() {
             return Ok(Answer::Unknown("compacted diskless topics cannot be compared yet".into()));
         }
         let mut has_room = true;
         if !header.is_control() && !is_aborted {
-            each(batch, |record| {
+            for_each_record(batch, |record| {
                 has_room = self.add_record(record, keys);
                 has_room
             })?;
@@ -160,41 +189,50 @@ impl Digest {
         Ok(if has_room { Answer::Pending } else { Answer::TooManyKeys })
     }
 
-    /// False if there is no memory for the record's key.
+    /// Notes the record's offset for its key in the first pass. In the second pass, adds the record
+    /// to the sums if it is the last value of its key.
+    ///
+    /// Returns `false` if there is no memory for the key.
     fn add_record(&mut self, record: &Record<'_>, keys: Keys) -> bool {
         let key_hash = XxHash3_64::oneshot(record.key.unwrap_or_default());
-        if key_hash.checked_rem(keys.shares) != Some(keys.share)
-            // The map has no room for the earlier records of the first batch, and they replace none that counts.
-            || !(self.next..self.scope.stable).contains(&record.offset)
-        {
+        let is_in_share = key_hash.checked_rem(keys.shares) == Some(keys.share);
+        // The first batch may begin before `self.next`. The map has no room for those records, and
+        // they replace no record that counts.
+        let is_in_range = (self.next..self.scope.stable).contains(&record.offset);
+        if !is_in_share || !is_in_range {
             return true;
         }
+
         let counts = match record.key {
             Some(key) if self.is_mapping => return self.latest.put(key, record.offset),
             Some(key) => {
-                record.value.is_some() && self.latest.get(key).is_none_or(|it| it <= record.offset)
+                record.value.is_some()
+                    && self.latest.get(key).is_none_or(|latest| latest <= record.offset)
             }
             None => keys.with_keyless && !self.is_mapping,
         };
         if counts {
-            let headers = record.headers.flat_map(|it| [it.key, it.value.unwrap_or_default()]);
+            let headers =
+                record.headers.flat_map(|header| [header.key, header.value.unwrap_or_default()]);
             let fields = record.value.into_iter().chain(headers);
-            self.count(record.offset, fields.fold(key_hash, XxHash3_64::oneshot_with_seed));
+            self.add_to_sum(record.offset, fields.fold(key_hash, XxHash3_64::oneshot_with_seed));
         }
         true
     }
 
+    /// Whether the batch has records of an aborted transaction.
     fn is_aborted(&self, header: &BatchHeader) -> bool {
         let id = header.producer_id;
         let offset = header.base_offset;
-        let next = self.aborted.range((id, offset)..=(id, Offset::MAX)).next();
+        let next_aborted = self.aborted.range((id, offset)..=(id, Offset::MAX)).next();
         // A marker is left out: a replica that lacks the records of its transaction has no entry for it.
         header.is_transactional()
             && !header.is_control()
-            && next.is_some_and(|(_, first)| *first <= offset)
+            && next_aborted.is_some_and(|(_, first)| *first <= offset)
     }
 
-    fn count(&mut self, offset: Offset, hash: u64) {
+    /// Adds the `hash` of the batch or record at `offset` to the sum of its part.
+    fn add_to_sum(&mut self, offset: Offset, hash: u64) {
         if (self.scope.from..self.scope.to).contains(&offset) {
             let part =
                 &mut self.sums[((offset - self.scope.from) / self.scope.part_len()) as usize];
@@ -203,13 +241,22 @@ impl Digest {
     }
 }
 
+/// The answer for a log that has lost records which the digest needs.
 fn overtaken() -> Answer {
     Answer::Unknown("retention or compaction has changed its log meanwhile".into())
 }
 
+/// Advises the kernel on the bytes from `from` to `to`, or up to the file's end if both are equal.
+fn advise(file: &dyn File, from: u64, to: u64, advice: Advice) {
+    if let Some(file) = file.as_std() {
+        system().advise(file, from, NonZeroU64::new(to - from), advice);
+    }
+}
+
 /// Whether the file system says that the bytes from `from` to `to` are not in the page cache, by two samples.
 fn is_cold(file: &dyn File, from: u64, to: u64) -> bool {
-    [from.midpoint(to), to.saturating_sub(1)].into_iter().any(|at| {
-        file.read_cached_at(&mut [0], at).is_err_and(|it| it.kind() == ErrorKind::WouldBlock)
+    [from.midpoint(to), to.saturating_sub(1)].into_iter().any(|position| {
+        file.read_cached_at(&mut [0], position)
+            .is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
     })
 }

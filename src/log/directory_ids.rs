@@ -1,4 +1,5 @@
-//! `.directory-ids`: the ids of all directories of a node that has several, one in a line. Each of them has this file.
+//! `.directory-ids`: on a node with several log directories, each directory has this file with the
+//! ids of all of them, one id on a line.
 //!
 //! A disk that is dead at the start does not show its id. The other disks do, so a later start can tell whether that
 //! disk is back or has been replaced.

@@ -30,7 +30,9 @@ pub(super) enum Encryption {
 }
 
 impl Encryption {
-    fn by(place: &Place, id: Option<u32>) -> Result<Self, Error> {
+    /// The encryption of a segment whose batches name the data key `id`, or no key. Only an I/O
+    /// error fails: any other problem with the key gives `Locked`.
+    fn for_key_id(place: &Place, id: Option<u32>) -> Result<Self, Error> {
         let Some(id) = id else { return Ok(Self::Plain) };
         match place.data_key(id) {
             Ok(key) => Ok(Self::With(key)),
@@ -41,7 +43,8 @@ impl Encryption {
 }
 
 impl Place {
-    /// The master key for segments that are built from existing ones.
+    /// Returns the master key for segments that are built from existing ones: the topic's setting,
+    /// or the log's last master key if the setting is missing. `None` means no encryption.
     pub(super) fn master_for_copies(
         &self,
         settings: &LogSettings,
@@ -59,14 +62,16 @@ impl PartitionView {
         self.segments().first().is_some_and(|first| first.place().data_keys.in_use())
     }
 
-    /// The master key, missing or wrong, for lack of which a segment could not be read; until the keys change, or the
-    /// segment is deleted.
+    /// Returns the name of the missing or wrong master key that has made a read of a segment fail.
+    /// The failure is forgotten when the node's master keys change, or the segment is deleted.
     pub fn locked_by(&self) -> Option<Arc<str>> {
         let segments = self.segments();
         let first = segments.first()?;
         let keys = &first.place().data_keys;
         let (changes, base_offset, master) = keys.locked.lock().clone()?;
-        (changes == keys.masters.changes() && base_offset >= first.base_offset()).then_some(master)
+        let is_still_locked =
+            changes == keys.masters.changes() && base_offset >= first.base_offset();
+        is_still_locked.then_some(master)
     }
 
     /// Whether Vault has not given this master key to the node.
@@ -82,22 +87,26 @@ impl Log {
         self.settings.encryption_key.as_ref().or(self.kept_master.as_ref())
     }
 
-    /// The master key that the log keeps using while the topic's setting is missing. Error: `KAFKA_STORAGE_ERROR` if
-    /// the log is encrypted and its master key is unknown.
+    /// Returns the master key that the log keeps using while the topic's setting is missing. `None`
+    /// if the setting is there, or if the log is not encrypted.
+    ///
+    /// Fails with `KAFKA_STORAGE_ERROR` if the log is encrypted and its master key is unknown.
     fn find_kept_master(&self) -> Result<Option<Arc<str>>, Error> {
         if self.settings.encryption_key.is_some() || self.settings.encryption_off {
             return Ok(None);
         }
         let Some(keys) = self.place.last_keys()? else { return Ok(None) };
+
         let segments = self.view.segments();
         let newest = segments.iter().rfind(|segment| segment.size() > 0);
-        // Plain records follow all encrypted ones: the encryption was switched off before.
+        // If plain records follow all encrypted ones, the encryption was switched off on purpose.
         if let Some(newest) = newest
             && keys.base_offset.is_none_or(|keyed| keyed < newest.base_offset())
             && newest.data_key_id()?.is_none()
         {
             return Ok(None);
         }
+
         if keys.master.is_none() && (newest.is_some() || keys.has_damaged) {
             let text = format!(
                 "{} is encrypted, and neither encryption.key nor its data keys name a master key: set encryption.key, to none for plain records",
@@ -139,15 +148,15 @@ impl Log {
         let id = segment.data_key_id()?;
         if id.is_some() && !keys.in_use() && segment.has_valid_first_batch()? {
             // The file of data keys is lost.
-            keys.found();
+            keys.mark_in_use();
         }
-        let id = id.filter(|_| keys.in_use());
-        self.active.encryption = Encryption::by(&self.place, id)?;
+        let id = if id.is_some() && keys.in_use() { id } else { None };
+        self.active.encryption = Encryption::for_key_id(&self.place, id)?;
         Ok(())
     }
 
-    /// Chooses the key for the next batches, and makes one if they are the first of their segment. Error:
-    /// `KAFKA_STORAGE_ERROR` if the topic's master key is missing.
+    /// Chooses the data key for the next batches, and creates a key if they are the first batches
+    /// of their segment. Fails with `KAFKA_STORAGE_ERROR` if the topic's master key is missing.
     pub(super) fn choose_data_key(&mut self) -> Result<(), Error> {
         let kept = self.find_kept_master()?;
         if let Some(master) = kept.as_ref()
@@ -157,15 +166,20 @@ impl Log {
                 "encryption.key is missing, so the log keeps its master key: set it again, to none for plain records");
         }
         self.kept_master = kept;
+
         let wanted = self.settings.encryption_key.as_ref().or(self.kept_master.as_ref());
         if wanted.is_none() && matches!(self.active.encryption, Encryption::Plain) {
             return Ok(());
         }
+
+        // The node's master keys may have changed since the data key was unwrapped.
         if let Encryption::With(key) = &self.active.encryption
             && !self.place.data_keys.is_current(key)
         {
-            self.active.encryption = Encryption::by(&self.place, Some(key.id()))?;
+            self.active.encryption = Encryption::for_key_id(&self.place, Some(key.id()))?;
         }
+
+        // Only an empty segment can change its key.
         if self.active.segment.size() == 0 && self.is_encrypted_otherwise() {
             self.active.encryption = match wanted {
                 None => Encryption::Plain,
@@ -178,6 +192,7 @@ impl Log {
                 }
             };
         }
+
         // If the active segment has batches with another key, a new segment is rolled before this key is used.
         if let Encryption::With(key) = &self.active.encryption {
             self.buffer.encrypt_with(key.clone());
@@ -187,9 +202,15 @@ impl Log {
 
     /// The periodic maintenance of the data keys: see [`KeysTask`]. None if there is nothing to do.
     pub fn prepare_keys(&self) -> Result<Option<KeysTask>, Error> {
-        let paths = self.deletions.iter().flat_map(|deletion| &deletion.paths);
-        let names = paths.filter_map(|path| path.file_name()?.to_str());
-        let waiting: BTreeSet<_> = names.filter_map(names::leading_offset).collect();
+        // Deleted segments may still be read until their files are removed, so their keys must
+        // stay.
+        let waiting: BTreeSet<_> = self
+            .deletions
+            .iter()
+            .flat_map(|deletion| &deletion.paths)
+            .filter_map(|path| path.file_name()?.to_str())
+            .filter_map(names::leading_offset)
+            .collect();
         let master = self.settings.encryption_key.clone().or(self.find_kept_master()?);
         KeysTask::prepare(&self.place, self.view.segments(), &waiting, master)
     }

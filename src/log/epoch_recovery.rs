@@ -10,7 +10,8 @@ use crate::{OpenOptions, names};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Offset;
 
-/// The leader epochs, with true if read from their file, or false if it is unusable and the batches were read.
+/// Reads the leader epochs from their file, or from the batches if the file is missing or damaged.
+/// The second result is `true` if they come from the file.
 pub(super) fn read_epochs(
     place: &Place,
     segments: &[Arc<Segment>],
@@ -21,6 +22,7 @@ pub(super) fn read_epochs(
         Ok(_) if !has_file => format!("{} has no leader epoch file", place.dir().display()),
         other => return Ok((other?, true)),
     };
+
     let epochs = epochs_of_batches(segments, Offset::MAX)?;
     // Kafka leaves the file empty as long as a log has no records.
     if epochs.latest().is_some() {
@@ -29,7 +31,10 @@ pub(super) fn read_epochs(
     Ok((epochs, false))
 }
 
-/// The highest log start that the result of [`read_epochs`] and the checkpoint give a reason for.
+/// Returns the highest log start offset that the leader epochs or the checkpoint account for.
+/// Records that are missing below a higher start were not deleted on purpose.
+///
+/// `epochs` and `are_stored` are the results of [`read_epochs`]. `Offset::MAX` accepts any start.
 pub(super) fn explained_start(
     epochs: &Epochs,
     are_stored: bool,
@@ -37,9 +42,11 @@ pub(super) fn explained_start(
     options: &OpenOptions,
 ) -> Offset {
     // The epochs of a tiered log reach back into remote storage.
-    let Some(first) = epochs.earliest().filter(|_| settings.tier.is_none()) else {
+    if settings.tier.is_some() {
         return Offset::MAX;
-    };
+    }
+    let Some(first) = epochs.earliest() else { return Offset::MAX };
+
     match (are_stored, options.clean_shutdown) {
         (true, true) => first.start_offset,
         // DeleteRecords syncs only the checkpoint.
@@ -50,7 +57,7 @@ pub(super) fn explained_start(
     }
 }
 
-/// The leader epochs that the batches below `end` show.
+/// Rebuilds the leader epochs from the headers of the batches below the offset `end`.
 fn epochs_of_batches(segments: &[Arc<Segment>], end: Offset) -> Result<Epochs, Error> {
     let mut epochs = Epochs::default();
     for segment in segments.iter().filter(|segment| segment.size() > 0) {
@@ -58,13 +65,14 @@ fn epochs_of_batches(segments: &[Arc<Segment>], end: Offset) -> Result<Epochs, E
         let mut scanner = Scanner::headers(&*file, 0, segment.size(), segment.base_offset());
         loop {
             let header = match scanner.next_header() {
-                Ok(Some(found)) => found.header,
+                Ok(Some(located)) => located.header,
                 Err(Bad::Io(error)) => {
                     return Err(Error::io(segment.path(names::LOG).display())(error));
                 }
                 // Recovery deals with damaged batches later.
                 Ok(None) | Err(_) => break,
             };
+
             if header.base_offset >= end {
                 return Ok(epochs);
             }
@@ -80,25 +88,28 @@ fn epochs_of_batches(segments: &[Arc<Segment>], end: Offset) -> Result<Epochs, E
 /// crash. Without them, a leader would tell a follower that the epoch before the first known one includes these
 /// offsets.
 pub(super) fn with_earlier_epochs(
-    known: Epochs,
+    stored: Epochs,
     segments: &[Arc<Segment>],
     start: Offset,
     end: Offset,
 ) -> Result<Epochs, Error> {
-    if known.earliest().is_none() && start < end {
+    if stored.earliest().is_none() && start < end {
         return epochs_of_batches(segments, end);
     }
-    let Some(first) = known.earliest().filter(|first| first.start_offset > start) else {
-        return Ok(known);
+
+    let first = match stored.earliest() {
+        Some(first) if first.start_offset > start => first,
+        _ => return Ok(stored),
     };
-    let mut all = epochs_of_batches(segments, first.start_offset)?;
-    if all.latest().is_none_or(|last| last.epoch > first.epoch) {
-        return Ok(known);
+
+    let mut merged = epochs_of_batches(segments, first.start_offset)?;
+    if merged.latest().is_none_or(|last| last.epoch > first.epoch) {
+        return Ok(stored);
     }
-    for entry in known.entries() {
-        if all.latest().is_some_and(|last| last.epoch < entry.epoch) {
-            all.assign(entry.epoch, entry.start_offset);
+    for entry in stored.entries() {
+        if merged.latest().is_some_and(|last| last.epoch < entry.epoch) {
+            merged.assign(entry.epoch, entry.start_offset);
         }
     }
-    Ok(all)
+    Ok(merged)
 }

@@ -60,8 +60,8 @@ impl Epochs {
         self.entries.iter().rev().find(|entry| entry.epoch < epoch).copied()
     }
 
-    /// Adds `epoch`, which begins at `start_offset`, and removes entries that contradict it. Says whether anything
-    /// changed.
+    /// Adds `epoch`, which begins at `start_offset`, and removes entries that contradict it.
+    /// Returns whether anything changed.
     pub fn assign(&mut self, epoch: LeaderEpoch, start_offset: Offset) -> bool {
         if epoch < 0 || start_offset < 0 {
             return false;
@@ -72,6 +72,7 @@ impl Epochs {
         {
             return false;
         }
+
         // The removed entries are of leaders whose records are not in this log any more (KIP-101).
         while self
             .latest()
@@ -104,10 +105,10 @@ impl Epochs {
     /// Moves the start to `start_offset`: older epochs are removed, and the epoch of that offset begins there. Says
     /// whether anything changed.
     pub(crate) fn truncate_from_start(&mut self, start_offset: Offset) -> bool {
-        let behind = self.entries.partition_point(|entry| entry.start_offset <= start_offset);
-        let Some(reigning) = behind.checked_sub(1) else { return false };
-        let changed = reigning > 0 || self.entries[reigning].start_offset != start_offset;
-        self.entries.drain(..reigning);
+        let after = self.entries.partition_point(|entry| entry.start_offset <= start_offset);
+        let Some(containing) = after.checked_sub(1) else { return false };
+        let changed = containing > 0 || self.entries[containing].start_offset != start_offset;
+        self.entries.drain(..containing);
         self.entries[0].start_offset = start_offset;
         self.assert_invariants();
         changed
@@ -123,12 +124,16 @@ impl Epochs {
             self.entries
         );
     }
+
     pub(crate) fn clear(&mut self) {
         self.entries.clear();
     }
 
-    /// The largest epoch that is not above `epoch`, and the offset after its last record. None if `epoch` is not known.
-    /// An epoch before all known ones ends where the first known one begins.
+    /// Answers OffsetForLeaderEpoch: returns the largest known epoch that is not above `epoch`, and
+    /// the offset after its last record.
+    ///
+    /// `None` if `epoch` is negative or newer than all known epochs. An epoch that is older than
+    /// all known epochs ends where the first of them begins.
     pub fn end_offset_for(
         &self,
         epoch: LeaderEpoch,
@@ -140,16 +145,17 @@ impl Epochs {
         if self.latest()?.epoch == epoch {
             return Some((epoch, log_end_offset));
         }
+
         let above = self.entries.partition_point(|entry| entry.epoch <= epoch);
         let end = self.entries.get(above)?.start_offset;
-        let found = above.checked_sub(1).map_or(epoch, |below| self.entries[below].epoch);
-        Some((found, end))
+        let floor_epoch = above.checked_sub(1).map_or(epoch, |below| self.entries[below].epoch);
+        Some((floor_epoch, end))
     }
 
     /// The epoch of the leader that wrote the record at `offset`.
     pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
-        let behind = self.entries.partition_point(|entry| entry.start_offset <= offset);
-        Some(self.entries[behind.checked_sub(1)?].epoch)
+        let after = self.entries.partition_point(|entry| entry.start_offset <= offset);
+        Some(self.entries[after.checked_sub(1)?].epoch)
     }
 }
 
@@ -166,17 +172,20 @@ pub(crate) fn read(files: &dyn Files, dir: &Path) -> Result<Epochs, Error> {
 
 /// The epochs in the content of a file. Error: a description of the damage.
 pub fn decode(bytes: &[u8]) -> Result<Epochs, String> {
+    // The file is not synced, and a number that a power loss has cut short still parses. So the
+    // final newline is required.
+    if !bytes.ends_with(b"\n") {
+        return Err("it is cut short".to_owned());
+    }
+
     let entries = checkpoint::decode(bytes, |words| match words {
         [epoch, start] => {
             Some(EpochEntry { epoch: epoch.parse().ok()?, start_offset: start.parse().ok()? })
         }
         _ => None,
-    });
-    // The file is not synced, and a number that a power loss has cut short still parses. So the final newline is
-    // required.
-    let entries = if bytes.ends_with(b"\n") { entries } else { Err("it is cut short".to_owned()) };
+    })?;
     let mut epochs = Epochs::default();
-    for entry in entries? {
+    for entry in entries {
         epochs.assign(entry.epoch, entry.start_offset);
     }
     Ok(epochs)

@@ -45,29 +45,37 @@ pub(super) struct Growth {
 }
 
 impl Growth {
-    /// Counts an append; `total` is the bytes appended to all follower logs. If an eviction is due, returns how many of
-    /// its newest bytes this log keeps cached: a share of `keep` proportional to its traffic.
+    /// Counts an append of `appended` bytes. `total` is the bytes appended to all follower logs,
+    /// and `keep` the bytes that all of them together may keep cached.
+    ///
+    /// If an eviction is due, returns how many of its newest bytes this log keeps cached: a share
+    /// of `keep` proportional to its traffic.
     fn add(&mut self, appended: u64, total: u64, keep: u64) -> Option<u64> {
         if self.bytes == 0 {
             self.since = total - appended;
         }
         self.bytes += appended;
-        let of_all = total - self.since;
-        if self.bytes < STEP_BYTES_MIN || of_all < (keep / 4).min(STEP_BYTES_MAX) {
+
+        let growth_of_all_logs = total - self.since;
+        if self.bytes < STEP_BYTES_MIN || growth_of_all_logs < (keep / 4).min(STEP_BYTES_MAX) {
             return None;
         }
-        let share = std::mem::take(&mut self.bytes) as f64 / of_all as f64;
+
+        let share = std::mem::take(&mut self.bytes) as f64 / growth_of_all_logs as f64;
         Some((keep as f64 * share) as u64)
     }
 }
 
 impl Log {
-    /// The eviction that is due after an append of `appended` bytes, if the newest `keep` bytes of all followers are to
-    /// stay. A compacted log stays whole: the cleaner reads it again, and so does a new coordinator.
+    /// Returns the eviction that is due after an append of `appended` bytes, if any. `keep` is the
+    /// number of bytes that all follower logs together keep in the page cache.
+    ///
+    /// A compacted log stays cached: the cleaner reads it again, and so does a new coordinator.
     pub fn eviction(&mut self, appended: u64, keep: u64) -> Option<Eviction> {
         if self.settings.compact || appended == 0 {
             return None;
         }
+
         let total =
             self.place.cache.followed_bytes.fetch_add(appended, Ordering::Relaxed) + appended;
         let kept = self.growth.add(appended, total, keep)?.max(STEP_BYTES_MIN);

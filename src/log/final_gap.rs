@@ -13,18 +13,22 @@ impl Log {
     pub(super) fn find_final_gap(&self) {
         let segments = self.view.segments();
         let end = self.log_end_offset();
-        let first = match segments.iter().rfind(|segment| segment.size() > 0) {
+        let records_end = match segments.iter().rfind(|segment| segment.size() > 0) {
             // If the last segment cannot be read, assume that its records reach the log end.
             Some(last) => last.read_next_offset().inspect(|_| last.close_file()).unwrap_or(end),
             None => self.local_start_offset(),
         };
-        self.view.set_final_gap(if first < end { first..end } else { 0..0 });
+        self.view.set_final_gap(if records_end < end { records_end..end } else { 0..0 });
     }
 
-    /// The [`Log::gap`], if it looks like the lost end of a closed segment. A log that is or was compacted has other
-    /// causes for its gaps.
+    /// Returns the [`Log::gap`], if it looks like the lost end of a closed segment. A log that is
+    /// or was compacted has other causes for its gaps, and so returns `None`.
     pub fn lost_tail(&self) -> Option<Offset> {
-        let gap = self.gap().filter(|_| !self.settings.compact && !self.was_compacted)?;
+        let gap = self.gap()?;
+        if self.settings.compact || self.was_compacted {
+            return None;
+        }
+
         let segments = self.view.segments();
         let segment = segments.iter().rfind(|segment| segment.base_offset() <= gap)?;
         (segment.read_next_offset().ok()? <= gap).then_some(gap)

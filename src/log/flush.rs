@@ -35,20 +35,25 @@ use vltava_protocol::types::{Millis, Offset};
 /// change.
 #[derive(Debug, Default)]
 pub(super) struct Unsynced {
+    /// Counts the changes, so that a finished flush can tell which of them it has covered.
     changes: u64,
-    /// The entries of the log's directory. Unless they are synced, a power loss may remove a new, synced segment.
+    /// Set if the entries of the log's directory may be unsynced. A power loss could then remove a
+    /// new segment, although its content is synced.
     names: Option<u64>,
     /// Set if the entry of the log's directory in its parent directory may be unsynced.
     dir: Option<u64>,
+    /// Set if the file of leader epochs may be unsynced.
     epochs: Option<u64>,
     /// Set if the file of data keys may be unsynced.
     keys: Option<u64>,
+    /// The producer snapshots that may be unsynced, by their offsets.
     pub(super) snapshots: BTreeMap<Offset, u64>,
     /// Segments whose index files were completed, by their first offsets.
     pub(super) indexes: BTreeMap<Offset, (u64, Arc<Segment>)>,
 }
 
 impl Unsynced {
+    /// Counts a change, and returns its number.
     fn change(&mut self) -> Option<u64> {
         self.changes += 1;
         Some(self.changes)
@@ -105,7 +110,7 @@ impl Unsynced {
     }
 
     /// Removes the files that were last changed when the counter was `changes` or lower: they are synced.
-    fn synced(&mut self, changes: u64) {
+    fn mark_synced(&mut self, changes: u64) {
         for changed in [&mut self.names, &mut self.dir, &mut self.epochs, &mut self.keys] {
             changed.take_if(|changed| *changed <= changes);
         }
@@ -185,9 +190,15 @@ impl FlushTask {
         synced
     }
 
+    /// Syncs the records, then the files that are derived from them, and last the directories.
     fn sync(&self) -> Result<(), Error> {
-        self.data.iter().try_for_each(|(segment, file)| segment.sync_records(&**file))?;
-        self.sealed.iter().try_for_each(|segment| segment.sync_indexes())?;
+        for (segment, file) in &self.data {
+            segment.sync_records(&**file)?;
+        }
+
+        for segment in &self.sealed {
+            segment.sync_indexes()?;
+        }
         self.active.sync_aborted()?;
         let dir = self.place.dir();
         let written = self.written.iter().map(|name| dir.join(name));
@@ -198,6 +209,7 @@ impl FlushTask {
                 Err(error) => return Err(error.into()),
             }
         }
+
         for dir in &self.dirs {
             match self.place.files.fsync_dir(dir) {
                 // The log was deleted or has moved since the task was prepared.
@@ -210,31 +222,40 @@ impl FlushTask {
 }
 
 impl Log {
-    /// The task that makes everything below `up_to` durable; none if it is already. Errors: `KAFKA_STORAGE_ERROR` once
-    /// the log has failed; a shortage until [`Log::rewrite_unsynced`] has succeeded after a failed sync.
+    /// Returns the task that makes everything below `up_to` durable, or `None` if it is durable.
+    ///
+    /// Fails with `KAFKA_STORAGE_ERROR` once the log has failed. After a failed sync, it fails with
+    /// a shortage error until [`Log::rewrite_unsynced`] has succeeded.
     pub fn prepare_flush(&self, up_to: Offset) -> Result<Option<FlushTask>, Error> {
         self.check_usable()?;
         let up_to = up_to.min(self.log_end_offset());
-        let synced = self.recovery_point();
-        if up_to <= synced {
+        let recovery_point = self.recovery_point();
+        if up_to <= recovery_point {
             return Ok(None);
         }
         if self.needs_rewriting() {
             return Err(not_rewritten());
         }
-        self.prepare_task(up_to, synced).map(Some)
+
+        self.prepare_task(up_to, recovery_point).map(Some)
     }
 
-    fn prepare_task(&self, up_to: Offset, synced: Offset) -> Result<FlushTask, Error> {
+    /// Collects the files to sync: the segments with offsets from `recovery_point` up to `up_to`,
+    /// and all other files and directories that are marked as unsynced.
+    fn prepare_task(&self, up_to: Offset, recovery_point: Offset) -> Result<FlushTask, Error> {
         // Start at the segment with the first unsynced offset. Earlier segments were synced before.
         let segments = self.view.segments();
-        let first =
-            segments.partition_point(|segment| segment.base_offset() <= synced).saturating_sub(1);
-        let touched = segments.iter().skip(first).filter(|segment| segment.base_offset() < up_to);
-        let data = touched
+        let first = segments
+            .partition_point(|segment| segment.base_offset() <= recovery_point)
+            .saturating_sub(1);
+        let data = segments
+            .iter()
+            .skip(first)
+            .filter(|segment| segment.base_offset() < up_to)
             .map(|segment| Ok((segment.clone(), segment.file()?)))
             .collect::<io::Result<Vec<_>>>()?;
         let sealed = self.unsynced.indexes.values().map(|(_, segment)| segment.clone()).collect();
+
         let dir = self.dir();
         let mut dirs = Vec::new();
         if self.unsynced.names.is_some() {
@@ -243,15 +264,21 @@ impl Log {
         if self.unsynced.dir.is_some() {
             dirs.extend(dir.parent().map(Path::to_owned));
         }
+
         let snapshots = self
             .unsynced
             .snapshots
             .keys()
             .map(|offset| dir.join(names::file(*offset, names::SNAPSHOT)))
             .collect();
-        let epochs = self.unsynced.epochs.map(|_| names::LEADER_EPOCHS);
-        let keys = self.unsynced.keys.filter(|_| self.place.data_keys.in_use());
-        let written = epochs.into_iter().chain(keys.map(|_| names::ENCRYPTION_KEYS)).collect();
+        let mut written = Vec::new();
+        if self.unsynced.epochs.is_some() {
+            written.push(names::LEADER_EPOCHS);
+        }
+        if self.unsynced.keys.is_some() && self.place.data_keys.in_use() {
+            written.push(names::ENCRYPTION_KEYS);
+        }
+
         Ok(FlushTask {
             place: self.place.clone(),
             data,
@@ -295,8 +322,9 @@ impl Log {
             self.topic_partition,
             task.up_to()
         );
+
         self.unflushed = self.unflushed.min(self.log_end_offset() - task.up_to());
-        self.unsynced.synced(task.changes);
+        self.unsynced.mark_synced(task.changes);
         // The recovery point does not pass a gap of lost records, so that the next start finds the gap again.
         let synced = self.gap.map_or(task.up_to(), |gap| gap.min(task.up_to()));
         self.view.raise_recovery_point(synced);
@@ -312,6 +340,8 @@ impl Log {
         }
     }
 
+    /// Runs `task` on this thread and records its result. An error other than a shortage makes the
+    /// log unusable.
     fn run(&mut self, task: &FlushTask, now: Millis) -> Result<(), Error> {
         if let Err(error) = task.run() {
             if !error.is_shortage() {
@@ -335,12 +365,15 @@ impl Log {
 
     /// The time until `flush.ms` asks for a sync; none if it does not, or if all records are synced.
     pub fn flush_due_in(&self, now: Millis) -> Option<Millis> {
-        let wanted = self.settings.flush_ms < Millis::MAX
+        let needs_sync = self.settings.flush_ms < Millis::MAX
             && self.log_end_offset() > self.durable_end()
             && !self.is_failed();
-        wanted.then(|| {
-            self.last_flush.saturating_add(self.settings.flush_ms).saturating_sub(now).max(0)
-        })
+        if !needs_sync {
+            return None;
+        }
+
+        let due_at = self.last_flush.saturating_add(self.settings.flush_ms);
+        Some(due_at.saturating_sub(now).max(0))
     }
 
     /// Whether the log's directory has been renamed for deletion.
@@ -363,7 +396,7 @@ impl Log {
         self.close_synced(now)
     }
 
-    /// Like [`Log::close`], also for a deleted log.
+    /// Like [`Log::close`], but syncs the files even if the log is deleted.
     pub(crate) fn close_synced(&mut self, now: Millis) -> Result<(), Error> {
         self.seal()?;
         // A snapshot at the log end, not only at a segment's start, so that the next start need not read batches to
@@ -372,12 +405,13 @@ impl Log {
         if !self.epochs_stored {
             self.store_epochs()?;
         }
+
         let end = self.log_end_offset();
-        let synced = self.recovery_point();
+        let recovery_point = self.recovery_point();
         // Even without new records there may be a new snapshot, and the next start takes the producers from that alone.
-        if end > synced || self.unsynced.has_content() {
+        if end > recovery_point || self.unsynced.has_content() {
             self.rewrite_unsynced()?;
-            let task = self.prepare_task(end, synced)?;
+            let task = self.prepare_task(end, recovery_point)?;
             self.run(&task, now)?;
         }
         self.active.segment.close_file();

@@ -8,15 +8,21 @@ use crate::append::{Appended, PendingAppend, Size};
 use crate::encryption::is_encrypted;
 use crate::epochs::Epochs;
 use crate::producers::Origin;
-use crate::reference::bytes_elsewhere;
+use crate::reference::extra_referenced_bytes;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset};
 use vltava_protocol::wire::records::{BatchHeader, NO_TIMESTAMP, RecordsError, split};
 
 impl Log {
-    /// Appends batches that have their offsets and epochs already: from a leader, or from the quorum itself. Stops at a
-    /// batch with an epoch above `leader_epoch_max` (−1: no limit), whose leader is not known yet. None if no batch is
-    /// left. Errors: `CORRUPT_MESSAGE`, `INVALID_RECORD`, `OFFSET_OUT_OF_RANGE` if the batches do not continue the log.
+    /// Appends batches that have their offsets and epochs already: from a leader, or from the
+    /// quorum itself. Syncs them if the flush settings ask for it.
+    ///
+    /// Stops at a batch with an epoch above `leader_epoch_max` (−1: no limit), whose leader is not
+    /// known yet. Returns `None` if no batch was appended.
+    ///
+    /// # Errors
+    /// `CORRUPT_MESSAGE` or `INVALID_RECORD` for a bad batch, and `OFFSET_OUT_OF_RANGE` if the
+    /// batches do not continue the log.
     pub fn append_as_follower(
         &mut self,
         records: &Bytes,
@@ -30,7 +36,7 @@ impl Log {
         Ok(appended)
     }
 
-    /// Like [`Log::append_as_follower`], and leaves a sync that is due to the caller.
+    /// Like [`Log::append_as_follower`], but never syncs: a sync that is due is left to the caller.
     pub fn append_unsynced(
         &mut self,
         records: &Bytes,
@@ -44,29 +50,31 @@ impl Log {
         if self.followed_epoch != leader_epoch_max {
             self.followed_from = self.log_end_offset();
         }
+
         self.buffer.take_spare();
         // If a batch is refused, the collected ones are dropped, except for those that a roll has written already.
         // These are in the log, in order, and the leader continues after them.
-        let first = self.collect(records, leader_epoch_max, now).and_then(|first| {
-            self.commit_buffer(now)?;
-            Ok(first)
-        });
+        let base_offset =
+            self.buffer_batches(records, leader_epoch_max, now).and_then(|base_offset| {
+                self.commit_buffer(now)?;
+                Ok(base_offset)
+            });
         let last_offset = self.buffer.next_offset - 1;
         self.buffer.recycle();
+
         // Staged batches are left over only after an error; drop them from the producers' state.
         self.producers.drop_staged();
-        if first.is_err() {
+        if base_offset.is_err() {
             self.drop_unwritten_epochs();
         }
-        let Some(base_offset) = first? else { return Ok(None) };
+
+        let Some(base_offset) = base_offset? else { return Ok(None) };
         self.followed_epoch = leader_epoch_max;
-        let append_time = NO_TIMESTAMP;
-        let log_start_offset = self.log_start_offset();
         Ok(Some(Appended {
             base_offset,
             last_offset,
-            append_time,
-            log_start_offset,
+            append_time: NO_TIMESTAMP,
+            log_start_offset: self.log_start_offset(),
             duplicate: false,
         }))
     }
@@ -82,17 +90,22 @@ impl Log {
         (self.followed_epoch != leader_epoch || first < self.followed_from).then_some(first)
     }
 
-    /// Makes a follower that `may_copy` the log anew ask its leader for the records that are missing before its start.
-    /// Only the first call in an epoch counts: after an ordinary fetch the leader may take the replica to be in sync.
+    /// Makes the follower ask its leader for the records that are missing before its log start, if
+    /// it `may_copy` the whole log again.
+    ///
+    /// Only the first call in an epoch counts: after an ordinary fetch the leader may take the
+    /// replica to be in sync.
     pub const fn ask_for_start(&mut self, leader_epoch: LeaderEpoch, may_copy: bool) {
         if self.start_question.0 != leader_epoch {
             self.start_question = (leader_epoch, may_copy);
         }
     }
 
-    /// The first missing offset, while the follower asks for it.
+    /// Returns the first missing offset before the log start, while the follower asks for it.
     pub fn asked_start(&self) -> Option<Offset> {
-        self.view.missing_start().filter(|_| self.start_question.1).map(|missing| missing.start)
+        let missing = self.view.missing_start()?;
+        let (_, is_asking) = self.start_question;
+        is_asking.then_some(missing.start)
     }
 
     /// Records that the leader has answered.
@@ -110,7 +123,7 @@ impl Log {
     pub fn age_of_next(&self, now: Millis) -> Millis {
         let segments = self.view.segments();
         let last = segments.iter().rfind(|segment| segment.size() > 0);
-        let newest = last.and_then(|last| last.newest().ok()).map_or(0, |it| it.timestamp);
+        let newest = last.and_then(|last| last.newest().ok()).map_or(0, |newest| newest.timestamp);
         now.saturating_sub(newest).saturating_add(self.settings.timestamp_after_max_ms)
     }
 
@@ -129,8 +142,9 @@ impl Log {
         self.store_epochs().inspect_err(|_| self.change_epochs(|epochs| *epochs = before))
     }
 
-    /// Adds a leader's batches to the buffer, and gives the offset of the first.
-    fn collect(
+    /// Checks a leader's batches and adds them to the buffer, up to the first batch with an epoch
+    /// above `epoch_max`. Returns the offset of the first batch, or `None` if none was added.
+    fn buffer_batches(
         &mut self,
         records: &Bytes,
         epoch_max: LeaderEpoch,
@@ -139,7 +153,8 @@ impl Log {
         self.begin_buffer()?;
         let refuse = |error: RecordsError| ApiError::new(error.code(), error.to_string());
         let mut first = None;
-        let mut at = 0;
+        let mut position = 0;
+
         for batch in split(records) {
             let batch = batch.map_err(refuse)?;
             batch.check_crc().map_err(refuse)?;
@@ -159,45 +174,57 @@ impl Log {
                 );
                 return Err(ApiError::new(ErrorCode::OffsetOutOfRange, text).into());
             }
+
+            // A mirror's leader has a higher epoch than its batches, and may have recorded that
+            // epoch without any records.
             if first.is_none() && (0..self.latest_epoch).contains(&header.partition_leader_epoch) {
-                // A mirror's leader has a higher epoch than its batches, and may have recorded that epoch without any
-                // records.
-                let before = self.view.epochs();
-                let end = self.log_end_offset();
-                if self.change_epochs(|epochs| epochs.truncate_from_end(end)) {
-                    self.store_epochs().inspect_err(|_| self.change_epochs(|it| *it = before))?;
-                }
+                self.drop_epochs_without_records()?;
             }
-            self.make_room(&header, bytes_elsewhere(&header, batch.bytes()), now)?;
+
+            self.make_room(&header, extra_referenced_bytes(&header, batch.bytes()), now)?;
             self.assign_epoch(header.partition_leader_epoch, header.base_offset)?;
             if header.has_producer_id() {
                 let append = PendingAppend::new(Bytes::new(), Origin::Replication);
                 self.stage(&append, &header, batch.bytes())?;
             }
             first.get_or_insert(header.base_offset);
-            self.buffer.push(&header, records, at, false);
-            at += header.size_in_bytes();
+            self.buffer.push(&header, records, position, false);
+            position += header.size_in_bytes();
         }
         Ok(first)
     }
 
+    /// Removes the epochs that begin at the log end. If their file cannot be written, they stay.
+    fn drop_epochs_without_records(&mut self) -> Result<(), Error> {
+        let before = self.view.epochs();
+        let end = self.log_end_offset();
+        if self.change_epochs(|epochs| epochs.truncate_from_end(end)) {
+            self.store_epochs().inspect_err(|_| self.change_epochs(|epochs| *epochs = before))?;
+        }
+        Ok(())
+    }
+
     /// Rolls a new segment if the batch does not fit, after writing the batches buffered before it.
+    /// `referenced_bytes` is what a reference to a diskless batch adds to its stored size.
     fn make_room(
         &mut self,
         header: &BatchHeader,
-        elsewhere: i64,
+        referenced_bytes: i64,
         now: Millis,
     ) -> Result<(), Error> {
         let stored = header.size_in_bytes() as u64 + self.buffer.overhead(1);
         let size = Size {
-            bytes: stored.saturating_add_signed(elsewhere),
+            bytes: stored.saturating_add_signed(referenced_bytes),
             max_timestamp: header.max_timestamp,
             offsets: Offset::from(header.last_offset_delta) + 1,
         };
+
         if self.should_roll(&size, header.base_offset, now) {
             self.commit_buffer(now)?;
             self.buffer.clear();
-            // Offsets that the leader has skipped belong to the new segment. Between two, they look like lost records.
+            // Offsets that the leader has skipped belong to the new segment, because a gap between
+            // two segments looks like lost records. The exception is a gap that is too wide for the
+            // 32-bit relative offsets of one segment.
             let is_far = header.last_offset() - self.log_end_offset() > Offset::from(i32::MAX);
             self.roll(is_far.then_some(header.base_offset), now)?;
             self.begin_buffer()?;

@@ -63,8 +63,8 @@ pub(crate) struct TimeEntry {
     pub offset: u32,
 }
 
-fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
-    Some(u32::from_be_bytes(bytes.get(at..at + 4)?.try_into().ok()?))
+fn u32_at(bytes: &[u8], position: usize) -> Option<u32> {
+    Some(u32::from_be_bytes(bytes.get(position..position + 4)?.try_into().ok()?))
 }
 
 impl IndexEntry for OffsetEntry {
@@ -105,16 +105,19 @@ impl IndexEntry for TimeEntry {
     }
 }
 
+/// The part of an index that is in memory, and what is known about its file.
 #[derive(Debug)]
 struct State<E> {
     /// How many entries the file has; none before the file was read.
     stored: Option<usize>,
     /// Whether `entries` includes the entries of the file, or only those that are not written yet.
     loaded: bool,
+    /// The entries in memory, in order. Those that are not written yet come last.
     entries: Vec<E>,
+    /// The newest entry. It is known whenever `stored` is, even if `entries` is empty.
     last: Option<E>,
     /// Whether the file has invalid bytes after its entries, which must be cut off.
-    cut: bool,
+    has_invalid_tail: bool,
     /// The file was changed since the index was opened.
     written: bool,
 }
@@ -131,40 +134,41 @@ impl<E: IndexEntry> Index<E> {
             loaded: true,
             entries: Vec::new(),
             last: None,
-            cut: true,
+            has_invalid_tail: true,
             written: false,
         }))
     }
 
     /// An index whose file is read when it is needed.
-    pub(crate) fn resting() -> Self {
+    pub(crate) fn unloaded() -> Self {
         Self(RwLock::new(State {
             stored: None,
             loaded: false,
             entries: Vec::new(),
             last: None,
-            cut: false,
+            has_invalid_tail: false,
             written: false,
         }))
     }
 
-    /// Calls the closure `question` with all entries, after reading the file at `path` if they are not in memory. The
-    /// second result is the number of bytes that were loaded.
-    pub(crate) fn ask<R>(
+    /// Calls `search` with all entries, after reading the file at `path` if they are not in memory.
+    /// The second result is the number of bytes that were loaded.
+    pub(crate) fn search<R>(
         &self,
         files: &dyn Files,
         path: impl FnOnce() -> PathBuf,
-        question: impl FnOnce(&[E]) -> R,
+        search: impl FnOnce(&[E]) -> R,
     ) -> io::Result<(R, usize)> {
         if let Some(state) = self.0.try_read_for(LOCK_WAIT_MAX).filter(|state| state.loaded) {
-            return Ok((question(&state.entries), 0));
+            return Ok((search(&state.entries), 0));
         }
+
         page_cache::may_wait()?;
         let mut state = self.0.write();
         let before = state.entries.capacity();
         state.load(files, &path())?;
         let grown = state.entries.capacity().saturating_sub(before) * size_of::<E>();
-        Ok((question(&state.entries), grown))
+        Ok((search(&state.entries), grown))
     }
 
     /// The last entry of the file, without reading the others. Like any entry, it may be wrong.
@@ -190,11 +194,12 @@ impl<E: IndexEntry> Index<E> {
             return Ok(state.last);
         }
         drop(state);
+
         let mut state = self.0.write();
         state.load(files, path)?;
         let last = state.last;
         drop(state);
-        self.rest();
+        self.unload();
         Ok(last)
     }
 
@@ -215,6 +220,7 @@ impl<E: IndexEntry> Index<E> {
         }
         state.entries.push(entry);
         state.last = Some(entry);
+
         if !state.pending().len().is_multiple_of(PENDING_MAX) {
             return Ok(());
         }
@@ -234,7 +240,7 @@ impl<E: IndexEntry> Index<E> {
     #[cfg(test)]
     pub(crate) fn is_stored(&self) -> bool {
         let state = self.0.read();
-        state.stored.is_none() || (state.pending().is_empty() && !state.cut)
+        state.stored.is_none() || (state.pending().is_empty() && !state.has_invalid_tail)
     }
 
     /// Whether the file was changed since the index was opened, and so may not be synced.
@@ -244,12 +250,13 @@ impl<E: IndexEntry> Index<E> {
 
     /// Frees the memory of the entries that are in the file, and returns the bytes freed. Unwritten entries stay in
     /// memory, and so does an index that is in use: its user may be waiting for another disk.
-    pub(crate) fn rest(&self) -> usize {
+    pub(crate) fn unload(&self) -> usize {
         let Some(mut state) = self.0.try_write_for(LOCK_WAIT_MAX) else { return 0 };
         if !state.loaded {
             return 0;
         }
         let Some(stored) = state.stored else { return 0 };
+
         let before = state.entries.capacity();
         state.entries.drain(..stored);
         state.entries.shrink_to_fit();
@@ -277,7 +284,7 @@ impl<E: IndexEntry> Index<E> {
         if kept < state.entries.len() {
             state.entries.truncate(kept);
             state.last = state.entries.last().copied();
-            state.cut = true;
+            state.has_invalid_tail = true;
             state.stored = state.stored.map(|stored| stored.min(kept));
         }
         Ok(())
@@ -289,7 +296,7 @@ impl<E: IndexEntry> Index<E> {
         state.stored = Some(0);
         state.loaded = true;
         state.last = None;
-        state.cut = true;
+        state.has_invalid_tail = true;
         state.entries = Vec::new();
     }
 
@@ -300,11 +307,14 @@ impl<E: IndexEntry> Index<E> {
 }
 
 impl<E: IndexEntry> State<E> {
+    /// The entries that are not in the file yet.
     fn pending(&self) -> &[E] {
         let stored = if self.loaded { self.stored.unwrap_or(0) } else { 0 };
         self.entries.get(stored..).unwrap_or_default()
     }
 
+    /// Reads the file's entries, up to the first invalid one, and puts them in front of the pending
+    /// entries. Does nothing if they are in memory.
     fn load(&mut self, files: &dyn Files, path: &Path) -> io::Result<()> {
         if self.loaded {
             return Ok(());
@@ -314,6 +324,7 @@ impl<E: IndexEntry> State<E> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             Err(error) => return Err(error),
         };
+
         // Entries beyond the known count are stale leftovers from when the index file was longer.
         let limit = self.stored.unwrap_or(usize::MAX);
         let mut entries: Vec<E> = Vec::with_capacity(bytes.len() / E::SIZE);
@@ -325,7 +336,8 @@ impl<E: IndexEntry> State<E> {
                 _ => break,
             }
         }
-        self.cut |= bytes.len() != entries.len() * E::SIZE;
+
+        self.has_invalid_tail |= bytes.len() != entries.len() * E::SIZE;
         self.stored = Some(entries.len());
         entries.append(&mut self.entries);
         self.last = entries.last().copied();
@@ -334,15 +346,20 @@ impl<E: IndexEntry> State<E> {
         Ok(())
     }
 
+    /// Appends the pending entries to the file, and cuts off its invalid tail. Does nothing if the
+    /// file has never been read, because the index is then unchanged.
     fn store(&mut self, files: &dyn Files, path: &Path) -> io::Result<()> {
         let Some(stored) = self.stored else { return Ok(()) };
         let pending = self.pending();
         let count = pending.len();
-        if count == 0 && !self.cut {
+        if count == 0 && !self.has_invalid_tail {
             return Ok(());
         }
+
         let mut bytes = Vec::with_capacity(count * E::SIZE);
-        pending.iter().for_each(|entry| entry.encode(&mut bytes));
+        for entry in pending {
+            entry.encode(&mut bytes);
+        }
         self.written = true;
         // If no entry is stored, the content of the file is invalid, and creating it again empties it.
         let file = if stored == 0 { files.create(path)? } else { files.open(path)? };
@@ -350,10 +367,11 @@ impl<E: IndexEntry> State<E> {
         if !bytes.is_empty() {
             file.write_at(&bytes, position)?;
         }
-        if self.cut && stored > 0 {
+        if self.has_invalid_tail && stored > 0 {
             file.truncate(position + bytes.len() as u64)?;
         }
-        self.cut = false;
+
+        self.has_invalid_tail = false;
         self.stored = Some(stored + count);
         if !self.loaded {
             self.entries.clear();
@@ -364,12 +382,18 @@ impl<E: IndexEntry> State<E> {
 
 /// The entry of the last batch that ends at `offset` or before.
 pub(crate) fn floor_offset(entries: &[OffsetEntry], offset: u32) -> Option<OffsetEntry> {
-    entries.partition_point(|entry| entry.offset <= offset).checked_sub(1).map(|at| entries[at])
+    entries
+        .partition_point(|entry| entry.offset <= offset)
+        .checked_sub(1)
+        .map(|index| entries[index])
 }
 
 /// The entry of the last batch that begins at `position` or before.
 pub(crate) fn floor_position(entries: &[OffsetEntry], position: u32) -> Option<OffsetEntry> {
-    entries.partition_point(|entry| entry.position <= position).checked_sub(1).map(|at| entries[at])
+    entries
+        .partition_point(|entry| entry.position <= position)
+        .checked_sub(1)
+        .map(|index| entries[index])
 }
 
 /// The last entry that is not newer than `timestamp`.
@@ -377,7 +401,7 @@ pub(crate) fn floor_timestamp(entries: &[TimeEntry], timestamp: Millis) -> Optio
     entries
         .partition_point(|entry| entry.timestamp <= timestamp)
         .checked_sub(1)
-        .map(|at| entries[at])
+        .map(|index| entries[index])
 }
 
 #[cfg(test)]
@@ -403,15 +427,16 @@ mod tests {
             index.push(&files, || path.into(), entry(n)).unwrap();
         }
         assert_eq!(files.len(path).unwrap(), 512 * 8);
-        assert!(index.rest() > 0);
+        assert!(index.unload() > 0);
         assert_eq!(index.guard().len(), 488);
         assert_eq!(index.len(), Some(1_000));
-        let found = index.ask(&files, || path.into(), |entries| floor_offset(entries, 77)).unwrap();
+        let found =
+            index.search(&files, || path.into(), |entries| floor_offset(entries, 77)).unwrap();
         assert_eq!(found.0, Some(entry(7)));
         assert!(found.1 > 0);
         index.store(&files, path).unwrap();
         assert_eq!(files.len(path).unwrap(), 8_000);
-        let again = Index::<OffsetEntry>::resting();
+        let again = Index::<OffsetEntry>::unloaded();
         assert_eq!(again.peek_last(&files, path).unwrap(), Some(entry(1_000)));
         assert_eq!(again.last(&files, path).unwrap(), Some(entry(1_000)));
         assert!(again.guard().is_empty(), "the last entry keeps no others in memory");
@@ -427,10 +452,10 @@ mod tests {
         let index = Index::empty();
         (1..=600).for_each(|n| index.push(&files, || path.into(), entry(n)).unwrap());
         index.store(&files, path).unwrap();
-        index.rest();
+        index.unload();
         (601..=1_500).for_each(|n| index.push(&files, || path.into(), entry(n)).unwrap());
         index.store(&files, path).unwrap();
-        let (count, _) = index.ask(&files, || path.into(), <[_]>::len).unwrap();
+        let (count, _) = index.search(&files, || path.into(), <[_]>::len).unwrap();
         assert_eq!(count, 1_500);
         assert_eq!(files.len(path).unwrap(), 12_000);
     }
@@ -442,8 +467,8 @@ mod tests {
         files.set_capacity(Some(0));
         (1..=1_100).for_each(|n| index.push(&files, || path.into(), entry(n)).unwrap());
         assert!(index.store(&files, path).is_err());
-        index.rest();
-        assert_eq!(index.ask(&files, || path.into(), <[_]>::len).unwrap().0, 1_100);
+        index.unload();
+        assert_eq!(index.search(&files, || path.into(), <[_]>::len).unwrap().0, 1_100);
         files.set_capacity(None);
         index.store(&files, path).unwrap();
         assert_eq!(files.len(path).unwrap(), 1_100 * 8);
@@ -456,15 +481,18 @@ mod tests {
         (1..=5).for_each(|n| entry(n).encode(&mut bytes));
         bytes.extend([0; 100]);
         files.create(path).unwrap().write_at(&bytes, 0).unwrap();
-        let index = Index::<OffsetEntry>::resting();
+        let index = Index::<OffsetEntry>::unloaded();
         assert_eq!(index.last(&files, path).unwrap(), Some(entry(5)));
         assert!(!index.is_stored());
         index.store(&files, path).unwrap();
         assert_eq!(files.len(path).unwrap(), 40);
         files.flip_bit(path, 16 * 8 + 3).unwrap();
-        let index = Index::<OffsetEntry>::resting();
-        assert!(index.ask(&files, || path.into(), <[_]>::len).unwrap().0 <= 3);
-        assert_eq!(Index::<TimeEntry>::resting().last(&files, Path::new("/d/none")).unwrap(), None);
+        let index = Index::<OffsetEntry>::unloaded();
+        assert!(index.search(&files, || path.into(), <[_]>::len).unwrap().0 <= 3);
+        assert_eq!(
+            Index::<TimeEntry>::unloaded().last(&files, Path::new("/d/none")).unwrap(),
+            None
+        );
     }
 
     #[test]

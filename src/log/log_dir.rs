@@ -42,7 +42,7 @@ pub struct LogDir {
     /// lost (KIP-966).
     previous_broker_epoch: Option<i64>,
     /// This directory's index among the node's log directories.
-    at: usize,
+    index: usize,
     failures: Arc<Failures>,
     pub(super) checkpointed: Mutex<CheckpointedOffsets>,
     /// Held while a checkpoint file is written.
@@ -83,17 +83,17 @@ impl LogDir {
 
     /// Whether the directory has failed.
     pub fn is_offline(&self) -> bool {
-        self.failures.has_failed(self.at)
+        self.failures.has_failed(self.index)
     }
 
     /// The free-space tracker of the directory's disk.
     pub fn room(&self) -> &Room {
-        self.failures.room(self.at)
+        self.failures.room(self.index)
     }
 
     /// The directory's disk, as watched for hanging calls.
     pub fn device(&self) -> &Arc<Device> {
-        &self.failures.devices()[self.at]
+        &self.failures.devices()[self.index]
     }
 
     /// Writes one byte through to the disk. After the first time that needs no new block, and so does not wait for the
@@ -113,15 +113,17 @@ impl LogDir {
 
     /// Takes the directory offline until the next start.
     pub fn set_offline(&self, why: &dyn std::fmt::Display) {
-        self.failures.fail(self.at, why);
+        self.failures.fail(self.index, why);
     }
 }
 
-/// Opens the directory `path` with the index `at`, and creates it if it does not exist.
+/// Locks the log directory `path`, which is created if it does not exist, and reads the files that
+/// describe it. `index` is its position among the node's log directories.
 pub(super) fn open(
     shared: &Arc<dyn Files>,
     path: &Path,
-    (at, failures): (usize, &Arc<Failures>),
+    index: usize,
+    failures: &Arc<Failures>,
 ) -> Result<LogDir, Error> {
     let files = &**shared;
     files.create_dir(path).map_err(Error::io(path.display()))?;
@@ -132,23 +134,25 @@ pub(super) fn open(
             path.display()
         ))
     })?;
+
     let marker = path.join(CLEAN_SHUTDOWN);
-    let clean = match files.read(&marker) {
+    let marker_content = match files.read(&marker) {
         Ok(bytes) => Some(bytes),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => return Err(Error::io(marker.display())(error)),
     };
+
     let properties = MetaProperties::read(files, path)?;
-    let journal = Journal::open(shared.clone(), path, clean.is_some())?;
+    let journal = Journal::open(shared.clone(), path, marker_content.is_some())?;
     let checkpointed = CheckpointedOffsets::read(files, path)?;
     Ok(LogDir {
         path: path.to_owned(),
         properties,
         earlier_ids: directory_ids::read(files, path).map_err(Error::io(path.display()))?,
-        clean_shutdown: clean.is_some(),
-        had_failed_sync: clean.is_none() && failed_sync::is_noted(files, path),
-        previous_broker_epoch: clean.as_deref().and_then(broker_epoch),
-        at,
+        clean_shutdown: marker_content.is_some(),
+        had_failed_sync: marker_content.is_none() && failed_sync::is_noted(files, path),
+        previous_broker_epoch: marker_content.as_deref().and_then(broker_epoch),
+        index,
         failures: failures.clone(),
         checkpointed: Mutex::new(checkpointed),
         writing: Mutex::default(),
@@ -158,8 +162,8 @@ pub(super) fn open(
     })
 }
 
-/// A directory that could not be opened.
-pub(super) fn offline(path: &Path, (at, failures): (usize, &Arc<Failures>)) -> LogDir {
+/// Returns the stand-in for a log directory that could not be opened.
+pub(super) fn offline(path: &Path, index: usize, failures: &Arc<Failures>) -> LogDir {
     LogDir {
         path: path.to_owned(),
         properties: None,
@@ -167,7 +171,7 @@ pub(super) fn offline(path: &Path, (at, failures): (usize, &Arc<Failures>)) -> L
         clean_shutdown: false,
         had_failed_sync: false,
         previous_broker_epoch: None,
-        at,
+        index,
         failures: failures.clone(),
         checkpointed: Mutex::default(),
         writing: Mutex::default(),
@@ -177,6 +181,7 @@ pub(super) fn offline(path: &Path, (at, failures): (usize, &Arc<Failures>)) -> L
     }
 }
 
+/// Reads the broker epoch from the content of the marker of a clean stop.
 fn broker_epoch(bytes: &[u8]) -> Option<i64> {
     let json: serde_json::Value = serde_json::from_slice(bytes).ok()?;
     json.get("brokerEpoch")?.as_i64().filter(|epoch| *epoch >= 0)

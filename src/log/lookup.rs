@@ -70,7 +70,7 @@ impl PartitionView {
         Ok(None)
     }
 
-    /// The first record that has the newest timestamp of all.
+    /// Finds the first record that has the largest timestamp in the log.
     pub fn offset_for_max_timestamp(&self) -> Result<Option<TimedOffset>, SearchError> {
         let mut best: Option<(Millis, Offset, Arc<Segment>)> = None;
         for segment in self.segments().iter() {
@@ -84,19 +84,24 @@ impl PartitionView {
     }
 }
 
+/// Finds the first record of `segment` that is at or after the offset `start`, and is not older
+/// than `timestamp`. The time index gives the batch at which the search begins.
 fn first_since(
     segment: &Arc<Segment>,
     timestamp: Millis,
     start: Offset,
 ) -> Result<Option<TimedOffset>, SearchError> {
     let floor =
-        segment.ask_times(|entries| floor_timestamp(entries, timestamp)).map_err(Error::from)?;
+        segment.search_times(|entries| floor_timestamp(entries, timestamp)).map_err(Error::from)?;
     let from = floor
         .map_or(segment.base_offset(), |entry| segment.base_offset() + Offset::from(entry.offset));
     find(segment, from.max(start), |record| record.timestamp >= timestamp && record.offset >= start)
 }
 
-/// The first record, in the batches from `offset` on, for which `wanted` is true.
+/// Finds the first record for which `wanted` is true, in the batches of `segment` from `offset` on.
+///
+/// If `wanted` accepts any record of a batch, it must also accept the batch's largest timestamp:
+/// other batches are skipped by their headers.
 fn find(
     segment: &Arc<Segment>,
     offset: Offset,
@@ -107,28 +112,30 @@ fn find(
     let first = segment.locate(offset, size).map_err(|error| damaged(segment, error))?;
     let Some(first) = first else { return Ok(None) };
     let file = segment.file().map_err(Error::from)?;
+
     let mut scanner = Scanner::headers(&*file, first.position, size, segment.base_offset());
     let mut buffer = Vec::new();
-    while let Some(found) =
+    while let Some(located) =
         scanner.next_header().map_err(|bad| corrupt(scanner.position(), &bad))?
     {
         // If the newest timestamp of the batch is not wanted, no record of it is.
         let newest = PartialRecord {
             offset: Offset::MAX,
-            timestamp: found.header.max_timestamp,
+            timestamp: located.header.max_timestamp,
             key_size: -1,
             value_size: -1,
         };
         if !wanted(&newest) {
             continue;
         }
-        let batch = scanner.batch(&found).map_err(|bad| corrupt(found.position, &bad))?;
-        batch.check_crc().map_err(|bad| corrupt(found.position, &bad.into()))?;
+
+        let batch = scanner.batch(&located).map_err(|bad| corrupt(located.position, &bad))?;
+        batch.check_crc().map_err(|bad| corrupt(located.position, &bad.into()))?;
         let batch = segment.place().plain(batch, &mut buffer)?;
-        let leader_epoch = found.header.partition_leader_epoch;
+        let leader_epoch = located.header.partition_leader_epoch;
         if is_reference(batch.header()) {
-            let timestamp = found.header.max_timestamp;
-            let offset = found.header.base_offset;
+            let timestamp = located.header.max_timestamp;
+            let offset = located.header.base_offset;
             return Ok(Some(TimedOffset { timestamp, offset, leader_epoch }));
         }
         if let Some(record) = first_record(&batch, &wanted)? {
@@ -142,6 +149,7 @@ fn find(
     Ok(None)
 }
 
+/// Returns the first record of `batch` for which `wanted` is true, without reading keys or values.
 pub(super) fn first_record(
     batch: &Batch<'_>,
     wanted: impl Fn(&PartialRecord) -> bool,

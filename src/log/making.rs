@@ -23,36 +23,43 @@ use vltava_protocol::types::TopicPartition;
 /// Creates the directory of `place`, which does not exist, for a log without records.
 pub(super) fn make(
     place: &Arc<Place>,
-    at: &TopicPartition,
+    partition: &TopicPartition,
     options: &OpenOptions,
 ) -> Result<Loaded, Error> {
     let dir = place.dir();
-    let aside = dir.with_file_name(names::deleted(at, options.incarnation));
+    let temporary = dir.with_file_name(names::deleted(partition, options.incarnation));
     // The temporary directory may exist already, if an earlier attempt has failed.
-    place.files.create_dir(&aside).map_err(Error::io(aside.display()))?;
-    place.set_dir(aside.clone());
-    let made = fill(place, &aside, options);
+    place.files.create_dir(&temporary).map_err(Error::io(temporary.display()))?;
+
+    place.set_dir(temporary.clone());
+    let loaded = fill(place, &temporary, options);
     place.set_dir(dir.to_path_buf());
-    let made = made?;
-    place.files.rename(&aside, &dir).map_err(Error::io(dir.display()))?;
-    Ok(made)
+    let loaded = loaded?;
+
+    place.files.rename(&temporary, &dir).map_err(Error::io(dir.display()))?;
+    Ok(loaded)
 }
 
+/// Writes the files of an empty log into `dir`: the topic id, the leader epochs, and a segment at
+/// the log start offset. Returns the state of that log.
 fn fill(place: &Arc<Place>, dir: &Path, options: &OpenOptions) -> Result<Loaded, Error> {
     let start = options.log_start_offset;
     let owner = &options.owner;
     if let Some(id) = owner.topic_id {
         partition_metadata::write_new(&*place.files, dir, id)?;
     }
+
     let mut epochs = Epochs::default();
     if let Some(epoch) = owner.leader_epoch {
         epochs.assign(epoch, start);
     }
     epochs::write_new(&*place.files, dir, &epochs)?;
+
     let segment = Segment::create(place, start)?;
     // Create empty index files, or Apache Kafka logs an error for each partition if started on the directory.
     segment.store_indexes()?;
     segment.close_file();
+
     Ok(Loaded {
         segments: vec![segment],
         log_start_offset: start,

@@ -54,7 +54,7 @@ impl MetaProperties {
         Ok(Self::read_marked(files, dir)?.map(|(_, is_marked)| is_marked))
     }
 
-    /// Like `read`, with whether the file is marked for a journal.
+    /// Like `read`, but also returns whether the file is marked as having a journal.
     fn read_marked(files: &dyn Files, dir: &Path) -> Result<Option<(Self, bool)>, Error> {
         let path = dir.join(META_PROPERTIES);
         let bytes = match files.read(&path) {
@@ -75,7 +75,7 @@ impl MetaProperties {
 
     /// Durably marks a formatted directory as having a journal, or as having none.
     pub(crate) fn mark_journal(files: &dyn Files, dir: &Path, has_journal: bool) -> io::Result<()> {
-        let marked = Self::read_marked(files, dir).and_then(|found| match found {
+        let marked = Self::read_marked(files, dir).and_then(|content| match content {
             // A mark that is there may come from a write whose sync has failed.
             Some((properties, is_marked)) if is_marked || has_journal => {
                 properties.write_marked(files, dir, has_journal)
@@ -94,19 +94,22 @@ impl MetaProperties {
             .map_err(Error::io(path.display()))
     }
 
+    /// Parses the file's text. The second result is whether it is marked as having a journal.
     fn decode(text: &str) -> Result<(Self, bool), String> {
         let values = properties(text);
         let number = |key: &str| {
             let value = values.get(key).map(|value| value.parse::<i32>());
             value.transpose().map_err(|_| format!("{key} is not a number"))
         };
-        let stored = number("version")?.ok_or("no version")?;
-        let has_journal = stored >= JOURNAL_VERSIONS;
-        let version = if has_journal { stored - JOURNAL_VERSIONS } else { stored };
+
+        let stored_version = number("version")?.ok_or("no version")?;
+        let has_journal = stored_version >= JOURNAL_VERSIONS;
+        let version = if has_journal { stored_version - JOURNAL_VERSIONS } else { stored_version };
+
         let node_id = match version {
             0 => number("broker.id")?,
             1 => number("node.id")?,
-            _ => return Err(format!("version {stored} is unknown")),
+            _ => return Err(format!("version {stored_version} is unknown")),
         };
         let cluster_id = values.get("cluster.id").cloned();
         let directory_id = values
@@ -114,6 +117,7 @@ impl MetaProperties {
             .map(|id| id.parse::<Uuid>())
             .transpose()
             .map_err(|_| "directory.id is not a uuid")?;
+
         if version == 1 && (cluster_id.is_none() || node_id.is_none()) {
             return Err("cluster.id or node.id is missing".into());
         }
@@ -123,18 +127,17 @@ impl MetaProperties {
     fn encode(&self, has_journal: bool) -> String {
         let (note, added) = if has_journal { (JOURNAL_NOTE, JOURNAL_VERSIONS) } else { ("", 0) };
         let mut text = format!("#{note}\n");
-        let mut put = |key: &str, value: Option<String>| {
-            if let Some(value) = value {
-                text.push_str(&format!("{key}={value}\n"));
-            }
-        };
-        put(
-            if self.version == 0 { "broker.id" } else { "node.id" },
-            self.node_id.map(|id| id.to_string()),
-        );
-        put("directory.id", self.directory_id.map(|id| id.to_string()));
-        put("version", Some((self.version + added).to_string()));
-        put("cluster.id", self.cluster_id.clone());
+        if let Some(id) = self.node_id {
+            let key = if self.version == 0 { "broker.id" } else { "node.id" };
+            text.push_str(&format!("{key}={id}\n"));
+        }
+        if let Some(id) = self.directory_id {
+            text.push_str(&format!("directory.id={id}\n"));
+        }
+        text.push_str(&format!("version={}\n", self.version + added));
+        if let Some(id) = &self.cluster_id {
+            text.push_str(&format!("cluster.id={id}\n"));
+        }
         text
     }
 }
@@ -142,9 +145,12 @@ impl MetaProperties {
 /// The keys and values of a properties file. Continuation lines are not supported, since neither Kafka nor this node
 /// writes any here.
 fn properties(text: &str) -> BTreeMap<String, String> {
-    let lines = text.lines().map(str::trim_start).filter(|line| !line.starts_with(['#', '!']));
-    let pairs = lines.filter_map(|line| line.split_once(['=', ':']));
-    pairs.map(|(key, value)| (key.trim().to_owned(), value.trim().replace('\\', ""))).collect()
+    text.lines()
+        .map(str::trim_start)
+        .filter(|line| !line.starts_with(['#', '!']))
+        .filter_map(|line| line.split_once(['=', ':']))
+        .map(|(key, value)| (key.trim().to_owned(), value.trim().replace('\\', "")))
+        .collect()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! A directory may have names from any version of Kafka. Unknown ones are [`Directory::Other`], and are left alone.
 
 use std::fmt::Write;
+use std::str::FromStr;
 
 use vltava_protocol::encoding::hex;
 use vltava_protocol::types::{Offset, TopicPartition, Uuid};
@@ -45,10 +46,15 @@ pub fn file(offset: Offset, suffix: &str) -> String {
 
 /// The offset in the name `<offset><suffix>`; none for other names.
 pub fn offset(name: &str, suffix: &str) -> Option<Offset> {
-    let digits = name.strip_suffix(suffix)?;
-    (!digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit()))
-        .then(|| digits.parse().ok())
-        .flatten()
+    parse_digits(name.strip_suffix(suffix)?)
+}
+
+/// Parses a number that consists of decimal digits only. `parse` alone would accept a sign.
+fn parse_digits<T: FromStr>(text: &str) -> Option<T> {
+    if !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    text.parse().ok()
 }
 
 /// The offset at the beginning of a file's name, whatever the suffix.
@@ -74,9 +80,9 @@ pub enum Directory {
 /// The longest name that Kafka gives a directory.
 const NAME_MAX: usize = 255;
 
-/// The directory of a partition.
-pub fn partition(at: &TopicPartition) -> String {
-    format!("{}-{}", at.topic, at.partition)
+/// Returns the name of a partition's directory.
+pub fn partition(id: &TopicPartition) -> String {
+    format!("{}-{}", id.topic, id.partition)
 }
 
 /// Reads the name of a directory.
@@ -97,45 +103,48 @@ pub fn directory(name: &str) -> Directory {
     parse_partition(name).map_or(Directory::Other, Directory::Partition)
 }
 
+/// Parses `<topic>-<partition>`.
 fn parse_partition(name: &str) -> Option<TopicPartition> {
     let (topic, partition) = name.rsplit_once('-')?;
-    let digits = !partition.is_empty() && partition.bytes().all(|byte| byte.is_ascii_digit());
-    (!topic.is_empty() && digits)
-        .then(|| partition.parse().ok())
-        .flatten()
-        .map(|at| TopicPartition::new(topic, at))
+    if topic.is_empty() {
+        return None;
+    }
+    Some(TopicPartition::new(topic, parse_digits(partition)?))
 }
 
-/// The name that the directory of `at` gets before it is removed.
-pub fn deleted(at: &TopicPartition, unique: Uuid) -> String {
-    with_suffix(at, unique, "-delete", true)
+/// The name that the directory of `partition` gets before it is removed.
+pub fn deleted(partition: &TopicPartition, unique: Uuid) -> String {
+    with_suffix(partition, unique, "-delete", true)
 }
 
-/// The name that the directory of `at` gets if the metadata does not assign the replica to this node.
-pub fn stray(at: &TopicPartition, unique: Uuid) -> String {
-    with_suffix(at, unique, "-stray", true)
+/// The name that the directory of `partition` gets if the metadata does not assign the replica to
+/// this node.
+pub fn stray(partition: &TopicPartition, unique: Uuid) -> String {
+    with_suffix(partition, unique, "-stray", true)
 }
 
 /// Whether the name of [`future`] fits. The topic's name may be too long, and cannot be shortened there: after a
 /// restart it identifies the replica.
-pub fn has_future(at: &TopicPartition) -> bool {
-    future(at, Uuid::ZERO).len() <= NAME_MAX
+pub fn has_future(partition: &TopicPartition) -> bool {
+    future(partition, Uuid::ZERO).len() <= NAME_MAX
 }
 
-/// The name of the directory for a copy of `at` from another log directory.
-pub fn future(at: &TopicPartition, unique: Uuid) -> String {
-    with_suffix(at, unique, "-future", false)
+/// The name of the directory for a copy of `partition` from another log directory.
+pub fn future(partition: &TopicPartition, unique: Uuid) -> String {
+    with_suffix(partition, unique, "-future", false)
 }
 
-fn with_suffix(at: &TopicPartition, unique: Uuid, suffix: &str, shorten: bool) -> String {
-    let end = format!("-{}.{}{suffix}", at.partition, hex(unique.as_bytes()));
+/// Returns `<topic>-<partition>.<unique><suffix>`. With `shorten`, the topic's name is cut so that
+/// the result has at most [`NAME_MAX`] bytes.
+fn with_suffix(id: &TopicPartition, unique: Uuid, suffix: &str, shorten: bool) -> String {
+    let end = format!("-{}.{}{suffix}", id.partition, hex(unique.as_bytes()));
     // The topic's name is shortened if necessary: nobody needs the whole name of a deleted directory. Topic names are
     // ASCII; any other is kept whole.
     let room = NAME_MAX.saturating_sub(end.len());
     let topic = if shorten {
-        at.topic.get(..room.min(at.topic.len())).unwrap_or(&at.topic)
+        id.topic.get(..room.min(id.topic.len())).unwrap_or(&id.topic)
     } else {
-        &at.topic
+        &id.topic
     };
     format!("{topic}{end}")
 }

@@ -28,6 +28,7 @@ pub type Slot = u32;
 #[derive(Debug, Default)]
 pub struct News(Mutex<Listed>);
 
+/// The changed partitions by the level of their change, and the reader's waker while it waits.
 #[derive(Debug, Default)]
 struct Listed {
     routine: Vec<Slot>,
@@ -61,15 +62,20 @@ impl News {
         self.list(slot, Level::Urgent);
     }
 
+    /// Adds a partition to the list for `level`. An urgent change wakes the reader.
     fn list(&self, slot: Slot, level: Level) {
         let mut listed = self.0.lock();
         if level == Level::Routine {
-            return listed.routine.push(slot);
+            listed.routine.push(slot);
+            return;
         }
+
         listed.urgent.push(slot);
         let waker = listed.waker.take();
         drop(listed);
-        waker.into_iter().for_each(Waker::wake);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
     }
 }
 
@@ -95,10 +101,12 @@ pub(super) struct Signal {
 }
 
 impl Signal {
+    /// Whether the reader is waiting for an urgent change.
     pub(super) fn is_awaited(&self) -> bool {
         self.news.0.lock().waker.is_some()
     }
 
+    /// Lists the partition, unless it is listed with this level or a higher one already.
     pub(super) fn raise(&self, level: Level) {
         if self.level.fetch_max(level as u8, Ordering::SeqCst) < level as u8 {
             self.news.list(self.slot, level);

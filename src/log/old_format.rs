@@ -18,7 +18,8 @@ pub(super) fn refusal(segment: &Segment) -> Error {
     ApiError::new(ErrorCode::UnsupportedForMessageFormat, text).into()
 }
 
-/// Whether there is a whole record of format 0 or 1 at `position`. The checksum tells it from a torn batch.
+/// Whether `file` has a whole record of format 0 or 1 between `position` and `end`. The record's
+/// checksum tells it from a torn batch.
 pub fn is_record(file: &dyn File, position: u64, end: u64) -> io::Result<bool> {
     // offset i64 │ size i32 │ crc u32 │ magic i8 │ …
     let mut head = [0; 17];
@@ -26,14 +27,16 @@ pub fn is_record(file: &dyn File, position: u64, end: u64) -> io::Result<bool> {
         return Ok(false);
     }
     read_exact_at(file, &mut head, position)?;
-    let field =
-        |at: usize| u32::from_be_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
-    let size = field(8);
-    let sum = field(12);
-    if !(0..2).contains(&head[16]) || size < 5 || position + 12 + u64::from(size) > end {
+
+    let size = u32::from_be_bytes([head[8], head[9], head[10], head[11]]);
+    let crc = u32::from_be_bytes([head[12], head[13], head[14], head[15]]);
+    let magic = head[16];
+    // The size counts the bytes after its own field, so at least the crc and the magic byte.
+    if magic > 1 || size < 5 || position + 12 + u64::from(size) > end {
         return Ok(false);
     }
-    let mut summed = vec![0; size as usize - 4];
-    read_exact_at(file, &mut summed, position + 16)?;
-    Ok(crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32IsoHdlc, &summed) == u64::from(sum))
+
+    let mut after_crc = vec![0; size as usize - 4];
+    read_exact_at(file, &mut after_crc, position + 16)?;
+    Ok(crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32IsoHdlc, &after_crc) == u64::from(crc))
 }

@@ -73,7 +73,7 @@ impl Log {
         Self::open_for(view, files, dir, settings, options)
     }
 
-    /// Opens a log for an existing view, which may have readers.
+    /// Like [`Log::open`], but publishes the log to an existing view, which may have readers.
     pub(crate) fn open_for(
         view: Arc<PartitionView>,
         files: Arc<dyn Files>,
@@ -87,17 +87,19 @@ impl Log {
         let explained_start = loaded.explained_start;
         let mut log = Self::assemble(view, place, settings, options, loaded);
         log.load_removals(explained_start, options)?;
+
         if let Some(id) = options.owner.topic_id {
-            or_later(log.assign_topic_id(id))?;
+            ignore_shortage(log.assign_topic_id(id))?;
         }
         if let Some(epoch) = options.owner.leader_epoch {
             // If a resource shortage keeps the epoch from being stored, the first append retries.
-            or_later(log.assign_epoch(epoch, log.log_end_offset()))?;
+            ignore_shortage(log.assign_epoch(epoch, log.log_end_offset()))?;
         }
         if !log.epochs_stored {
             // Rewrite the epoch file now, or a flush would sync the outdated one, and the next start would trust it.
-            or_later(log.store_epochs())?;
+            ignore_shortage(log.store_epochs())?;
         }
+
         if log.active.segment.size() == 0 {
             log.find_final_gap();
         }
@@ -142,7 +144,7 @@ impl Log {
 
 /// Ignores a resource shortage in a write that can be repeated later: a log that failed to open on a full disk could
 /// neither be read nor free any space.
-pub(super) fn or_later(written: Result<(), Error>) -> Result<(), Error> {
+pub(super) fn ignore_shortage(written: Result<(), Error>) -> Result<(), Error> {
     match written {
         Err(error) if error.is_shortage() => {
             tracing::warn!(%error, "deferring a write while opening a log: out of disk space or another resource");
@@ -152,27 +154,33 @@ pub(super) fn or_later(written: Result<(), Error>) -> Result<(), Error> {
     }
 }
 
-/// The files of a log that may not be synced, because an earlier process has written them.
-pub(super) fn doubtful(loaded: &Loaded, options: &OpenOptions) -> Unsynced {
+/// Returns the files of a log that may not be synced, because an earlier process has written them.
+pub(super) fn find_unsynced(loaded: &Loaded, options: &OpenOptions) -> Unsynced {
     let mut unsynced = Unsynced::default();
-    let is_known = options.clean_shutdown && !loaded.new_dir;
+    let was_closed_cleanly = options.clean_shutdown && !loaded.new_dir;
     // An empty log may never have been synced, however it was closed.
-    if !is_known || loaded.recovery_point == 0 {
+    if !was_closed_cleanly || loaded.recovery_point == 0 {
         unsynced.names_changed();
         unsynced.dir_changed();
     }
-    if !is_known || !loaded.epochs_stored {
+
+    if !was_closed_cleanly || !loaded.epochs_stored {
         unsynced.epochs_changed();
     }
-    if !is_known {
+
+    if !was_closed_cleanly {
         unsynced.keys_changed();
-        let taken = loaded.snapshots.range(loaded.recovery_point..);
-        taken.for_each(|offset| unsynced.snapshot_taken(*offset));
+        for offset in loaded.snapshots.range(loaded.recovery_point..) {
+            unsynced.snapshot_taken(*offset);
+        }
     }
+
     // A closed segment's indexes may be unsynced: they are only synced with later records, or were just rebuilt.
-    let synced = loaded.segments.partition_point(|one| one.base_offset() < loaded.recovery_point);
-    for (at, segment) in loaded.segments.iter().enumerate() {
-        if segment.has_written_indexes() || (!is_known && at + 1 >= synced) {
+    let segments_below =
+        loaded.segments.partition_point(|segment| segment.base_offset() < loaded.recovery_point);
+    for (index, segment) in loaded.segments.iter().enumerate() {
+        let is_near_end = index + 1 >= segments_below;
+        if segment.has_written_indexes() || (!was_closed_cleanly && is_near_end) {
             unsynced.indexes_stored(segment);
         }
     }

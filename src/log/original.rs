@@ -50,17 +50,31 @@ pub struct Original {
     pub epochs: Vec<u8>,
 }
 
+/// Where a run of whole batches starts. A run has about [`RUN_BYTES`], and is decrypted as a whole.
+#[derive(Clone, Copy, Debug)]
+struct RunStart {
+    /// The position in the uploaded segment, which has neither encryption nor references.
+    plain: u64,
+    /// The position in the file on the disk.
+    stored: u64,
+}
+
 /// Builds the indexes of a segment for upload, batch by batch.
 #[derive(Default)]
 struct Indexing {
+    /// The plain bytes of the batches so far.
     size: u64,
+    /// The plain bytes since the last entry of the offset index.
     since_entry: u64,
+    /// The newest timestamp so far.
     newest: Option<TimeEntry>,
+    /// The last entry of the time index.
     last_time: Option<TimeEntry>,
+    /// The encoded offset index.
     offsets: Vec<u8>,
+    /// The encoded time index.
     times: Vec<u8>,
-    /// The start of each chunk of batches: its position in the plain segment, and in the stored file.
-    runs: Vec<(u64, u64)>,
+    runs: Vec<RunStart>,
     is_encrypted: bool,
     has_transactions: bool,
     has_references: bool,
@@ -68,11 +82,12 @@ struct Indexing {
 
 impl Indexing {
     /// Adds a batch that ends at the relative offset `offset`, and whose plain form has `len` bytes.
-    fn add(&mut self, found: &Found, offset: u32, len: u64, interval: u64) {
-        if self.runs.last().is_none_or(|(plain, _)| self.size - plain >= RUN_BYTES) {
-            self.runs.push((self.size, found.position));
+    fn add(&mut self, located: &Found, offset: u32, len: u64, interval: u64) {
+        if self.runs.last().is_none_or(|run| self.size - run.plain >= RUN_BYTES) {
+            self.runs.push(RunStart { plain: self.size, stored: located.position });
         }
-        let timestamp = found.header.max_timestamp;
+
+        let timestamp = located.header.max_timestamp;
         if timestamp > self.newest.map_or(NO_TIMESTAMP, |newest| newest.timestamp) {
             self.newest = Some(TimeEntry { timestamp, offset });
         }
@@ -83,12 +98,14 @@ impl Indexing {
             self.add_newest();
             self.since_entry = 0;
         }
-        self.is_encrypted |= is_encrypted(&found.header);
-        self.has_transactions |= found.header.is_transactional();
+
+        self.is_encrypted |= is_encrypted(&located.header);
+        self.has_transactions |= located.header.is_transactional();
         self.since_entry += len;
         self.size += len;
     }
 
+    /// Adds the newest timestamp to the time index, unless it is the last entry already.
     fn add_newest(&mut self) {
         if let Some(newest) = self.newest.filter(|newest| Some(*newest) != self.last_time) {
             newest.encode(&mut self.times);
@@ -98,31 +115,37 @@ impl Indexing {
 }
 
 impl Segment {
-    /// Checks a closed segment, after which the next one begins at `end`, in a log with these epochs. `interval` is
-    /// `index.interval.bytes`. Errors: `Corrupt`, `Io`.
+    /// Checks every batch of this closed segment, and returns all that its upload needs.
+    ///
+    /// `end` is the base offset of the next segment, `epochs` are the log's leader epochs, and
+    /// `interval` is `index.interval.bytes`. Fails with `Corrupt` or `Io`.
     pub fn original(
         self: &Arc<Self>,
         end: Offset,
         mut epochs: Epochs,
         interval: u32,
     ) -> Result<Original, Error> {
+        // Without a valid snapshot at `end`, the producers are replayed while the batches are
+        // checked.
         let path = self.place().dir().join(names::file(end, names::SNAPSHOT));
-        let stored = self
+        let stored_snapshot = self
             .read_beside(&self.path(names::LOG), &path)?
             .filter(|bytes| snapshot::decode(bytes).is_ok());
-        let mut replayed = match stored {
+        let mut replayed = match stored_snapshot {
             Some(_) => None,
             None => Some(self.first_producers()?.unwrap_or_default()),
         };
+
         let file = self.file()?;
         let size = self.size();
-        let mut indexing = self.check_whole(&*file, (size, end), interval, replayed.as_mut())?;
+        let mut indexing = self.check_whole(&*file, size, end, interval, replayed.as_mut())?;
         indexing.add_newest();
-        indexing.runs.push((indexing.size, size));
+        indexing.runs.push(RunStart { plain: indexing.size, stored: size });
         if indexing.has_transactions {
             // The transaction index may be lost, and readers of a remote segment cannot scan its batches for markers.
-            self.suspect_no_file();
+            self.verify_missing_txn_index();
         }
+
         epochs.truncate_from_end(end);
         let place = self.place().clone();
         let runs = indexing.runs;
@@ -147,7 +170,7 @@ impl Segment {
             offset_index: indexing.offsets,
             time_index: indexing.times,
             transactions: txn_index::encode(&self.aborted()?),
-            producers: stored
+            producers: stored_snapshot
                 .unwrap_or_else(|| snapshot::encode(replayed.unwrap_or_default().active())),
             epochs: epochs::encode(&epochs).into_bytes(),
         })
@@ -158,39 +181,44 @@ impl Segment {
         self.place().master_for_copies(settings)
     }
 
+    /// Checks the batches in the first `size` bytes of `file`, whose offsets must be below `end`,
+    /// and builds their indexes. Replays them into `producers`, if that is given.
     fn check_whole(
         &self,
         file: &dyn File,
-        (size, end): (u64, Offset),
+        size: u64,
+        end: Offset,
         interval: u32,
         mut producers: Option<&mut Producers>,
     ) -> Result<Indexing, Error> {
         let mut scanner = Scanner::batches(file, 0, size, self.base_offset());
         let mut indexing = Indexing::default();
         let mut buffer = Vec::new();
-        while let Some(found) =
+        while let Some(located) =
             scanner.next_header().map_err(|bad| self.corrupt(scanner.position(), &bad))?
         {
-            let corrupt = |bad: Bad| self.corrupt(found.position, &bad);
-            let last = found.header.last_offset();
+            let corrupt = |bad: Bad| self.corrupt(located.position, &bad);
+            let last = located.header.last_offset();
             // Check the offset's range separately: the batch's crc does not cover its base offset.
-            let offset = u32::try_from(last - self.base_offset())
-                .ok()
-                .filter(|_| last < end)
-                .ok_or_else(|| corrupt(Bad::Order(last)))?;
-            let batch = scanner.batch(&found).map_err(corrupt)?;
+            let offset = match u32::try_from(last - self.base_offset()) {
+                Ok(offset) if last < end => offset,
+                _ => return Err(corrupt(Bad::Order(last))),
+            };
+            let batch = scanner.batch(&located).map_err(corrupt)?;
             batch.check_crc().map_err(|bad| corrupt(bad.into()))?;
+
             if let Some(producers) = producers.as_mut()
-                && found.header.has_producer_id()
+                && located.header.has_producer_id()
             {
-                let ends = if found.header.is_control() { marker(&batch) } else { None };
-                producers.replay(&found.header, ends);
+                let marker = if located.header.is_control() { marker(&batch) } else { None };
+                producers.replay(&located.header, marker);
             }
+
             let plain = self.place().plain(batch, &mut buffer)?;
             let reference = Reference::of(&plain)?;
             indexing.has_references |= reference.is_some();
             let len = reference.map_or(plain.bytes().len() as u64, |real| real.size.into());
-            indexing.add(&found, offset, len, u64::from(interval));
+            indexing.add(&located, offset, len, u64::from(interval));
         }
         Ok(indexing)
     }
@@ -201,24 +229,25 @@ impl Segment {
 pub struct References {
     file: Arc<dyn File>,
     place: Arc<Place>,
-    /// Each chunk's start in the expanded segment and in the stored file, followed by the end positions.
-    runs: Vec<(u64, u64)>,
+    /// The start of each run, followed by the end of the last run.
+    runs: Vec<RunStart>,
 }
 
 impl References {
-    /// The stored batches that cover `range` of the expanded segment, and the number of their expanded bytes before
-    /// `range`. Waits for the disk.
+    /// Reads the stored batches that cover `range` of the expanded segment, and decrypts them. Also
+    /// returns the number of their expanded bytes that lie before `range`. Blocks on the disk.
     pub fn around(&self, range: Range<u64>) -> Result<(Vec<u8>, usize), Error> {
-        let first = self.runs.partition_point(|(real, _)| *real <= range.start).saturating_sub(1);
-        let behind = self.runs.partition_point(|(real, _)| *real < range.end).max(first);
-        let Some((from, to)) = self.runs.get(first).zip(self.runs.get(behind)) else {
+        let first = self.runs.partition_point(|run| run.plain <= range.start).saturating_sub(1);
+        let after = self.runs.partition_point(|run| run.plain < range.end).max(first);
+        let (Some(from), Some(to)) = (self.runs.get(first), self.runs.get(after)) else {
             return Err(Error::Corrupt(format!("the segment ends before byte {}", range.end)));
         };
-        let mut stored = vec![0; (to.1 - from.1) as usize];
+
+        let mut stored = vec![0; (to.stored - from.stored) as usize];
         let mut plain = Vec::new();
-        read_exact_at(&*self.file, &mut stored, from.1)?;
+        read_exact_at(&*self.file, &mut stored, from.stored)?;
         self.place.decrypt(&stored, &mut plain)?;
-        Ok((plain, (range.start - from.0) as usize))
+        Ok((plain, (range.start - from.plain) as usize))
     }
 }
 
@@ -227,26 +256,32 @@ impl References {
 struct Decrypting {
     file: Arc<dyn File>,
     place: Arc<Place>,
-    /// Each chunk's start in the decrypted segment and in the stored file, followed by the end positions.
-    runs: Vec<(u64, u64)>,
+    /// The start of each run, followed by the end of the last run.
+    runs: Vec<RunStart>,
 }
 
 impl File for Decrypting {
+    /// Decrypts each run that overlaps the wanted bytes, and copies these out of it.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        let first = self.runs.partition_point(|(plain, _)| *plain <= position).saturating_sub(1);
+        let first = self.runs.partition_point(|run| run.plain <= position).saturating_sub(1);
         let mut done = 0;
         let mut plain = Vec::new();
         for run in self.runs[first..].windows(2) {
             if done == buffer.len() {
                 break;
             }
+
+            let start = run[0];
+            let end = run[1];
             let mut stored =
-                vec![0; usize::try_from(run[1].1 - run[0].1).map_err(io::Error::other)?];
-            read_exact_at(&*self.file, &mut stored, run[0].1)?;
+                vec![0; usize::try_from(end.stored - start.stored).map_err(io::Error::other)?];
+            read_exact_at(&*self.file, &mut stored, start.stored)?;
             plain.clear();
-            let decrypted = self.place.decrypt(&stored, &mut plain);
-            decrypted.map_err(|error| io::Error::other(error.to_string()))?;
-            let from = usize::try_from(position + done as u64 - run[0].0).unwrap_or(usize::MAX);
+            self.place
+                .decrypt(&stored, &mut plain)
+                .map_err(|error| io::Error::other(error.to_string()))?;
+
+            let from = usize::try_from(position + done as u64 - start.plain).unwrap_or(usize::MAX);
             let wanted = plain.get(from..).unwrap_or_default();
             let len = wanted.len().min(buffer.len() - done);
             buffer[done..done + len].copy_from_slice(&wanted[..len]);
@@ -256,7 +291,7 @@ impl File for Decrypting {
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.runs.last().map_or(0, |(plain, _)| *plain))
+        Ok(self.runs.last().map_or(0, |end| end.plain))
     }
 
     fn pwritev(&self, _: &mut [IoSlice<'_>], _: u64) -> io::Result<()> {

@@ -32,7 +32,11 @@ pub fn read(files: &dyn Files, dir: &Path) -> Result<Option<TopicId>, Error> {
 fn decode(bytes: &[u8]) -> Option<TopicId> {
     let text = std::str::from_utf8(bytes).ok()?;
     let mut lines = text.lines();
-    lines.next()?.strip_prefix("version:").filter(|version| version.trim() == "0")?;
+    let version = lines.next()?.strip_prefix("version:")?;
+    if version.trim() != "0" {
+        return None;
+    }
+
     let id: TopicId = lines.next()?.strip_prefix("topic_id:")?.trim().parse().ok()?;
     (!id.is_zero()).then_some(id)
 }

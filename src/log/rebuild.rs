@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::files::remove_if_there;
 use crate::producers::{Producers, is_expired, marker, snapshot};
-use crate::scan::{Bad, Scanner};
+use crate::scan::Scanner;
 use crate::segment::{Place, Segment};
 use crate::{Log, names};
 use vltava_protocol::error::Error;
@@ -15,8 +15,11 @@ use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::records::BatchHeader;
 use vltava_runtime::faults;
 
-/// The producers at the offset `end`: from the newest snapshot before it, and the batches after that. Those before the
-/// log's start count too, because their producers may still repeat them. Removes damaged snapshots.
+/// Returns the producers' state at the offset `end`, from the newest valid snapshot up to `end` and
+/// the batches after that snapshot. Removes the damaged snapshots that it meets.
+///
+/// Batches before the log's start count too, because their producers may still repeat them.
+/// Producers of the snapshot that have been silent for `expiration_ms` are left out.
 pub(super) fn rebuild_producers(
     place: &Place,
     segments: &[Arc<Segment>],
@@ -28,8 +31,9 @@ pub(super) fn rebuild_producers(
     let mut producers = Producers::default();
     let mut from = 0;
     // Records may already be old when they are written, so producers that wrote to the last segments do not expire.
-    let recent =
+    let recent_start =
         segments.get(segments.len().saturating_sub(2)).map(|segment| segment.base_offset());
+
     while let Some(offset) = snapshots.range(..=end).next_back().copied() {
         let path = place.dir().join(names::file(offset, names::SNAPSHOT));
         let decoded = match place.files.read(&path) {
@@ -44,10 +48,13 @@ pub(super) fn rebuild_producers(
                 // The clock may be wrong and not compared yet, so a record must confirm its time.
                 let newest = entries.iter().map(|(_, entry)| entry.last_timestamp).max();
                 let now = now.min(newest.unwrap_or(now));
-                let living = entries.into_iter().filter(|(_, entry)| {
-                    !is_expired(entry, now, expiration_ms) || entry.last_offset() >= recent
-                });
-                living.for_each(|(id, entry)| producers.load(id, entry));
+                for (id, entry) in entries {
+                    if !is_expired(&entry, now, expiration_ms)
+                        || entry.last_offset() >= recent_start
+                    {
+                        producers.load(id, entry);
+                    }
+                }
                 from = offset;
                 break;
             }
@@ -58,27 +65,33 @@ pub(super) fn rebuild_producers(
             }
         }
     }
+
     replay_all(segments, from..end, &mut producers)?;
     Ok(producers)
 }
 
+/// Replays the batches with offsets in `range` into `producers`.
 fn replay_all(
     segments: &[Arc<Segment>],
     range: Range<Offset>,
     producers: &mut Producers,
 ) -> Result<(), Error> {
-    let first = segments.partition_point(|it| it.base_offset() <= range.start).saturating_sub(1);
-    let mut within = segments.iter().skip(first).filter(|it| it.base_offset() < range.end);
-    within.try_for_each(|segment| replay(segment, range.clone(), producers))
+    let first =
+        segments.partition_point(|segment| segment.base_offset() <= range.start).saturating_sub(1);
+    for segment in segments.iter().skip(first).filter(|segment| segment.base_offset() < range.end) {
+        replay(segment, range.clone(), producers)?;
+    }
+    Ok(())
 }
 
 impl Log {
     /// Reads a producer's earlier batches from the log, if `header` may repeat one that a snapshot has left out.
     pub(super) fn recall_batches(&mut self, header: &BatchHeader) {
-        let range = self.producers.to_recall(header);
-        let Some(range) = range.filter(|_| !faults::is_planted("snapshot-has-one-batch")) else {
+        let Some(range) = self.producers.to_recall(header) else { return };
+        if faults::is_planted("snapshot-has-one-batch") {
             return;
-        };
+        }
+
         let mut earlier = Producers::default();
         if let Err(error) = replay_all(&self.view.segments(), range, &mut earlier) {
             tracing::warn!(partition = %self.topic_partition, %error, "cannot read the earlier batches of a producer");
@@ -87,7 +100,8 @@ impl Log {
     }
 }
 
-/// Adds the batches of one segment to the producers, by their headers.
+/// Replays the batches of `segment` with offsets in `range` into `producers`. Only the headers are
+/// read, except of transaction markers.
 fn replay(
     segment: &Arc<Segment>,
     range: Range<Offset>,
@@ -100,23 +114,27 @@ fn replay(
     else {
         return Ok(());
     };
+
     let file = segment.file()?;
     let mut scanner =
         Scanner::headers(&*file, first.position, segment.size(), segment.base_offset());
-    let corrupt = |position, bad: &Bad| segment.corrupt(position, bad);
-    while let Some(found) =
-        scanner.next_header().map_err(|bad| corrupt(scanner.position(), &bad))?
+    while let Some(located) =
+        scanner.next_header().map_err(|bad| segment.corrupt(scanner.position(), &bad))?
     {
-        if found.header.base_offset >= range.end {
+        if located.header.base_offset >= range.end {
             break;
         }
-        if found.header.has_producer_id() {
-            let marker = if found.header.is_control() {
-                marker(&scanner.batch(&found).map_err(|bad| corrupt(found.position, &bad))?)
+
+        if located.header.has_producer_id() {
+            let marker = if located.header.is_control() {
+                let batch = scanner
+                    .batch(&located)
+                    .map_err(|bad| segment.corrupt(located.position, &bad))?;
+                marker(&batch)
             } else {
                 None
             };
-            producers.replay(&found.header, marker);
+            producers.replay(&located.header, marker);
         }
     }
     Ok(())

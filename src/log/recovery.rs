@@ -30,7 +30,7 @@ use crate::epoch_recovery::{explained_start, read_epochs, with_earlier_epochs};
 use crate::epochs::Epochs;
 use crate::files::{Durability, remove_if_there, replace};
 use crate::kept::{Kind, rescue};
-use crate::open::or_later;
+use crate::open::ignore_shortage;
 use crate::producers::{Marker, Producers, marker, snapshot};
 use crate::rebuild::rebuild_producers;
 use crate::rewrite::rewrite;
@@ -48,7 +48,7 @@ pub(super) struct Loaded {
     /// The log's segments; at least one.
     pub(super) segments: Vec<Arc<Segment>>,
     pub(super) log_start_offset: Offset,
-    /// The start that the files give a reason for: see [`crate::removals`].
+    /// The highest log start offset that the files account for: see [`crate::removals`].
     pub(super) explained_start: Offset,
     pub(super) log_end_offset: Offset,
     pub(super) recovery_point: Offset,
@@ -67,42 +67,49 @@ pub(super) struct Loaded {
     pub(super) topic_id: Option<TopicId>,
 }
 
-/// Recovers a log's state from its directory `place`, or creates the directory.
+/// Recovers a log's state from its directory `place`, or creates the directory if it is missing.
+///
+/// Rebuilds missing indexes, checks the records that may not be synced, and then makes the leader
+/// epochs and the producers' snapshots agree with the records that are left.
 pub(super) fn load(
     place: &Arc<Place>,
-    at: &TopicPartition,
+    partition: &TopicPartition,
     settings: &LogSettings,
     options: &OpenOptions,
 ) -> Result<Loaded, Error> {
-    let Some(found) = tidy::tidy(place)? else { return making::make(place, at, options) };
-    let segments = existing_segments(place, &found.logs)?;
-    let (epochs, epochs_intact) = read_epochs(place, &segments, found.has_epochs)?;
+    let Some(listing) = tidy::tidy(place)? else { return making::make(place, partition, options) };
+    let segments = existing_segments(place, &listing.logs)?;
+    let (epochs, epochs_intact) = read_epochs(place, &segments, listing.has_epochs)?;
     let explained = explained_start(&epochs, epochs_intact, settings, options);
+
     let mut loading = Loading {
         place,
         settings,
         options,
         segments,
-        snapshots: found.snapshots,
+        snapshots: listing.snapshots,
         epochs,
         gap: None,
         was_compacted: false,
     };
-    loading.rebuild_missing(&found.unindexed)?;
-    let before = loading.epochs.clone();
+    loading.rebuild_missing(&listing.unindexed)?;
+    let epochs_before = loading.epochs.clone();
     let recovered = loading.recover()?;
     // The checkpointed start of the log may be above its end after a power loss.
     let (log_end_offset, producers) = loading.settle_start(recovered)?;
     let Loading { segments, mut snapshots, mut epochs, gap, was_compacted, .. } = loading;
+
     let first = segments.first().expect("`settle_start` leaves at least one segment").base_offset();
-    let has_copies = settings.tier.is_some() && !faults::is_planted("start-raised-to-local");
-    let log_start_offset = options.log_start_offset.max(if has_copies { 0 } else { first });
+    let is_tiered = settings.tier.is_some() && !faults::is_planted("start-raised-to-local");
+    let log_start_offset = options.log_start_offset.max(if is_tiered { 0 } else { first });
+
     // Epochs and snapshots are written before the records are synced, and may be ahead of them.
     epochs.truncate_from_end(log_end_offset);
-    if !options.clean_shutdown && !has_copies {
+    if !options.clean_shutdown && !is_tiered {
         epochs = with_earlier_epochs(epochs, &segments, log_start_offset, log_end_offset)?;
     }
     epochs.truncate_from_start(log_start_offset);
+
     remove_snapshots(place, &snapshots.split_off(&(log_end_offset + 1)))?;
     let producers = match producers {
         Some(producers) => producers,
@@ -114,6 +121,7 @@ pub(super) fn load(
             rebuild_producers(place, &segments, &mut snapshots, log_end_offset, expiration_ms, now)?
         }
     };
+
     // Recovery does not raise the recovery point, because the records may only be in the page cache. The next flush
     // syncs them.
     let recovery_point = if options.clean_shutdown {
@@ -121,9 +129,11 @@ pub(super) fn load(
     } else {
         options.recovery_point.min(log_end_offset)
     };
-    let epochs_stored = epochs_intact && before == epochs;
+    let epochs_stored = epochs_intact && epochs_before == epochs;
     // Close the files: a node may have ten thousand partitions.
-    segments.iter().for_each(|segment| segment.close_file());
+    for segment in &segments {
+        segment.close_file();
+    }
     Ok(Loaded {
         segments,
         log_start_offset,
@@ -149,7 +159,7 @@ fn remove_snapshots(place: &Place, offsets: &BTreeSet<Offset>) -> Result<(), Err
     for offset in offsets {
         remove_if_there(&*place.files, &place.dir().join(names::file(*offset, names::SNAPSHOT)))?;
     }
-    or_later(place.files.fsync_dir(&place.dir()).map_err(Error::from))
+    ignore_shortage(place.files.fsync_dir(&place.dir()).map_err(Error::from))
 }
 
 /// The segments that begin at `base_offsets`, in this order.
@@ -171,6 +181,7 @@ fn existing_segments(
     Ok(segments)
 }
 
+/// The state of a log while [`load`] recovers it.
 struct Loading<'a> {
     place: &'a Arc<Place>,
     settings: &'a LogSettings,
@@ -180,6 +191,7 @@ struct Loading<'a> {
     epochs: Epochs,
     /// The offset of the first gap in the checked records.
     gap: Option<Offset>,
+    /// See [`Loaded::was_compacted`].
     was_compacted: bool,
 }
 
@@ -188,6 +200,7 @@ type Recovered = (Offset, Option<Producers>);
 
 /// The result of checking a segment.
 struct Checked {
+    /// The offset after the last valid batch.
     next_offset: Offset,
     /// Whether any batch skips offsets.
     has_skips: bool,
@@ -203,15 +216,20 @@ impl Loading<'_> {
     /// Rebuilds the indexes of the segments at `bases`, which have no index files.
     fn rebuild_missing(&mut self, bases: &BTreeSet<Offset>) -> Result<(), Error> {
         // The indexes above the recovery point are rebuilt when those segments are checked.
-        let tail = if self.options.clean_shutdown {
+        let trusted = if self.options.clean_shutdown {
             usize::MAX
         } else {
-            self.tail(self.options.recovery_point)
+            self.segment_index(self.options.recovery_point)
         };
-        let lacking =
-            |segment: &&Arc<Segment>| bases.contains(&segment.base_offset()) && segment.size() > 0;
-        let lacking: Vec<_> = self.segments.iter().take(tail).filter(lacking).cloned().collect();
-        for segment in &lacking {
+        let unindexed: Vec<_> = self
+            .segments
+            .iter()
+            .take(trusted)
+            .filter(|segment| bases.contains(&segment.base_offset()) && segment.size() > 0)
+            .cloned()
+            .collect();
+
+        for segment in &unindexed {
             tracing::warn!(path = %segment.path(names::LOG).display(), "rebuilding a missing index");
             // Do the transaction index first: once the other indexes exist, nothing shows that it may be lost.
             if self.place.files.len(&segment.path(names::TXN_INDEX)).is_err() {
@@ -219,10 +237,11 @@ impl Loading<'_> {
                 segment.suspect_aborted()?;
                 segment.aborted()?;
             }
+
             segment.clear_indexes();
             self.index_closed(segment, 0, segment.base_offset())?;
             // Sync the rebuilt indexes now: the next start trusts any that exist, and a flush may be days away.
-            or_later(segment.sync_indexes())?;
+            ignore_shortage(segment.sync_indexes())?;
         }
         Ok(())
     }
@@ -234,6 +253,7 @@ impl Loading<'_> {
         if first == offset || self.snapshots.contains(&offset) {
             return Ok(());
         }
+
         let place = self.place;
         let snapshots = &mut self.snapshots;
         let now = self.options.now;
@@ -243,18 +263,23 @@ impl Loading<'_> {
                 Err(Error::Corrupt(_)) => return Ok(()),
                 producers => producers?,
             };
+
         let path = place.dir().join(names::file(offset, names::SNAPSHOT));
         let bytes = snapshot::encode(producers.active());
         let written = replace(&*place.files, &path, &bytes, Durability::Content);
-        snapshots.extend(written.is_ok().then_some(offset));
-        or_later(written.map_err(Error::io(path.display())))
+        if written.is_ok() {
+            snapshots.insert(offset);
+        }
+        ignore_shortage(written.map_err(Error::io(path.display())))
     }
 
     /// The index of the segment with `offset`.
-    fn tail(&self, offset: Offset) -> usize {
+    fn segment_index(&self, offset: Offset) -> usize {
         self.segments.partition_point(|segment| segment.base_offset() <= offset).saturating_sub(1)
     }
 
+    /// Finds the end of the log. After a clean stop that needs no check, unless the end of the last
+    /// segment is damaged.
     fn recover(&mut self) -> Result<Recovered, Error> {
         let Some(last) = self.segments.last().cloned() else {
             return Ok((self.options.log_start_offset, Some(Producers::default())));
@@ -271,13 +296,15 @@ impl Loading<'_> {
         self.recover_from(self.options.recovery_point)
     }
 
-    /// Checks everything from the batch before `recovery_point` on.
+    /// Checks all batches from the last indexed one below `recovery_point` on, and rebuilds the
+    /// producers and the leader epochs from them.
     fn recover_from(&mut self, recovery_point: Offset) -> Result<Recovered, Error> {
-        let at = self.tail(recovery_point);
-        let first = self.segments[at].clone();
-        if at > 0 && first.base_offset() == recovery_point && self.settings.syncs_records() {
-            self.complete_indexes(at - 1, recovery_point)?;
+        let index = self.segment_index(recovery_point);
+        let first = self.segments[index].clone();
+        if index > 0 && first.base_offset() == recovery_point && self.settings.syncs_records() {
+            self.complete_indexes(index - 1, recovery_point)?;
         }
+
         let (position, offset) = trusted_start(&first, recovery_point)?;
         let expiration_ms = self.settings.producer_id_expiration_ms;
         let now = self.options.now;
@@ -290,22 +317,24 @@ impl Loading<'_> {
             expiration_ms,
             now,
         )?;
+
         let mut epochs = std::mem::take(&mut self.epochs);
         epochs.truncate_from_end(offset + 1);
-        let checked = self.check_tail(at, position, offset, &mut producers, &mut epochs);
+        let checked = self.check_tail(index, position, offset, &mut producers, &mut epochs);
         self.epochs = epochs;
         Ok((checked?, Some(producers)))
     }
 
     /// Adds the last entries to the indexes of a segment that was closed just before the crash. Its records were synced
     /// while it was active; its index files are synced with the next segment's records, and those never were.
-    fn complete_indexes(&self, at: usize, end: Offset) -> Result<(), Error> {
-        let segment = &self.segments[at];
+    fn complete_indexes(&self, index: usize, end: Offset) -> Result<(), Error> {
+        let segment = &self.segments[index];
         let (position, offset) = trusted_start(segment, end)?;
         self.index_closed(segment, position, offset)
     }
 
-    /// Enters the batches of a closed segment into its indexes, from the one at `position` on.
+    /// Adds the batches of a closed segment to its indexes, from the batch at `position` on, whose
+    /// first offset is `offset`. Damage is logged, and not cut off.
     fn index_closed(
         &self,
         segment: &Arc<Segment>,
@@ -321,11 +350,14 @@ impl Loading<'_> {
             // Nothing is cut below the recovery point: readers that come to the damage get an error (`verify`).
             segment.set_size(size);
         }
-        or_later(segment.store_indexes())
+        ignore_shortage(segment.store_indexes())
     }
 
-    /// Checks segment by segment from `first` on. The log ends at the first damaged batch: its file is cut there, and
-    /// the later segments are removed, because their offsets would not continue the log.
+    /// Checks the segments from the index `first` on, beginning with the batch at `position`, whose
+    /// first offset is `offset`. Returns the log end offset.
+    ///
+    /// The log ends at the first damaged batch: its file is cut there, and the later segments are
+    /// removed, because their offsets would not continue the log.
     fn check_tail(
         &mut self,
         first: usize,
@@ -334,29 +366,34 @@ impl Loading<'_> {
         producers: &mut Producers,
         epochs: &mut Epochs,
     ) -> Result<Offset, Error> {
-        let mut at = first;
-        while let Some(segment) = self.segments.get(at).cloned() {
-            if at > first {
+        let mut index = first;
+        while let Some(segment) = self.segments.get(index).cloned() {
+            if index > first {
                 if segment.base_offset() < offset {
                     // A truncation removed this segment, and a power loss brought it back. The records that replaced it
                     // are in another segment.
                     tracing::warn!(path = %segment.path(names::LOG).display(), offset, "removing a truncated segment that reappeared after a power loss");
-                    self.segments.remove(at);
+                    self.segments.remove(index);
                     self.remove(&[segment])?;
                     continue;
                 }
-                self.gap = self.gap.or(self.missing(offset, segment.base_offset()));
+                self.gap = self.gap.or(self.first_missing(offset, segment.base_offset()));
                 segment.clear_indexes();
             }
-            let mended =
-                self.options.mending.mend(&segment, (position, offset), &self.options.owner);
-            mended.map_err(Error::io(segment.path(names::LOG).display()))?;
+
+            // Put back what a damaged journal still has for this segment, then check the batches.
+            self.options
+                .mending
+                .mend(&segment, position, offset, &self.options.owner)
+                .map_err(Error::io(segment.path(names::LOG).display()))?;
             let size = segment.size();
             // An earlier process may have written the transaction index without syncing it.
-            segment.doubt_aborted();
+            segment.mark_aborted_unsynced();
             let checked = self.check(&segment, position, offset, producers, epochs, true)?;
             segment.suspect_aborted()?;
             segment.replace_aborted(offset, &checked.aborted)?;
+
+            // After a failed sync, the page cache may have records that the disk lacks.
             if (self.options.reopened || self.settings.syncs_records())
                 && let Err(error) = rewrite(&segment, position)
             {
@@ -367,58 +404,70 @@ impl Loading<'_> {
                 self.place.sync_failures.add();
             }
             // Store a closed segment's indexes now, because they are never written again.
-            if at + 1 < self.segments.len() {
-                or_later(segment.store_indexes())?;
+            if index + 1 < self.segments.len() {
+                ignore_shortage(segment.store_indexes())?;
             }
+
             position = 0;
             offset = checked.next_offset;
             self.was_compacted |= checked.has_skips && self.gap.is_none();
-            // No checksum covers a batch's offset: only what follows it shows that no bit has flipped.
-            let next = self.segments.get(at + 1).filter(|_| checked.bad.is_none());
-            let is_confirmed = next.is_some_and(|next| next.base_offset() == offset);
-            self.gap = self.gap.or(checked.last_skip.filter(|_| !is_confirmed));
+            // No checksum covers a batch's offset, so a skip in the last batch may be a flipped
+            // bit. Only a following segment that continues these offsets rules that out.
+            let is_confirmed = checked.bad.is_none()
+                && self.segments.get(index + 1).is_some_and(|next| next.base_offset() == offset);
+            if !is_confirmed {
+                self.gap = self.gap.or(checked.last_skip);
+            }
+
             let Some(why) = checked.bad else {
-                at += 1;
+                index += 1;
                 continue;
             };
             tracing::warn!(path = %segment.path(names::LOG).display(), offset, %why, "recovery found a damaged batch: truncating the log there");
-            self.end_at_damage(at, offset, size)?;
+            self.end_at_damage(index, offset, size)?;
             break;
         }
         Ok(offset)
     }
 
-    /// Ends the log at the damaged batch at `offset` in the segment `at`, whose file has `size` bytes.
-    fn end_at_damage(&mut self, at: usize, offset: Offset, size: u64) -> Result<(), Error> {
-        let segment = self.segments[at].clone();
-        self.rescue_behind(at, offset)?;
+    /// Ends the log at the damaged batch at `offset`, and removes all later segments. The batch is
+    /// in the segment at `index`, whose file has `size` bytes.
+    fn end_at_damage(&mut self, index: usize, offset: Offset, size: u64) -> Result<(), Error> {
+        let segment = self.segments[index].clone();
+        self.rescue_behind(index, offset)?;
+
         let kept = segment.size();
         // Truncate the segment and sync it, like any truncation.
         segment.cut(kept, true)?;
         if offset <= self.options.recovery_point {
-            or_later(segment.sync_aborted().map_err(Error::from))?;
+            ignore_shortage(segment.sync_aborted().map_err(Error::from))?;
         }
         tracing::info!(bytes = size - kept, "truncated the damaged end of the log");
-        let gone = self.segments.split_off(at + 1);
-        self.remove(&gone)?;
-        if !gone.is_empty() {
-            or_later(self.place.files.fsync_dir(&self.place.dir()).map_err(Error::from))?;
+
+        let later = self.segments.split_off(index + 1);
+        self.remove(&later)?;
+        if !later.is_empty() {
+            ignore_shortage(self.place.files.fsync_dir(&self.place.dir()).map_err(Error::from))?;
         }
         Ok(())
     }
 
-    /// Keeps the intact records after the damage at `offset` in the segment `at`.
-    fn rescue_behind(&self, at: usize, offset: Offset) -> Result<(), Error> {
+    /// Saves the intact records after the damage at `offset`, in the segment at `index` and in the
+    /// later ones, to a folder beside the log.
+    fn rescue_behind(&self, index: usize, offset: Offset) -> Result<(), Error> {
         let name =
             self.place.dir().file_name().map(|name| names::directory(&name.to_string_lossy()));
         let kind = match name {
             _ if self.options.owner.is_alone => Kind::Damaged,
-            Some(names::Directory::Partition(at)) if at.topic != METADATA_TOPIC => Kind::Aside,
+            Some(names::Directory::Partition(partition)) if partition.topic != METADATA_TOPIC => {
+                Kind::Aside
+            }
             // The quorum repairs its own log, and the copy of a move has its original.
             _ => return Ok(()),
         };
-        let damaged = &self.segments[at];
-        let later = &self.segments[at + 1..];
+
+        let damaged = &self.segments[index];
+        let later = &self.segments[index + 1..];
         let rescued = rescue(self.place, damaged, offset, later, kind, self.options.now);
         if let Some(folder) = rescued.map_err(Error::io(damaged.path(names::LOG).display()))? {
             tracing::error!(folder = %folder.display(), offset,
@@ -427,16 +476,22 @@ impl Loading<'_> {
         Ok(())
     }
 
-    /// The first offset that is missing between records that end at `end` and others that begin at `next`. Those below
-    /// the start of the log were deleted, and compaction takes only records that are synced.
-    fn missing(&self, end: Offset, next: Offset) -> Option<Offset> {
-        Some(end.max(self.options.log_start_offset).max(self.options.cleaned))
-            .filter(|end| *end < next)
+    /// Returns the first offset that is missing without a reason, between records that end at `end`
+    /// and records that begin at `next`.
+    ///
+    /// Offsets below the log start were deleted, and those below the cleaner's checkpoint may have
+    /// been compacted. The cleaner takes only records that are synced.
+    fn first_missing(&self, end: Offset, next: Offset) -> Option<Offset> {
+        let first = end.max(self.options.log_start_offset).max(self.options.cleaned);
+        (first < next).then_some(first)
     }
 
-    /// Reads the batches of `segment` from `position` on, with offsets of at least `offset`. Adds them to the indexes,
-    /// producers and epochs. With `may_cut`, the caller truncates the damaged rest. The segment's size becomes that of
-    /// its valid batches.
+    /// Checks the batches of `segment` from `position` on, whose offsets must be at least `offset`,
+    /// and adds them to the segment's indexes, to `producers` and to `epochs`. Stops at the first
+    /// invalid batch, and sets the segment's size to that of the valid batches.
+    ///
+    /// `may_cut` says that the caller will truncate the invalid rest. Records of format 0 or 1 are
+    /// then an error, so that they are not cut off.
     fn check(
         &self,
         segment: &Arc<Segment>,
@@ -456,9 +511,11 @@ impl Loading<'_> {
         let mut aborted = Vec::new();
         let mut has_skips = false;
         let mut last_skip = None;
+
         let bad = loop {
-            let (found, marker) = match self.next_valid_batch(&mut scanner, segment.base_offset()) {
-                Ok(Some(found)) => found,
+            let (located, marker) = match self.next_valid_batch(&mut scanner, segment.base_offset())
+            {
+                Ok(Some(located)) => located,
                 Ok(None) => break None,
                 Err(Bad::Io(error)) => {
                     return Err(Error::io(segment.path(names::LOG).display())(error));
@@ -471,7 +528,8 @@ impl Loading<'_> {
                 }
                 Err(bad) => break Some(bad.to_string()),
             };
-            let header = &found.header;
+            let header = &located.header;
+
             // A batch with an older epoch is left over from a truncation that a power loss has partly undone.
             if header.partition_leader_epoch < last_epoch {
                 break Some(format!(
@@ -480,63 +538,76 @@ impl Loading<'_> {
                 ));
             }
             last_epoch = header.partition_leader_epoch;
+
             // A lost write leaves invalid bytes, so skipped offsets are those of a compaction or a mirror's source.
             if !self.settings.compact {
-                last_skip = self.missing(next_offset, header.base_offset);
+                last_skip = self.first_missing(next_offset, header.base_offset);
                 has_skips |= last_skip.is_some();
             }
-            if header.has_producer_id() {
-                let ended = producers.replay(header, marker);
-                aborted.extend(ended.and_then(|(txn, stable)| AbortedTxn::of(&txn, stable)));
+
+            if header.has_producer_id()
+                && let Some((txn, stable)) = producers.replay(header, marker)
+            {
+                aborted.extend(AbortedTxn::from_completed(&txn, stable));
             }
             // As in an append, the first batch with the newest timestamp counts.
             if header.max_timestamp > newest.timestamp {
                 newest = Newest { timestamp: header.max_timestamp, offset: header.last_offset() };
             }
             epochs.note_batch(header.partition_leader_epoch, header.base_offset);
+
             // Add index entries where an append would, so that recovery leaves a complete index file unchanged.
             if since_index > u64::from(self.settings.index_interval_bytes) {
-                segment.index(header.last_offset(), found.position, newest)?;
+                segment.index(header.last_offset(), located.position, newest)?;
                 since_index = 0;
             }
             since_index += header.size_in_bytes() as u64;
             next_offset = header.next_offset();
-            end = found.end();
+            end = located.end();
         };
+
         segment.set_newest(newest);
         segment.set_size(end);
         Ok(Checked { next_offset, has_skips, last_skip, aborted, bad })
     }
 
-    /// The next batch with a correct crc, and its marker if it is one.
+    /// Reads the next batch, and checks its offsets, its crc and that its data key exists. Also
+    /// returns the batch's transaction marker, if it is a control batch.
     fn next_valid_batch(
         &self,
         scanner: &mut Scanner<'_>,
         base_offset: Offset,
     ) -> Result<Option<(Found, Option<Marker>)>, Bad> {
-        let Some(found) = scanner.next_header()? else { return Ok(None) };
+        let Some(located) = scanner.next_header()? else { return Ok(None) };
         // An index entry could not hold this relative offset, so this node never wrote the batch.
-        if found.header.last_offset().saturating_sub(base_offset) > Offset::from(i32::MAX) {
-            return Err(Bad::Order(found.header.last_offset()));
+        if located.header.last_offset().saturating_sub(base_offset) > Offset::from(i32::MAX) {
+            return Err(Bad::Order(located.header.last_offset()));
         }
-        let batch = scanner.batch(&found)?;
+        let batch = scanner.batch(&located)?;
         batch.check_crc()?;
+
         // Data keys of batches below the recovery point were synced: if one is missing, somebody removed it.
-        if is_encrypted(&found.header) && found.header.base_offset >= self.options.recovery_point {
+        if is_encrypted(&located.header)
+            && located.header.base_offset >= self.options.recovery_point
+        {
             let id = key_id(batch.bytes()).unwrap_or_default();
-            let known = self.place.has_data_key(id);
-            if !known.map_err(|error| Bad::Io(io::Error::other(error.to_string())))? {
+            let has_key = self
+                .place
+                .has_data_key(id)
+                .map_err(|error| Bad::Io(io::Error::other(error.to_string())))?;
+            if !has_key {
                 return Err(Bad::Key(id));
             }
         }
-        let marker = if found.header.is_control() { marker(&batch) } else { None };
-        Ok(Some((found, marker)))
+
+        let marker = if located.header.is_control() { marker(&batch) } else { None };
+        Ok(Some((located, marker)))
     }
 
     /// Applies the log start offset. If all records are below it, the log becomes empty, without producers. Takes and
     /// returns the result of [`Loading::recover`].
-    fn settle_start(&mut self, mut found: Recovered) -> Result<Recovered, Error> {
-        let log_end_offset = found.0;
+    fn settle_start(&mut self, mut recovered: Recovered) -> Result<Recovered, Error> {
+        let (log_end_offset, _) = recovered;
         let start = self.options.log_start_offset;
         if log_end_offset < start {
             tracing::warn!(
@@ -549,15 +620,16 @@ impl Loading<'_> {
                 let path = self.place.dir().join(names::file(offset, names::SNAPSHOT));
                 remove_if_there(&*self.place.files, &path)?;
             }
-            let gone = std::mem::take(&mut self.segments);
-            self.remove(&gone)?;
+            let segments = std::mem::take(&mut self.segments);
+            self.remove(&segments)?;
             self.epochs.clear();
-            found = (start, Some(Producers::default()));
+            recovered = (start, Some(Producers::default()));
         }
+
         if self.segments.is_empty() {
             self.segments.push(Segment::create(self.place, start)?);
         }
-        Ok(found)
+        Ok(recovered)
     }
 
     /// Removes files at once, without `file.delete.delay.ms`: a log that is being opened has no readers.
@@ -572,13 +644,15 @@ impl Loading<'_> {
     }
 }
 
-/// The first batch to check in a segment whose records below `recovery_point` are synced: the one that the last valid
-/// index entry leads to. Gives its position and first offset. The later entries are removed.
+/// Returns the position and the first offset of the batch at which the check of `segment` begins.
+///
+/// The records below `recovery_point` are synced, so that is the batch of the last valid index
+/// entry below it, or else the first batch. The later index entries are removed.
 fn trusted_start(segment: &Arc<Segment>, recovery_point: Offset) -> Result<(u64, Offset), Error> {
     if segment.base_offset() < recovery_point
-        && let Some(found) = segment.trust_indexes_to(recovery_point)?
+        && let Some(located) = segment.trust_indexes_to(recovery_point)?
     {
-        return Ok((found.position, found.header.base_offset));
+        return Ok((located.position, located.header.base_offset));
     }
     segment.clear_indexes();
     Ok((0, segment.base_offset()))

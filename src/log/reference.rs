@@ -100,27 +100,32 @@ impl Reference {
         if !is_reference(batch.header()) {
             return Ok(None);
         }
-        let found = Self::decode(batch.packed_records()).filter(|_| batch.check_crc().is_ok());
-        found.map(Some).ok_or_else(|| {
-            let offset = batch.header().base_offset;
-            Error::Corrupt(format!(
-                "the reference at offset {offset} is damaged, or of a newer version"
-            ))
-        })
+
+        match Self::decode(batch.packed_records()) {
+            Some(reference) if batch.check_crc().is_ok() => Ok(Some(reference)),
+            _ => {
+                let offset = batch.header().base_offset;
+                Err(Error::Corrupt(format!(
+                    "the reference at offset {offset} is damaged, or of a newer version"
+                )))
+            }
+        }
     }
 
+    /// Parses the bytes after the header. `None` for another version or size, or if the batch would
+    /// end beyond its object.
     fn decode(mut body: &[u8]) -> Option<Self> {
         if body.len() != BODY_BYTES || body.get_u8() != VERSION {
             return None;
         }
-        let found = Self {
+        let reference = Self {
             object: ObjectId::take(&mut body),
             object_size: body.get_u32(),
             position: body.get_u32(),
             size: body.get_u32(),
             crc: body.get_u32(),
         };
-        (found.place().end <= u64::from(found.object_size)).then_some(found)
+        (reference.place().end <= u64::from(reference.object_size)).then_some(reference)
     }
 
     /// The batch's byte range in its object.
@@ -142,20 +147,24 @@ impl Reference {
         for number in [self.object_size, self.position, self.size, self.crc] {
             bytes.put_u32(number);
         }
+
         header.crc = checksum(&bytes[BatchHeader::ATTRIBUTES_AT..]);
         bytes[..BatchHeader::SIZE].copy_from_slice(&header.encode());
         bytes.into()
     }
 
-    /// Appends the real batch to `out`, with the offset, the epoch and the time that the log has given to `stored`, the
-    /// header of this reference. False, and no change of `out`, if `found` is not that batch.
+    /// Appends the real batch to `out`, with the offset, the epoch and the time that the log has
+    /// given to `stored`, the header of this reference. `fetched` are the bytes from the object.
+    ///
+    /// Returns `false`, and leaves `out` unchanged, if `fetched` is not the referenced batch.
     #[must_use]
-    pub fn restore(&self, stored: &BatchHeader, found: &[u8], out: &mut Vec<u8>) -> bool {
-        let Ok(Some(real)) = Batch::parse(found) else { return false };
+    pub fn restore(&self, stored: &BatchHeader, fetched: &[u8], out: &mut Vec<u8>) -> bool {
+        let Ok(Some(real)) = Batch::parse(fetched) else { return false };
         let is_whole = real.bytes().len() == self.size as usize && real.check_crc().is_ok();
         if !is_whole || real.header().crc != self.crc || real.header().codec().is_err() {
             return false;
         }
+
         let mut header = BatchHeader {
             base_offset: stored.base_offset,
             partition_leader_epoch: stored.partition_leader_epoch,
@@ -175,12 +184,14 @@ impl Reference {
 
 /// The number of bytes by which the real batch exceeds the stored one (`header`, at the start of `bytes`); 0 unless the
 /// stored one is a reference.
-pub(super) fn bytes_elsewhere(header: &BatchHeader, bytes: &[u8]) -> i64 {
+pub(super) fn extra_referenced_bytes(header: &BatchHeader, bytes: &[u8]) -> i64 {
     if !is_reference(header) {
         return 0;
     }
-    let found = bytes.get(BatchHeader::SIZE..header.size_in_bytes()).and_then(Reference::decode);
-    found.map_or(0, |found| i64::from(found.size) - SIZE as i64)
+    bytes
+        .get(BatchHeader::SIZE..header.size_in_bytes())
+        .and_then(Reference::decode)
+        .map_or(0, |reference| i64::from(reference.size) - SIZE as i64)
 }
 
 /// A set of shared objects. It is compact because eight neighbouring objects share one bit.
@@ -209,7 +220,9 @@ impl Needs {
         for (first, bits) in &other.folders {
             *self.folders.entry(*first).or_default() |= *bits;
         }
-        other.newest().for_each(|object| self.note_newest(object));
+        for object in other.newest() {
+            self.note_newest(object);
+        }
     }
 
     /// Whether the set contains `object`.
@@ -241,9 +254,13 @@ impl Needs {
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut needs = Self::default();
         for mut entry in bytes.chunks(44) {
-            match (entry.len() == 44).then(|| (ObjectId::take(&mut entry), entry.get_u128()))? {
-                (object, 0) => needs.note_newest(object),
-                (first, bits) => *needs.folders.entry(first).or_default() |= bits,
+            if entry.len() != 44 {
+                return None;
+            }
+            let object = ObjectId::take(&mut entry);
+            match entry.get_u128() {
+                0 => needs.note_newest(object),
+                bits => *needs.folders.entry(object).or_default() |= bits,
             }
         }
         Some(needs)

@@ -1,4 +1,5 @@
-//! What has left a log, and why: the facts by which replicas tell a deletion from a loss.
+//! Records which offsets have left a log, and why, so that replicas can tell a deletion from a
+//! loss.
 //!
 //! They are stored in [`names::REMOVALS`], as one line: a version, four offsets and a checksum. Kafka and earlier
 //! releases would compact the log without updating that file, but they remove it when they open the log, because of
@@ -12,7 +13,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 
 use crate::files::{Durability, remove_if_there, replace};
-use crate::open::or_later;
+use crate::open::ignore_shortage;
 use crate::view::PartitionView;
 use crate::{Log, OpenOptions, names};
 use vltava_protocol::error::Error;
@@ -47,19 +48,21 @@ impl Removals {
     }
 }
 
-/// The same facts, as the writer shares them with readers.
+/// What has left the log, as the writer shares it with readers.
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
+    /// See [`PartitionView::complete_from`].
     complete_from: AtomicI64,
     /// How far the logs were compacted from which this one was copied.
     copied_compacted_to: AtomicI64,
     /// The range of the missing offsets. It counts only while the log starts at its end.
     missing_from: AtomicI64,
     missing_to: AtomicI64,
-    /// The cleaner's checkpoint stores this one.
+    /// How far this log has been compacted. The cleaner's checkpoint stores it.
     cleaned_to: AtomicI64,
-    /// Not stored, so that DeleteRecords needs no further sync. After a restart only a tiered log's start counts as
-    /// ordered, and a follower that has missed a command keeps its records for one more day.
+    /// See [`Removals::ordered_start`]. It is not stored, so that DeleteRecords needs no further
+    /// sync. After a restart only a tiered log's start counts as ordered, and a follower that has
+    /// missed a command keeps its records for one more day.
     ordered_start: AtomicI64,
 }
 
@@ -76,28 +79,34 @@ impl Shared {
     }
 
     fn set(&self, offsets: Stored) {
-        self.stored().into_iter().zip(offsets).for_each(|(to, offset)| to.store(offset, SeqCst));
+        for (field, offset) in self.stored().into_iter().zip(offsets) {
+            field.store(offset, SeqCst);
+        }
     }
 
+    /// Records that a command has deleted the records before `start`.
     pub(crate) fn note_order(&self, start: Offset) {
         self.ordered_start.fetch_max(start, SeqCst);
     }
 
+    /// Lowers the offsets that lie beyond the new `end` of a truncated log.
     pub(crate) fn note_truncation(&self, end: Offset) {
         self.cleaned_to.fetch_min(end, SeqCst);
         self.ordered_start.fetch_min(end, SeqCst);
     }
 }
 
-fn text_of(offsets: Stored) -> String {
+/// Returns the file's content: the version, the offsets, and a checksum of both.
+fn encode_file(offsets: Stored) -> String {
     let line = format!("0 {}", offsets.map(|offset| offset.to_string()).join(" "));
     format!("{line} {}\n", checksum(line.as_bytes()))
 }
 
+/// Reads the offsets from the file's content. Encoding them again checks version and checksum.
 fn parse(bytes: &[u8]) -> Option<Stored> {
     let words = std::str::from_utf8(bytes).ok()?.split(' ').skip(1).take(4);
     let offsets = Vec::from_iter(words.map_while(|word| word.parse().ok())).try_into().ok()?;
-    (text_of(offsets).as_bytes() == bytes).then_some(offsets)
+    (encode_file(offsets).as_bytes() == bytes).then_some(offsets)
 }
 
 impl PartitionView {
@@ -137,7 +146,9 @@ impl PartitionView {
 }
 
 impl Log {
-    /// Reads the file at the opening, and adds the start that Kafka's files explain, before those are rewritten.
+    /// Reads the file when the log is opened, and finds out whether records are missing before the
+    /// log's start. `explained` is the highest start that Kafka's files account for. Those files
+    /// are about to be rewritten, so a loss is stored here at once.
     pub(super) fn load_removals(
         &mut self,
         explained: Offset,
@@ -146,31 +157,43 @@ impl Log {
         let path = self.dir().join(names::REMOVALS);
         let stored = match self.place.files.read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
-            read => parse(&read.map_err(Error::io(path.display()))?).or_else(|| {
-                tracing::warn!(path = %path.display(), "the file is damaged: assuming that the log may lack any tombstone");
-                None
-            }),
+            read => {
+                let stored = parse(&read.map_err(Error::io(path.display()))?);
+                if stored.is_none() {
+                    tracing::warn!(path = %path.display(), "the file is damaged: assuming that the log may lack any tombstone");
+                }
+                stored
+            }
         };
+
         let start = self.log_start_offset();
         let end = self.log_end_offset();
-        let [complete_from, compacted_to, from, to] = stored.unwrap_or([end, 0, 0, 0]);
-        let explained =
-            if (explained..=start).contains(&to) { from.min(explained) } else { explained };
+        let [complete_from, compacted_to, missing_from, missing_to] =
+            stored.unwrap_or([end, 0, 0, 0]);
+        // A loss that was stored earlier still counts, unless a deletion has passed its end since.
+        let explained = if (explained..=start).contains(&missing_to) {
+            missing_from.min(explained)
+        } else {
+            explained
+        };
         let is_missing = explained < start && self.topic_partition.topic != METADATA_TOPIC;
         let missing = if is_missing { explained..start } else { 0..0 };
+
         let shared = &self.view.removals;
         shared.set([complete_from, compacted_to, missing.start, missing.end]);
         shared.cleaned_to.store(options.cleaned.min(end), SeqCst);
         shared.ordered_start.store(if self.view.is_tiered() { start } else { 0 }, SeqCst);
         self.stored_removals = stored;
+
         if is_missing {
             tracing::error!(partition = %self.topic_partition, from = explained, start,
                 "the oldest records are missing, and neither retention nor a command has deleted them: see docs/recovery.md");
-            return or_later(self.store_removals());
+            return ignore_shortage(self.store_removals());
         }
+
         // To lose the first version of the file is safe, so a start with many logs does not sync it.
         if stored.is_none() && self.settings.compact {
-            or_later(self.write_removals(Durability::None))
+            ignore_shortage(self.write_removals(Durability::None))
         } else {
             Ok(())
         }
@@ -185,13 +208,14 @@ impl Log {
         if is_needed { self.write_removals(Durability::All) } else { Ok(()) }
     }
 
+    /// Replaces the file. On a full disk it is removed instead.
     fn write_removals(&mut self, durability: Durability) -> Result<(), Error> {
         let files = &*self.place.files;
         let path = self.dir().join(names::REMOVALS);
         let offsets = self.view.removals.get();
-        self.stored_removals = match replace(files, &path, text_of(offsets).as_bytes(), durability)
-            .map_err(Error::io(path.display()))
-        {
+        let written = replace(files, &path, encode_file(offsets).as_bytes(), durability)
+            .map_err(Error::io(path.display()));
+        self.stored_removals = match written {
             // Compaction must work on a full disk, and an outdated file would promise too much.
             Err(error) if error.is_disk_full() => {
                 remove_if_there(files, &path)?;
@@ -208,8 +232,9 @@ impl Log {
         self.view.removals.cleaned_to.fetch_max(offset, SeqCst);
     }
 
-    /// Stores what the log will lack when it has the next records of another. That one is compacted up to
-    /// `compacted_to`, and these records may lack tombstones and markers before `complete_from`.
+    /// Stores what this log will lack once it has appended the next records of the log that it
+    /// copies. That source is compacted up to `compacted_to`, and its records may lack tombstones
+    /// and markers before `complete_from`. If the file cannot be written, the log becomes unusable.
     pub fn before_copying(
         &mut self,
         complete_from: Offset,
@@ -220,9 +245,10 @@ impl Log {
         if self.active.segment.size() == 0 && self.size() == 0 {
             copied.store(compacted_to, SeqCst);
         } else {
-            drop(copied.fetch_min(compacted_to.max(self.log_end_offset()), SeqCst));
+            copied.fetch_min(compacted_to.max(self.log_end_offset()), SeqCst);
         }
         self.view.raise_complete_from(complete_from);
+
         if self.view.removals.get() == before {
             return Ok(());
         }
@@ -246,7 +272,8 @@ impl Log {
         self.explain_start(source.removals().explained_start)
     }
 
-    /// For a leader that writes after an unclean election: its copy was unfinished, and new records take the offsets.
+    /// Lowers the offsets that lie beyond the log end, for a replica that an unclean election has
+    /// made the leader. Its copy was unfinished, and new records take those offsets.
     pub(super) fn end_copying(&mut self) {
         let end = self.log_end_offset();
         let [complete_from, compacted_to, from, to] = self.view.removals.get();

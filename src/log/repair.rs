@@ -43,6 +43,7 @@ const ERRORS_MAX: u32 = 10;
 pub(super) struct Repairs {
     /// The base offsets of the segments whose repair has not begun.
     damaged: BTreeSet<Offset>,
+    /// The segment that is being rewritten with the leader's records.
     copying: Option<Box<Copying>>,
     /// The offset last requested from the leader, and the error count before that request.
     asked: (Option<Offset>, u32),
@@ -56,32 +57,41 @@ pub(super) struct Repairs {
 pub struct SegmentRepair {
     /// The segment rewrite in progress; none once the repair is finished.
     copying: Option<Copying>,
+    /// The log's local start offset when the repair began.
     start: Offset,
     epochs: Epochs,
+    /// The log's number of truncations when the repair began.
     truncations: u64,
     _running: Arc<()>,
 }
 
 impl SegmentRepair {
-    /// Takes `records`, which begin at the offset that the last call gave, and then the segment's own intact ones.
-    /// Gives the next offset that is needed; none when the segment is whole.
+    /// Copies `records`, which begin at the offset that the last call returned, and then the
+    /// segment's own intact records after them.
+    ///
+    /// Returns the next offset that is needed from the remote segments, or `None` when the segment
+    /// is complete.
     pub fn advance(&mut self, records: &Bytes) -> Result<Option<Offset>, Error> {
         let Some(copying) = &mut self.copying else { return Ok(None) };
-        if let Some(why) = copying.copy_theirs(records, self.start, &self.epochs)? {
+        if let Some(why) = copying.copy_fetched(records, self.start, &self.epochs)? {
             return Err(Error::Corrupt(format!(
                 "the remote segment cannot repair the local one: {why}"
             )));
         }
-        // `copy_own` stops at damage or at its byte limit, so repeat it until it makes no progress.
+
+        // `copy_local` stops at damage or at its byte limit, so repeat it until it makes no
+        // progress.
         let mut before = None;
-        while before != Some(copying.wanted) && !copying.wanted.is_done(self.start) {
-            before = Some(copying.wanted);
-            copying.copy_own(self.start, &self.epochs)?;
+        while before != Some(copying.remaining) && !copying.remaining.is_done(self.start) {
+            before = Some(copying.remaining);
+            copying.copy_local(self.start, &self.epochs)?;
         }
-        if !copying.wanted.is_done(self.start) {
-            return Ok(Some(copying.wanted.next(self.start)));
+
+        if !copying.remaining.is_done(self.start) {
+            return Ok(Some(copying.remaining.next(self.start)));
         }
-        copying.complete().map(|()| None)
+        copying.complete()?;
+        Ok(None)
     }
 }
 
@@ -97,20 +107,20 @@ impl Drop for SegmentRepair {
 #[derive(Debug)]
 struct Copying {
     old: Arc<Segment>,
-    wanted: Wanted,
+    remaining: Remaining,
     output: Output,
 }
 
 /// The records that are still to be copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Wanted {
+struct Remaining {
     /// The offset after the last copied record, or the first offset of the segment.
     copied: Offset,
     /// The offset after the segment.
     end: Offset,
 }
 
-impl Wanted {
+impl Remaining {
     /// The next offset, in a log that starts at `start`: deleted records are not copied.
     fn next(&self, start: Offset) -> Offset {
         self.copied.max(start)
@@ -120,8 +130,10 @@ impl Wanted {
         self.next(start) >= self.end
     }
 
-    /// Whether a valid batch is the next one to copy, and if so counts it as copied. Checks its epoch and first offset,
-    /// which the crc does not cover. The log knows the epochs of all records but deleted ones.
+    /// Returns whether a valid batch is the next one to copy, and if so counts it as copied.
+    ///
+    /// Checks the batch's epoch and first offset, which the crc does not cover. The log knows the
+    /// epochs of all records but deleted ones.
     fn take(&mut self, header: &BatchHeader, start: Offset, epochs: &Epochs) -> bool {
         let next = self.next(start);
         let epoch = epochs.epoch_for_offset(header.last_offset());
@@ -137,8 +149,9 @@ impl Wanted {
 }
 
 impl Copying {
-    /// Copies the leader's records. Returns the reason if they do not match this log.
-    fn copy_theirs(
+    /// Copies batches from the leader or from a remote segment, until the segment is complete.
+    /// Returns the reason if a batch is damaged or does not match this log.
+    fn copy_fetched(
         &mut self,
         records: &Bytes,
         start: Offset,
@@ -150,14 +163,15 @@ impl Copying {
                 Err(error) => return Ok(Some(error.to_string())),
             };
             let header = batch.header();
-            if self.wanted.is_done(start) {
+            if self.remaining.is_done(start) {
                 break;
             }
             // The batch's records were deleted here while it was in transit.
-            if header.last_offset() < self.wanted.next(start) {
+            if header.last_offset() < self.remaining.next(start) {
                 continue;
             }
-            if is_encrypted(header) || !self.wanted.take(header, start, epochs) {
+
+            if is_encrypted(header) || !self.remaining.take(header, start, epochs) {
                 let offset = header.base_offset;
                 let epoch = header.partition_leader_epoch;
                 return Ok(Some(format!(
@@ -170,25 +184,27 @@ impl Copying {
     }
 
     /// Copies the local segment's records up to the next damaged batch, at most `STEP` bytes.
-    fn copy_own(&mut self, start: Offset, epochs: &Epochs) -> Result<(), Error> {
-        let Self { old, wanted, output } = self;
+    fn copy_local(&mut self, start: Offset, epochs: &Epochs) -> Result<(), Error> {
+        let Self { old, remaining, output } = self;
         // A damaged header may block the search for the next batch. The leader's records then fill the gap.
-        let Ok(Some(first)) = old.locate(wanted.next(start), old.size()) else { return Ok(()) };
+        let Ok(Some(first)) = old.locate(remaining.next(start), old.size()) else { return Ok(()) };
         let file = old.file()?;
         let mut buffer = Vec::new();
         let mut scanner = Scanner::batches(&*file, first.position, old.size(), old.base_offset());
         while scanner.position() - first.position < STEP
-            && let Ok(Some(found)) = scanner.next_header()
-            && let Ok(stored) = scanner.batch(&found)
+            && let Ok(Some(located)) = scanner.next_header()
+            && let Ok(stored) = scanner.batch(&located)
             && stored.check_crc().is_ok()
             && let Ok(batch) = old.place().plain(stored, &mut buffer)
-            && wanted.take(batch.header(), start, epochs)
+            && remaining.take(batch.header(), start, epochs)
         {
             output.push(batch.header(), batch.bytes())?;
         }
         Ok(())
     }
 
+    /// Finishes the new files, with the aborted transactions and the modification time of the old
+    /// segment.
     fn complete(&mut self) -> Result<(), Error> {
         for aborted in self.old.aborted()?.iter() {
             self.output.aborted(*aborted)?;
@@ -200,9 +216,12 @@ impl Copying {
 }
 
 impl Log {
-    /// Starts to repair the segments that begin at the offsets `damaged`, or resumes after a backoff or an error.
-    /// `errors` counts the errors since the follower's last success. False if a repair is impossible. Waits for the
-    /// disk.
+    /// Starts to repair the segments that begin at the offsets `damaged`, or resumes after a
+    /// backoff or an error. `errors` counts the errors since the follower's last success. Blocks on
+    /// the disk.
+    ///
+    /// Returns `false` if a repair is impossible: the log is compacted or has a gap, a repair from
+    /// remote segments is running, or the leader has failed too often to send the next record.
     pub fn repair(
         &mut self,
         damaged: impl IntoIterator<Item = Offset>,
@@ -216,15 +235,18 @@ impl Log {
         if self.repairs.repairing.strong_count() > 0 {
             return Ok(false);
         }
+
         if self.repairs.copying.is_none() {
             self.repairs.damaged.extend(damaged);
         }
-        self.copy_own_records(now)?;
+        self.copy_local_records(now)?;
+
+        // Count only the errors since the repair last made progress.
         let next = self.repair_offset();
-        let (asked, before) = self.repairs.asked;
-        let before = if next == asked { before.min(errors) } else { errors };
-        self.repairs.asked = (next, before);
-        Ok(next.is_none() || errors - before < ERRORS_MAX)
+        let (last_asked, errors_before) = self.repairs.asked;
+        let errors_before = if next == last_asked { errors_before.min(errors) } else { errors };
+        self.repairs.asked = (next, errors_before);
+        Ok(next.is_none() || errors - errors_before < ERRORS_MAX)
     }
 
     /// Starts to repair the closed segment with `offset` from remote segments. None if there is no such segment, or if
@@ -235,10 +257,12 @@ impl Log {
         if is_busy || self.settings.compact || self.was_compacted || self.gap.is_some() {
             return Ok(None);
         }
+
         let segments = self.view.segments();
         let old = segments.iter().rfind(|segment| segment.base_offset() <= offset);
         let Some(base_offset) = old.map(|old| old.base_offset()) else { return Ok(None) };
-        let Some(copying) = self.copying_of(base_offset)? else { return Ok(None) };
+        let Some(copying) = self.create_copying(base_offset)? else { return Ok(None) };
+
         let running = Arc::new(());
         self.repairs.repairing = Arc::downgrade(&running);
         Ok(Some(SegmentRepair {
@@ -258,10 +282,9 @@ impl Log {
         now: Millis,
     ) -> Result<bool, Error> {
         let is_valid = repairing.truncations == self.truncations && !self.was_compacted;
-        match repairing
-            .copying
-            .take_if(|copying| is_valid && copying.wanted.is_done(repairing.start))
-        {
+        let is_ready =
+            |copying: &mut Copying| is_valid && copying.remaining.is_done(repairing.start);
+        match repairing.copying.take_if(is_ready) {
             Some(copying) => self.swap_in(copying, now),
             None => Ok(false),
         }
@@ -270,11 +293,14 @@ impl Log {
     /// The next offset that a repair needs from the leader; none if there is no repair.
     pub fn repair_offset(&self) -> Option<Offset> {
         let copying = self.repairs.copying.as_ref()?;
-        Some(copying.wanted.next(self.local_start_offset()))
+        Some(copying.remaining.next(self.local_start_offset()))
     }
 
-    /// Goes on with a repair, given the leader's records from [`Log::repair_offset`] on, and its high watermark. Waits
-    /// for the disk. After an error the caller gives the repair up ([`Log::stop_repair`]).
+    /// Continues a repair with the leader's `records` from [`Log::repair_offset`] on. `committed`
+    /// is the leader's high watermark. Blocks on the disk.
+    ///
+    /// Fails if the repair cannot advance with this leader. After an error the caller gives the
+    /// repair up ([`Log::stop_repair`]).
     pub fn continue_repair(
         &mut self,
         records: &Bytes,
@@ -282,16 +308,20 @@ impl Log {
         now: Millis,
     ) -> Result<(), Error> {
         self.check_usable()?;
-        let before = self.repair_offset();
+        let offset_before = self.repair_offset();
         let start = self.local_start_offset();
         let epochs = self.view.epochs();
         let Some(copying) = &mut self.repairs.copying else { return Ok(()) };
-        let mismatch = copying.copy_theirs(records, start, &epochs)?;
-        self.copy_own_records(now)?;
+        let mismatch = copying.copy_fetched(records, start, &epochs)?;
+        self.copy_local_records(now)?;
+
+        if self.repair_offset() != offset_before {
+            return Ok(());
+        }
+
         let why = match mismatch {
-            _ if self.repair_offset() != before => return Ok(()),
             Some(why) => why,
-            None if before.is_some_and(|next| next >= committed) => {
+            None if offset_before.is_some_and(|next| next >= committed) => {
                 "the leader has no more records".to_owned()
             }
             // The leader sent no records: its response was full, or a quota holds them back.
@@ -303,22 +333,22 @@ impl Log {
 
     /// Gives up the repair, if there is one. The segments stay as they are.
     pub fn stop_repair(&mut self) {
-        let rest = Repairs { repairing: self.repairs.repairing.clone(), ..Repairs::default() };
-        if let Some(copying) = std::mem::replace(&mut self.repairs, rest).copying {
+        let reset = Repairs { repairing: self.repairs.repairing.clone(), ..Repairs::default() };
+        if let Some(copying) = std::mem::replace(&mut self.repairs, reset).copying {
             let Copying { output, .. } = *copying;
             output.discard();
         }
     }
 
     /// Copies local records up to the next damaged batch, and finishes the segments that are then complete.
-    fn copy_own_records(&mut self, now: Millis) -> Result<(), Error> {
+    fn copy_local_records(&mut self, now: Millis) -> Result<(), Error> {
         loop {
             self.begin_copying(now)?;
             let start = self.local_start_offset();
             let epochs = self.view.epochs();
             let Some(copying) = &mut self.repairs.copying else { return Ok(()) };
-            copying.copy_own(start, &epochs)?;
-            if !copying.wanted.is_done(start) {
+            copying.copy_local(start, &epochs)?;
+            if !copying.remaining.is_done(start) {
                 return Ok(());
             }
             self.finish_copying(now)?;
@@ -334,41 +364,49 @@ impl Log {
                 // Only a closed segment can be replaced.
                 self.roll(None, now)?;
             }
-            self.repairs.copying = self.copying_of(base_offset)?.map(Box::new);
+            self.repairs.copying = self.create_copying(base_offset)?.map(Box::new);
         }
         Ok(())
     }
 
     /// Creates the new files for the closed segment at `base_offset`. None if retention has deleted it.
-    fn copying_of(&mut self, base_offset: Offset) -> Result<Option<Copying>, Error> {
+    fn create_copying(&mut self, base_offset: Offset) -> Result<Option<Copying>, Error> {
         let segments = self.view.segments();
-        let found = segments.windows(2).find(|pair| pair[0].base_offset() == base_offset);
-        let Some([old, next]) = found else { return Ok(None) };
+        let with_next = segments.windows(2).find(|pair| pair[0].base_offset() == base_offset);
+        let Some([old, next]) = with_next else { return Ok(None) };
+
         remove_leftovers(&self.place)?;
         let interval = u64::from(self.settings.index_interval_bytes);
         let master = self.place.master_for_copies(&self.settings)?;
         let output = Output::create(&self.place, base_offset, interval, master.as_ref())?;
-        let wanted = Wanted { copied: base_offset, end: next.base_offset() };
-        Ok(Some(Copying { old: old.clone(), wanted, output }))
+        let remaining = Remaining { copied: base_offset, end: next.base_offset() };
+        Ok(Some(Copying { old: old.clone(), remaining, output }))
     }
 
     /// Completes the rewritten segment, and puts it in the place of the damaged one.
     fn finish_copying(&mut self, now: Millis) -> Result<(), Error> {
         let Some(mut copying) = self.repairs.copying.take() else { return Ok(()) };
-        let is_deleted = copying.wanted.end <= self.local_start_offset();
-        let completed = if is_deleted { Ok(()) } else { copying.complete() };
-        if is_deleted || completed.is_err() {
+        let is_deleted = copying.remaining.end <= self.local_start_offset();
+        if is_deleted {
             copying.output.discard();
-            return completed;
+            return Ok(());
         }
-        self.swap_in(*copying, now).map(drop)
+        if let Err(error) = copying.complete() {
+            copying.output.discard();
+            return Err(error);
+        }
+
+        self.swap_in(*copying, now)?;
+        Ok(())
     }
 
-    /// Replaces the damaged segment by complete files. False if it is gone.
+    /// Replaces the damaged segment by the complete new files. Returns `false` if the damaged
+    /// segment is no longer in the log.
     fn swap_in(&mut self, copying: Copying, now: Millis) -> Result<bool, Error> {
         let Copying { old, output, .. } = copying;
         let path = old.path(names::LOG);
         let replacement = output.replace(vec![old]).into_repair();
+
         // Satisfy the truncation check of `begin_replacing`: the caller knows that the log was not truncated.
         self.truncations_before_cleaning = self.truncations;
         if !self.begin_replacing(&replacement)? {
@@ -388,7 +426,7 @@ impl Log {
 }
 
 impl Segment {
-    /// Whether a batch is damaged. Reads the whole segment.
+    /// Whether a batch is damaged. Reads the whole segment. Records of format 0 or 1 are no damage.
     pub fn is_damaged(self: &Arc<Self>) -> bool {
         let is_sound = match self.verify(0, self.size(), &(0..Offset::MAX)) {
             Ok(bad) => bad.is_none(),
@@ -407,7 +445,7 @@ mod tests {
         let mut epochs = Epochs::default();
         epochs.assign(3, 12);
         epochs.assign(4, 20);
-        let mut wanted = Wanted { copied: 10, end: 30 };
+        let mut remaining = Remaining { copied: 10, end: 30 };
         let start = 12;
         let mut takes = |base_offset: Offset, last_offset: Offset, partition_leader_epoch| {
             let last_offset_delta = (last_offset - base_offset) as i32;
@@ -417,8 +455,8 @@ mod tests {
                 partition_leader_epoch,
                 ..Default::default()
             };
-            let takes = wanted.take(&header, start, &epochs);
-            (takes, wanted.next(start), wanted.is_done(start))
+            let takes = remaining.take(&header, start, &epochs);
+            (takes, remaining.next(start), remaining.is_done(start))
         };
         assert_eq!(takes(9, 14, 3), (false, 12, false), "it begins before the segment");
         assert_eq!(takes(10, 11, 3), (false, 12, false), "it is deleted");

@@ -45,37 +45,42 @@ impl Log {
 
     /// The index of the first old segment of `replacement`; none if the old segments have changed, if the log was
     /// truncated, or if it has moved to another directory without the new files.
-    fn find(&self, replacement: &Replacement) -> Option<usize> {
+    fn find_old_segments(&self, replacement: &Replacement) -> Option<usize> {
         let is_cut = self.truncations != self.truncations_before_cleaning;
         if is_cut || !replacement.is_in(&self.place) {
             return None;
         }
+
         let old = replacement.segments();
         let segments = self.view.segments();
         let first = old.first()?;
-        let at = segments.iter().position(|segment| Arc::ptr_eq(segment, first))?;
-        let same =
-            segments.get(at..at + old.len())?.iter().zip(old).all(|(a, b)| Arc::ptr_eq(a, b));
+        let index = segments.iter().position(|segment| Arc::ptr_eq(segment, first))?;
+        let is_unchanged = segments
+            .get(index..index + old.len())?
+            .iter()
+            .zip(old)
+            .all(|(current, old)| Arc::ptr_eq(current, old));
         // The active segment grows, and is never compacted.
-        (same && at + old.len() < segments.len()).then_some(at)
+        let is_closed = index + old.len() < segments.len();
+        (is_unchanged && is_closed).then_some(index)
     }
 
     /// The first step: marks the new files as complete. False if the old segments have changed: then the caller
     /// discards the files. Afterwards the caller makes the names durable ([`Replacement::sync_names`]).
     pub fn begin_replacing(&mut self, replacement: &Replacement) -> Result<bool, Error> {
         self.check_usable()?;
-        if self.find(replacement).is_none() {
+        if self.find_old_segments(replacement).is_none() {
             return Ok(false);
         }
+
         self.store_removals()?;
         // Nothing may be deleted until the replacement is finished or discarded.
         self.replacing = true;
-        let named = replacement.to_swap();
-        if named.is_err() {
-            replacement.discard();
-            self.replacing = false;
+        if let Err(error) = replacement.to_swap() {
+            self.abandon_replacing(replacement);
+            return Err(error);
         }
-        named.map(|()| true)
+        Ok(true)
     }
 
     /// Discards a replacement after [`Log::begin_replacing`].
@@ -95,55 +100,72 @@ impl Log {
         Ok(())
     }
 
-    /// The second step: replaces the segments. An error makes the log unusable; opening it again finishes the
-    /// replacement.
+    /// The second step: replaces the segments. Returns `false`, and discards the new files, if the
+    /// old segments have changed since the first step.
+    ///
+    /// An error makes the log unusable; opening it again finishes the replacement.
     pub fn finish_replacing(
         &mut self,
         replacement: &Replacement,
         now: Millis,
     ) -> Result<bool, Error> {
         self.check_usable()?;
-        let Some(at) = self.find(replacement).filter(|_| self.replacing) else {
-            self.abandon_replacing(replacement);
-            return Ok(false);
+        let index = match self.find_old_segments(replacement) {
+            Some(index) if self.replacing => index,
+            _ => {
+                self.abandon_replacing(replacement);
+                return Ok(false);
+            }
         };
-        let done = self.exchange(replacement, at, now);
+
+        let exchanged = self.exchange(replacement, index, now);
         self.replacing = false;
-        if done.is_err() {
+        if exchanged.is_err() {
             self.fail();
         }
-        done.map(|()| true)
+        exchanged.map(|()| true)
     }
 
-    fn exchange(&mut self, replacement: &Replacement, at: usize, now: Millis) -> Result<(), Error> {
+    /// Marks the old segments, which begin at `index`, as deleted, gives the new files their final
+    /// names, and publishes the new segment.
+    fn exchange(
+        &mut self,
+        replacement: &Replacement,
+        index: usize,
+        now: Millis,
+    ) -> Result<(), Error> {
         let old = replacement.segments();
         if self.settings.undo.as_ref().is_some_and(|undo| undo.keeps_compacted) {
             self.keep_for_undo(old);
         }
+
         let mut paths = Vec::new();
         for segment in old {
             paths.extend(segment.mark_deleted()?);
         }
         replacement.to_segment()?;
         debug_assert!(self.replacing, "segments were swapped without `begin_replacing`");
+
         let mut segments = self.view.segments().to_vec();
-        segments.splice(at..at + old.len(), [replacement.segment()]);
+        segments.splice(index..index + old.len(), [replacement.segment()]);
         self.view.replace_segments(segments);
-        paths.extend(self.give_up_snapshots(old.get(1..).unwrap_or_default())?);
+
+        paths.extend(self.delete_snapshots(old.get(1..).unwrap_or_default())?);
         self.unsynced.names_changed();
         self.deletions
             .push(Deletion { due: now.saturating_add(self.settings.file_delete_delay_ms), paths });
         Ok(())
     }
 
-    /// Renames the producers' snapshots at the beginnings of removed segments.
-    fn give_up_snapshots(
+    /// Renames the producers' snapshots at the beginnings of the `removed` segments to `.deleted`,
+    /// and returns their new paths.
+    fn delete_snapshots(
         &mut self,
-        gone: &[Arc<Segment>],
+        removed: &[Arc<Segment>],
     ) -> Result<Vec<std::path::PathBuf>, Error> {
         let dir = self.dir();
         let mut paths = Vec::new();
-        for base_offset in gone.iter().map(|segment| segment.base_offset()) {
+        for base_offset in removed.iter().map(|segment| segment.base_offset()) {
             if self.snapshots.remove(&base_offset) {
                 let name = names::file(base_offset, SNAPSHOT);
                 let target = dir.join(format!("{name}{DELETED}"));

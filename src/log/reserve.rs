@@ -45,17 +45,16 @@ impl Reserves {
         let is_reserved = segment.is_some();
         let reserve = Reserve(Arc::new(Mutex::new(segment)));
         if is_reserved {
-            let mut all = self.0.lock();
-            all.retain(|(_, reserve)| reserve.strong_count() > 0);
-            all.push((log_dir.to_owned(), Arc::downgrade(&reserve.0)));
+            let mut reserves = self.0.lock();
+            reserves.retain(|(_, reserve)| reserve.strong_count() > 0);
+            reserves.push((log_dir.to_owned(), Arc::downgrade(&reserve.0)));
         }
         reserve
     }
 
     /// Releases all preallocated space in `log_dir`. False if there was none.
     pub(super) fn release(&self, log_dir: &Path) -> bool {
-        let in_dir = |(dir, _): &mut (PathBuf, Weak<Mutex<Reserved>>)| dir == log_dir;
-        let reserves: Vec<_> = self.0.lock().extract_if(.., in_dir).collect();
+        let reserves: Vec<_> = self.0.lock().extract_if(.., |(dir, _)| dir == log_dir).collect();
         let mut is_released = false;
         for reserve in reserves.iter().filter_map(|(_, reserve)| reserve.upgrade()) {
             let mut reserved = reserve.lock();
@@ -70,6 +69,7 @@ impl Reserves {
     }
 }
 
+/// Truncates the segment's file to its length, which frees the space that is allocated beyond it.
 fn cut_at_end(segment: &Arc<Segment>) -> io::Result<()> {
     let file = segment.file()?;
     file.truncate(file.len()?)

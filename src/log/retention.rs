@@ -40,8 +40,10 @@ pub struct Retained {
 }
 
 impl Log {
-    /// Moves the log start offset to `offset`, by a command such as DeleteRecords, and returns it. The
-    /// next round of retention frees the room. Error: `OFFSET_OUT_OF_RANGE` above the high watermark.
+    /// Moves the log start offset to `offset`, for a command such as DeleteRecords, and returns the
+    /// new start. The next round of retention frees the room.
+    ///
+    /// Fails with `OFFSET_OUT_OF_RANGE` if `offset` is above the high watermark.
     pub fn delete_records(&mut self, offset: Offset) -> Result<Offset, Error> {
         self.check_usable()?;
         if offset > self.view.high_watermark() {
@@ -52,6 +54,7 @@ impl Log {
             );
             return Err(ApiError::new(ErrorCode::OffsetOutOfRange, text).into());
         }
+
         self.view.removals.note_order(offset);
         self.advance_start(offset)?;
         if self.view.missing_start().is_some_and(|missing| missing.start < offset) {
@@ -60,36 +63,46 @@ impl Log {
         Ok(self.log_start_offset())
     }
 
-    /// Whether this log's own limits would clearly keep some of its batches before `offset`, once it reaches `end`.
-    /// Replicas differ a little in their clocks and sizes, so a limit that is nearly reached keeps nothing. Reads the
-    /// disk; what cannot be read counts as recent.
+    /// Whether this log's own retention would clearly keep some of its batches before `offset`,
+    /// once the log has grown to the offset `end`.
+    ///
+    /// Replicas differ a little in their clocks and sizes, so a limit that is nearly reached keeps
+    /// nothing. Reads the disk, and counts a segment that cannot be read as recent.
     pub fn would_retain(&self, offset: Offset, end: Offset, now: Millis) -> bool {
-        let LogSettings { delete, retention_ms, retention_bytes, .. } = *self.settings;
         let segments = self.view.segments();
-        let size: u64 = segments.iter().map(|one| self.settings.counted_size(one)).sum();
+        let size: u64 = segments.iter().map(|segment| self.settings.counted_size(segment)).sum();
         let may_be_larger =
             end > self.log_end_offset() || self.settings.compact || self.view.is_tiered();
-        if delete
-            && u64::try_from(retention_bytes).is_ok_and(|limit| may_be_larger || size >= limit / 2)
-        {
+        let may_reach_size_limit = u64::try_from(self.settings.retention_bytes)
+            .is_ok_and(|limit| may_be_larger || size >= limit / 2);
+        if self.settings.delete && may_reach_size_limit {
             return false;
         }
-        let is_kept = |newest: Millis| {
-            !delete
-                || retention_ms < 0
-                || now.saturating_sub(newest) < retention_ms - CLOCKS_APART_MS
-        };
-        let has_kept = |segment: &Arc<Segment>| -> Result<bool, Error> {
-            let position = |offset: Offset| -> Result<u64, Error> {
-                let found = segment.locate(offset.max(segment.base_offset()), segment.size())?;
-                Ok(found.map_or(segment.size(), |found| found.position))
-            };
-            let cut = position(offset)?;
-            Ok(position(self.log_start_offset())? < cut
-                && is_kept(segment.newest_below(offset, cut)?.timestamp))
-        };
-        let mut before = segments.iter().take_while(|segment| segment.base_offset() < offset);
-        before.any(|segment| has_kept(segment).unwrap_or(true))
+
+        segments
+            .iter()
+            .take_while(|segment| segment.base_offset() < offset)
+            .any(|segment| self.has_unexpired_batches(segment, offset, now).unwrap_or(true))
+    }
+
+    /// Whether `segment` has batches between the log start and `offset` that are clearly too young
+    /// for `retention.ms`.
+    fn has_unexpired_batches(
+        &self,
+        segment: &Arc<Segment>,
+        offset: Offset,
+        now: Millis,
+    ) -> Result<bool, Error> {
+        let end_position = position_of(segment, offset)?;
+        if position_of(segment, self.log_start_offset())? >= end_position {
+            return Ok(false);
+        }
+
+        let newest = segment.newest_below(offset, end_position)?.timestamp;
+        let LogSettings { delete, retention_ms, .. } = *self.settings;
+        Ok(!delete
+            || retention_ms < 0
+            || now.saturating_sub(newest) < retention_ms - CLOCKS_APART_MS)
     }
 
     /// Moves the log start offset forwards, and adapts everything that depends on it. The next round deletes the
@@ -103,13 +116,15 @@ impl Log {
             "{}: the log start offset {offset} would be beyond the log end offset",
             self.topic_partition
         );
+
         self.keep_for_undo(&[]);
         self.view.set_log_start_offset(offset);
-        let fewer = self.change_epochs(|epochs| epochs.truncate_from_start(offset));
+        let have_epochs_changed = self.change_epochs(|epochs| epochs.truncate_from_start(offset));
         // A transaction whose marker was deleted does not hold the last stable offset back.
         self.producers.high_watermark_moved(offset);
         self.publish_unstable();
-        if !fewer {
+
+        if !have_epochs_changed {
             return Ok(());
         }
         match self.store_epochs() {
@@ -138,30 +153,35 @@ impl Log {
     /// Like [`Log::retain`], with the ages that the records have at the time `as_of`.
     pub fn retain_as_of(&mut self, as_of: Millis, now: Millis) -> Result<Retained, Error> {
         self.check_usable()?;
-        let mut done = Retained::default();
+        let mut retained = Retained::default();
         // Skip this pass during a segment swap: the compacted segment could bring deleted records back.
         if self.replacing {
-            return Ok(done);
+            return Ok(retained);
         }
-        // A damaged checkpoint may have moved the start.
+
+        // Not the log start offset itself, because a damaged checkpoint may have moved that.
         let start = self.view.removals().explained_start;
-        self.delete_front(now, &mut done, |_, next| {
+        self.delete_front(now, &mut retained, |_, next| {
             Ok(next.is_some_and(|next| next.base_offset() <= start))
         })?;
+
         let (bytes, ms) = match self.copying() {
             Some(tier) => (tier.local_retention_bytes, tier.local_retention_ms),
             None if self.settings.delete => {
                 (self.settings.retention_bytes, self.settings.retention_ms)
             }
-            None => return Ok(done),
+            None => return Ok(retained),
         };
-        self.delete_by_size(bytes, now, &mut done)?;
-        self.delete_by_time(ms, as_of, now, &mut done)?;
-        Ok(done)
+        self.delete_by_size(bytes, now, &mut retained)?;
+        self.delete_by_time(ms, as_of, now, &mut retained)?;
+        Ok(retained)
     }
 
-    /// Removes the segments below the log start offset, whatever the policy, and closes one that reaches beyond it, so
-    /// that it can be rewritten. Nothing is kept, and no file waits. Waits for the disk.
+    /// Removes all deleted records from the disk that can go at once: the segments below the log
+    /// start offset, whatever the policy, and all files that wait for their removal. Nothing is
+    /// kept for an undo. Blocks on the disk.
+    ///
+    /// If the active segment has deleted records, it is closed, so that it can be rewritten.
     pub fn erase_deleted(&mut self, now: Millis) -> Result<(), Error> {
         self.check_usable()?;
         let start = self.log_start_offset();
@@ -169,6 +189,7 @@ impl Log {
             self.roll(None, now)?;
             self.flush(self.log_end_offset(), now)?;
         }
+
         if !self.replacing {
             let settings = self.settings.clone();
             self.settings = Arc::new(LogSettings { undo: None, ..(*settings).clone() });
@@ -178,7 +199,9 @@ impl Log {
             self.settings = settings;
             deleted?;
         }
-        self.remove_due(Millis::MAX).map(drop)
+
+        self.remove_due(Millis::MAX)?;
+        Ok(())
     }
 
     /// Removes the segments whose records are all deleted, without waiting for the next round of retention.
@@ -199,36 +222,42 @@ impl Log {
         self.settings.tier.filter(|tier| tier.is_copying)
     }
 
+    /// Deletes the oldest segments while the log has more than `limit` bytes; −1 is no limit.
     fn delete_by_size(
         &mut self,
         limit: i64,
         now: Millis,
-        done: &mut Retained,
+        retained: &mut Retained,
     ) -> Result<(), Error> {
         let Ok(limit) = u64::try_from(limit) else { return Ok(()) };
         // A segment is only removed if the remaining ones still total `retention.bytes`.
         let settings = self.settings.clone();
-        let size: u64 = self.view.segments().iter().map(|one| settings.counted_size(one)).sum();
+        let size: u64 =
+            self.view.segments().iter().map(|segment| settings.counted_size(segment)).sum();
         let Some(mut excess) = size.checked_sub(limit) else { return Ok(()) };
-        self.delete_front(now, done, |segment, _| {
-            let fits = excess.checked_sub(settings.counted_size(segment));
-            excess = fits.unwrap_or(excess);
-            Ok(fits.is_some())
+        self.delete_front(now, retained, |segment, _| {
+            let Some(remaining) = excess.checked_sub(settings.counted_size(segment)) else {
+                return Ok(false);
+            };
+            excess = remaining;
+            Ok(true)
         })
     }
 
+    /// Deletes the oldest segments whose newest record is more than `limit` milliseconds old at the
+    /// time `as_of`; −1 is no limit.
     fn delete_by_time(
         &mut self,
         limit: Millis,
         as_of: Millis,
         now: Millis,
-        done: &mut Retained,
+        retained: &mut Retained,
     ) -> Result<(), Error> {
         if limit < 0 {
             return Ok(());
         }
         let is_copying = self.copying().is_some();
-        self.delete_front(now, done, |segment, _| {
+        self.delete_front(now, retained, |segment, _| {
             // One record with a future timestamp must not keep a tiered log on the disk. The remote segment retains it
             // for its full time.
             let newest = if is_copying {
@@ -240,39 +269,36 @@ impl Log {
         })
     }
 
-    /// Removes the oldest committed segments while `goes`, called with a segment and its successor, is true.
+    /// Deletes the oldest committed segments as long as `is_due`, which gets a segment and its
+    /// successor, is true. Adds them to `retained`.
+    ///
+    /// If the active segment is due too, it is rolled first. While the log is uploaded, only the
+    /// segments that are in remote storage go, and the log start offset stays.
     fn delete_front(
         &mut self,
         now: Millis,
-        done: &mut Retained,
-        mut goes: impl FnMut(&Arc<Segment>, Option<&Arc<Segment>>) -> Result<bool, Error>,
+        retained: &mut Retained,
+        mut is_due: impl FnMut(&Arc<Segment>, Option<&Arc<Segment>>) -> Result<bool, Error>,
     ) -> Result<(), Error> {
         let mut segments = self.view.segments().to_vec();
         let committed = self.view.high_watermark();
         let mut count = 0;
-        for (at, segment) in segments.iter().enumerate() {
-            let next = segments.get(at + 1);
+        for (index, segment) in segments.iter().enumerate() {
+            let next = segments.get(index + 1);
             let end = next.map_or(self.log_end_offset(), |next| next.base_offset());
-            let last_and_empty = next.is_none() && segment.size() == 0;
-            if committed < end || last_and_empty || !goes(segment, next)? {
+            let is_last_and_empty = next.is_none() && segment.size() == 0;
+            if committed < end || is_last_and_empty || !is_due(segment, next)? {
                 break;
             }
             count += 1;
         }
+
         let is_copying = self.copying().is_some();
         let is_active_due = count > 0 && count == segments.len();
         if is_copying {
-            let start = self.log_start_offset();
-            let ends = segments.iter().skip(1).take(count).map(|next| next.base_offset());
-            let keeps_last = self.copying().is_some_and(|tier| tier.keeps_last_batch);
-            let last = segments.iter().rfind(|it| keeps_last && it.size() > 0);
-            let kept_from = last.map_or(Offset::MAX, |it| it.base_offset());
-            count = ends
-                .take_while(|end| {
-                    *end <= start || (*end <= kept_from && self.is_copied_up_to(*end))
-                })
-                .count();
+            count = self.count_uploaded(&segments, count);
         }
+
         // While older segments wait for their upload, rolling more would only make more small objects.
         if is_active_due && count + 1 >= segments.len() {
             match self.roll(None, now) {
@@ -285,6 +311,7 @@ impl Log {
                 Err(error) => return Err(error),
             }
         }
+
         if count == 0 {
             return Ok(());
         }
@@ -295,18 +322,35 @@ impl Log {
             "{}: would delete up to offset {start}, beyond the high watermark {committed}",
             self.topic_partition
         );
+
         // Advance the log start first, so that a reader at an old offset gets an error, not a missing file.
         if !is_copying {
             self.advance_start(start)?;
         }
         self.view.set_segments(kept);
-        done.segments += segments.len();
-        done.bytes += segments.iter().map(|segment| segment.size()).sum::<u64>();
+
+        retained.segments += segments.len();
+        retained.bytes += segments.iter().map(|segment| segment.size()).sum::<u64>();
         let records = segments.first().map_or(0, |first| start - first.base_offset());
         tracing::info!(partition = %self.topic_partition, segments = segments.len(), records, start, "deleted segments");
         self.assert_invariants();
         self.keep_for_undo(&segments);
-        self.give_up(&segments, now)
+        self.delete_segments(&segments, now)
+    }
+
+    /// Returns how many of the first `due` of `segments` a tiered log may delete from the disk:
+    /// those that are uploaded, or are below the log start offset.
+    fn count_uploaded(&self, segments: &[Arc<Segment>], due: usize) -> usize {
+        let start = self.log_start_offset();
+        let keeps_last_batch = self.copying().is_some_and(|tier| tier.keeps_last_batch);
+        let kept_from = segments
+            .iter()
+            .rfind(|segment| keeps_last_batch && segment.size() > 0)
+            .map_or(Offset::MAX, |segment| segment.base_offset());
+
+        let ends = segments.iter().skip(1).take(due).map(|next| next.base_offset());
+        ends.take_while(|&end| end <= start || (end <= kept_from && self.is_copied_up_to(end)))
+            .count()
     }
 
     /// Removes the files that have waited for `file.delete.delay.ms` from the disk.
@@ -338,4 +382,11 @@ impl Log {
         self.producers.expire(now, self.settings.producer_id_expiration_ms);
         self.view.set_producers(self.producers.len());
     }
+}
+
+/// Returns the position of the first batch of `segment` that ends at or after `offset`, or the
+/// segment's size if there is none.
+fn position_of(segment: &Arc<Segment>, offset: Offset) -> Result<u64, Error> {
+    let located = segment.locate(offset.max(segment.base_offset()), segment.size())?;
+    Ok(located.map_or(segment.size(), |located| located.position))
 }

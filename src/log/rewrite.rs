@@ -27,6 +27,7 @@ impl Log {
         if !self.needs_rewriting() {
             return Ok(());
         }
+
         // A sync that fails from now on requires another rewrite.
         let failures = self.place.sync_failures.count();
         match self.rewrite_records().and_then(|()| self.rewrite_small_files()) {
@@ -43,13 +44,14 @@ impl Log {
         }
     }
 
+    /// Writes all batches from the recovery point on again.
     fn rewrite_records(&self) -> Result<(), Error> {
-        let synced = self.recovery_point();
+        let recovery_point = self.recovery_point();
         let segments = self.view.segments();
-        let first = segments.partition_point(|segment| segment.base_offset() <= synced);
+        let first = segments.partition_point(|segment| segment.base_offset() <= recovery_point);
         for segment in segments.iter().skip(first.saturating_sub(1)) {
-            if let Some(found) = segment.locate(synced, segment.size())? {
-                rewrite(segment, found.position)?;
+            if let Some(located) = segment.locate(recovery_point, segment.size())? {
+                rewrite(segment, located.position)?;
             }
         }
         Ok(())
@@ -63,6 +65,7 @@ impl Log {
             self.place.store_keys()?;
             self.unsynced.names_changed();
         }
+
         let dir = self.dir();
         let snapshots =
             self.unsynced.snapshots.keys().map(|offset| names::file(*offset, names::SNAPSHOT));
@@ -71,16 +74,23 @@ impl Log {
         let indexes = sealed
             .chain([self.active.segment.base_offset()])
             .flat_map(|base| suffixes.map(|suffix| names::file(base, suffix)));
-        snapshots.chain(indexes).try_for_each(|name| self.rewrite_file(&dir.join(name)))
+        for name in snapshots.chain(indexes) {
+            self.rewrite_file(&dir.join(name))?;
+        }
+        Ok(())
     }
 
+    /// Reads the file at `path`, if it exists, and writes the same bytes back.
     fn rewrite_file(&self, path: &Path) -> Result<(), Error> {
         let bytes = match self.place.files.read(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             bytes => bytes.map_err(Error::io(path.display()))?,
         };
-        let written = self.place.files.open(path).and_then(|file| file.write_at(&bytes, 0));
-        written.map_err(Error::io(path.display()))
+        self.place
+            .files
+            .open(path)
+            .and_then(|file| file.write_at(&bytes, 0))
+            .map_err(Error::io(path.display()))
     }
 }
 
@@ -90,16 +100,17 @@ pub(super) fn rewrite(segment: &Arc<Segment>, position: u64) -> Result<(), Error
     let file = segment.file()?;
     let mut scanner = Scanner::batches(&*file, position, segment.size(), segment.base_offset());
     let mut chunk = Vec::with_capacity(CHUNK);
-    let mut from = position;
+    let mut chunk_position = position;
     loop {
-        let at = scanner.position();
-        let more = next_batch(&mut scanner, &mut chunk).map_err(|bad| segment.corrupt(at, &bad))?;
-        if !more || chunk.len() >= CHUNK {
-            write(segment, &*file, &chunk, from)?;
-            from += chunk.len() as u64;
+        let batch_position = scanner.position();
+        let has_more = next_batch(&mut scanner, &mut chunk)
+            .map_err(|bad| segment.corrupt(batch_position, &bad))?;
+        if !has_more || chunk.len() >= CHUNK {
+            write(segment, &*file, &chunk, chunk_position)?;
+            chunk_position += chunk.len() as u64;
             chunk.clear();
         }
-        if !more {
+        if !has_more {
             return Ok(());
         }
     }
@@ -107,14 +118,16 @@ pub(super) fn rewrite(segment: &Arc<Segment>, position: u64) -> Result<(), Error
 
 /// Appends the next batch to `chunk`; false at the end.
 fn next_batch(scanner: &mut Scanner<'_>, chunk: &mut Vec<u8>) -> Result<bool, Bad> {
-    let Some(found) = scanner.next_header()? else { return Ok(false) };
-    let batch = scanner.batch(&found)?;
+    let Some(located) = scanner.next_header()? else { return Ok(false) };
+    let batch = scanner.batch(&located)?;
     batch.check_crc()?;
     chunk.extend_from_slice(batch.bytes());
     Ok(true)
 }
 
 fn write(segment: &Segment, file: &dyn File, bytes: &[u8], position: u64) -> Result<(), Error> {
-    let written = if bytes.is_empty() { Ok(()) } else { file.write_at(bytes, position) };
-    written.map_err(Error::io(segment.path(names::LOG).display()))
+    if bytes.is_empty() {
+        return Ok(());
+    }
+    file.write_at(bytes, position).map_err(Error::io(segment.path(names::LOG).display()))
 }

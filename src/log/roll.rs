@@ -15,18 +15,21 @@ use vltava_protocol::types::{Millis, Offset};
 const REFERENCES_BYTES_MAX: u64 = 8 << 20;
 
 impl Log {
-    /// Whether an append of this size needs a new segment. The reasons: `segment.bytes`, the range of relative offsets
-    /// (32 bits in both indexes), the topic's encryption, `segment.index.bytes`, and `segment.ms`. An empty segment
+    /// Whether an append of `size`, which begins at `first_offset`, needs a new segment.
+    ///
+    /// The reasons are `segment.bytes`, the range of relative offsets (32 bits in both indexes), a
+    /// change of the topic's encryption, `segment.index.bytes`, and `segment.ms`. An empty segment
     /// is only replaced if it cannot hold the offset.
     pub(super) fn should_roll(&self, size: &Size, first_offset: Offset, now: Millis) -> bool {
         let active = &self.active;
         let buffered = self.buffer.bytes.saturating_add_signed(self.buffer.elsewhere);
         let filled = self.settings.counted_size(&active.segment) + buffered;
         let last_relative = first_offset + size.offsets - 1 - active.segment.base_offset();
-        if filled + size.bytes > u64::from(self.settings.segment_bytes)
-            || last_relative > Offset::from(i32::MAX)
-        {
-            return filled > 0 || last_relative > Offset::from(i32::MAX);
+        if last_relative > Offset::from(i32::MAX) {
+            return true;
+        }
+        if filled + size.bytes > u64::from(self.settings.segment_bytes) {
+            return filled > 0;
         }
         if self.settings.diskless
             && active.segment.size() + self.buffer.bytes > REFERENCES_BYTES_MAX
@@ -36,19 +39,23 @@ impl Log {
         if filled > 0 && self.is_encrypted_otherwise() {
             return true;
         }
+
         // The index must have room for one more entry; 12 bytes is the larger size, that of a time entry.
         let index_bytes = self.buffer.index_bytes + 12;
         if index_bytes > self.settings.segment_index_bytes as usize {
             return true;
         }
+
         // As in Kafka, the age is the time between the first batch's timestamp and this one's: a producer whose clock
         // is ahead closes a segment early. Without timestamps the segment's own age counts.
-        let first_buffered = || self.buffer.batches.first().map(|batch| batch.max_timestamp);
-        let waited = match active.first_timestamp.or_else(first_buffered) {
+        let first_timestamp = active
+            .first_timestamp
+            .or_else(|| self.buffer.batches.first().map(|batch| batch.max_timestamp));
+        let age_ms = match first_timestamp {
             Some(first) if first >= 0 => size.max_timestamp.saturating_sub(first),
             _ => now.saturating_sub(active.created),
         };
-        filled > 0 && waited > self.settings.max_segment_ms().saturating_sub(active.jitter_ms)
+        filled > 0 && age_ms > self.settings.max_segment_ms().saturating_sub(active.jitter_ms)
     }
 
     /// Closes the active segment and begins another at the log's end, or at `base_offset` if that is higher. Does
@@ -60,8 +67,11 @@ impl Log {
         Ok(())
     }
 
-    /// [`Log::roll`] without the invariant check: during an append, the log has epochs of batches that are not written
-    /// yet.
+    /// Closes the active segment and begins a new one at `base`. An old segment without records is
+    /// removed.
+    ///
+    /// This is [`Log::roll`] without the check of the invariants: during an append, the log has
+    /// epochs of batches that are not written yet.
     pub(super) fn begin_next_segment(&mut self, base: Offset, now: Millis) -> Result<(), Error> {
         let old = self.active.segment.clone();
         if old.size() == 0 && old.base_offset() == base {
@@ -73,16 +83,18 @@ impl Log {
             }
             created => created?,
         };
+
         let mut segments = self.view.segments().to_vec();
         // A tiered log keeps its first segment even if empty: the offsets before it count as uploaded.
         if old.size() == 0 && (segments.len() > 1 || !self.view.is_tiered()) {
             segments.pop();
             // The old segment is removed only after the new one exists, because appends need a segment at all times.
-            if let Err(error) = self.give_up(std::slice::from_ref(&old), now) {
+            if let Err(error) = self.delete_segments(std::slice::from_ref(&old), now) {
                 self.fail();
                 return Err(error);
             }
         }
+
         segments.push(segment.clone());
         self.begin_active(segment, now);
         self.view.set_segments(segments);
@@ -102,34 +114,39 @@ impl Log {
     fn create_segment(&mut self, base: Offset) -> Result<Arc<Segment>, Error> {
         let created = Segment::create(&self.place, base)
             .and_then(|segment| self.take_snapshot(base).map(|()| segment));
-        if created.is_err() {
-            let dir = self.dir();
-            let files = &self.place.files;
-            // An older snapshot at this offset, from the last stop, is still valid and stays.
-            let snapshot = (!self.snapshots.contains(&base)).then_some(names::SNAPSHOT);
-            let mut left = [Some(names::LOG), snapshot]
-                .into_iter()
-                .flatten()
-                .map(|suffix| names::file(base, suffix));
-            if left.any(|name| remove_if_there(&**files, &dir.join(name)).is_err()) {
-                self.fail();
-            }
+        if created.is_err() && self.remove_unfinished_segment(base).is_err() {
+            self.fail();
         }
         created
+    }
+
+    /// Removes the files that a failed [`Log::create_segment`] may have left.
+    fn remove_unfinished_segment(&self, base: Offset) -> std::io::Result<()> {
+        let dir = self.dir();
+        let files = &*self.place.files;
+        remove_if_there(files, &dir.join(names::file(base, names::LOG)))?;
+        // An older snapshot at this offset, from the last stop, is still valid and stays.
+        if !self.snapshots.contains(&base) {
+            remove_if_there(files, &dir.join(names::file(base, names::SNAPSHOT)))?;
+        }
+        Ok(())
     }
 
     /// How much earlier than `segment.ms` the active segment is closed: up to `segment.jitter.ms`, constant for one
     /// segment and different between logs.
     pub(super) fn jitter(&self) -> Millis {
-        let most = self.settings.segment_jitter_ms.min(self.settings.segment_ms);
-        if most <= 0 {
+        let jitter_max = self.settings.segment_jitter_ms.min(self.settings.segment_ms);
+        if jitter_max <= 0 {
             return 0;
         }
+
+        // An FNV-1a hash of the partition and the base offset, because a log draws no random
+        // numbers.
         let name = self.topic_partition.to_string();
         let seed = self.active.segment.base_offset() as u64;
         let hash = name.bytes().fold(seed ^ 0xcbf2_9ce4_8422_2325, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
         });
-        (hash >> 1) as Millis % most
+        (hash >> 1) as Millis % jitter_max
     }
 }

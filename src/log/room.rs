@@ -39,6 +39,7 @@ pub struct Room {
     reserve: Mutex<Reserve>,
 }
 
+/// The disk space that a directory holds back, and what decides when it fits again.
 #[derive(Debug, Default)]
 struct Reserve {
     /// The size of the reserve; 0 if there is none.
@@ -63,13 +64,20 @@ impl Reserve {
 /// count, and neither does the remote log metadata: a tiered log frees no room until its remote segments are recorded
 /// there.
 pub(super) fn holds_records(path: &Path) -> bool {
-    let name_of = |path| Path::file_name(path).and_then(|name| name.to_str());
-    let is_metadata = |dir: &str| {
-        dir.strip_suffix("-0") == Some(METADATA_TOPIC)
-            || dir.rsplit_once('-').is_some_and(|(topic, _)| topic == REMOTE_LOG_TOPIC)
-    };
-    name_of(path).is_some_and(|name| name.contains(names::LOG))
-        && !path.parent().and_then(name_of).is_some_and(is_metadata)
+    let dir_name = path.parent().and_then(file_name);
+    file_name(path).is_some_and(|name| name.contains(names::LOG))
+        && !dir_name.is_some_and(is_metadata_dir)
+}
+
+fn file_name(path: &Path) -> Option<&str> {
+    path.file_name()?.to_str()
+}
+
+/// Whether `name` is the directory of the metadata log, or of a partition of the remote log
+/// metadata.
+fn is_metadata_dir(name: &str) -> bool {
+    name.strip_suffix("-0") == Some(METADATA_TOPIC)
+        || name.rsplit_once('-').is_some_and(|(topic, _)| topic == REMOTE_LOG_TOPIC)
 }
 
 impl Room {
@@ -82,9 +90,9 @@ impl Room {
         let Some(volume) = self.files.volume(&self.dir) else { return };
         let mut reserve = self.reserve.lock();
         reserve.bytes = (volume.total / DISK_SHARE).min(RESERVE_MAX);
-        match self.take(&mut reserve, false) {
+        match self.allocate_reserve(&mut reserve, false) {
             Ok(()) => {}
-            Err(error) if is_disk_full(&error) => self.give_up(&reserve),
+            Err(error) if is_disk_full(&error) => self.mark_full(&reserve),
             Err(error) => {
                 tracing::warn!(path = %self.dir.display(), %error, "cannot reserve emergency space for recovering from a full disk");
                 reserve.bytes = 0;
@@ -96,7 +104,7 @@ impl Room {
     pub(super) fn ran_out(&self, bytes: u64) {
         let mut reserve = self.reserve.lock();
         reserve.refused = reserve.refused.max(bytes);
-        self.give_up(&reserve);
+        self.mark_full(&reserve);
     }
 
     /// The latest result of [`Room::is_full`]. Never waits for the disk.
@@ -104,16 +112,18 @@ impl Room {
         self.is_full.load(Ordering::Acquire)
     }
 
-    /// Whether a write has found no room, and the reserve does not fit yet. Takes the reserve when it does. One atomic
-    /// load while there is room.
+    /// Whether a write has found no room, and the reserve does not fit yet. Allocates the reserve
+    /// again as soon as it fits. Costs one atomic load while there is room.
     pub fn is_full(&self) -> bool {
         if !self.is_full.load(Ordering::Acquire) {
             return false;
         }
         let mut reserve = self.reserve.lock();
+        // Another thread may have allocated the reserve while this one waited for the lock.
         if !self.is_full.load(Ordering::Acquire) {
             return false;
         }
+
         if self.free().is_some_and(|free| free < reserve.needed()) {
             return true;
         }
@@ -121,10 +131,11 @@ impl Room {
             reserve.skips -= 1;
             return true;
         }
-        if self.take(&mut reserve, true).is_err_and(|error| is_disk_full(&error)) {
+        if self.allocate_reserve(&mut reserve, true).is_err_and(|error| is_disk_full(&error)) {
             reserve.skips = SKIPS;
             return true;
         }
+
         tracing::info!(path = %self.dir.display(), "log directory has room again");
         reserve.refused = 0;
         self.is_full.store(false, Ordering::Release);
@@ -143,24 +154,30 @@ impl Room {
         self.files.volume(&self.dir).map(|volume| volume.free)
     }
 
-    fn give_up(&self, reserve: &Reserve) {
+    /// Marks the directory as full and releases the reserve. Does nothing if it has no reserve, or
+    /// is full already.
+    fn mark_full(&self, reserve: &Reserve) {
         if reserve.bytes == 0 || self.is_full.swap(true, Ordering::AcqRel) {
             return;
         }
         tracing::error!(path = %self.dir.display(),
             "log directory is full: it takes no records until topics or records are deleted, or the disk has room");
-        if let Some(Err(error)) = reserve.file.as_ref().map(|file| file.truncate(0)) {
+        if let Some(file) = &reserve.file
+            && let Err(error) = file.truncate(0)
+        {
             tracing::warn!(path = %self.dir.display(), %error, "cannot release the reserved disk space");
         }
     }
 
-    /// Allocates the reserve. With `tries_more`, first verifies that the space shown as free can be allocated.
-    fn take(&self, reserve: &mut Reserve, tries_more: bool) -> io::Result<()> {
+    /// Allocates the reserve, if there is room for it and for a margin. With `tests_margin`, a
+    /// trial allocation shows that. Otherwise the free space that the disk reports is trusted.
+    fn allocate_reserve(&self, reserve: &mut Reserve, tests_margin: bool) -> io::Result<()> {
         let file = match &reserve.file {
             Some(file) => file.clone(),
             None => reserve.file.insert(self.files.create(&self.dir.join(RESERVE))?).clone(),
         };
-        if tries_more {
+
+        if tests_margin {
             let tried = file.allocate(0, reserve.needed());
             file.truncate(0).and(tried)?;
         } else {
@@ -170,6 +187,7 @@ impl Room {
                 return Err(io::ErrorKind::StorageFull.into());
             }
         }
+
         // Truncate after a failed allocation: some file systems keep the part that fitted.
         file.allocate(0, reserve.bytes).inspect_err(|_| drop(file.truncate(0)))
     }

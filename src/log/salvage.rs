@@ -8,35 +8,44 @@ use vltava_protocol::wire::records::{Batch, BatchHeader};
 /// Bytes that are read at once, unless a batch is larger.
 const WINDOW: usize = 1 << 20;
 
-/// Calls `see` with each batch of `file` that has a right checksum and at most `batch_max` bytes.
+/// Calls `visit` with each batch of `file` that has a right checksum and at most `batch_max` bytes.
+/// After a byte that begins no such batch, the search goes on at the next byte.
 pub fn intact_batches(
     file: &dyn File,
     batch_max: usize,
-    mut see: impl FnMut(&Batch<'_>),
+    mut visit: impl FnMut(&Batch<'_>),
 ) -> io::Result<()> {
     let end = file.len()?;
     let mut window = Vec::new();
-    let mut begin = 0;
-    let mut at = 0;
-    while end - at >= BatchHeader::SIZE as u64 {
-        let left = usize::try_from(end - at).unwrap_or(usize::MAX);
-        let rest: &[u8] =
-            window.get(usize::try_from(at - begin).unwrap_or(usize::MAX)..).unwrap_or_default();
-        let size = BatchHeader::parse(rest).ok().flatten().map(|header| header.size_in_bytes());
-        let size = size.filter(|size| *size <= left.min(batch_max));
+    let mut window_start = 0;
+    let mut position = 0;
+    while end - position >= BatchHeader::SIZE as u64 {
+        let left = usize::try_from(end - position).unwrap_or(usize::MAX);
+        let rest: &[u8] = window
+            .get(usize::try_from(position - window_start).unwrap_or(usize::MAX)..)
+            .unwrap_or_default();
+        let size = BatchHeader::parse(rest)
+            .ok()
+            .flatten()
+            .map(|header| header.size_in_bytes())
+            .filter(|size| *size <= left.min(batch_max));
+
+        // Move the window if it lacks a part of the header or of the batch.
         let needed = size.unwrap_or(BatchHeader::SIZE);
         if rest.len() < needed {
             window.resize(needed.max(WINDOW).min(left), 0);
-            read_exact_at(file, &mut window, at)?;
-            begin = at;
+            read_exact_at(file, &mut window, position)?;
+            window_start = position;
             continue;
         }
-        match size.and_then(|_| Batch::parse(rest).ok().flatten()) {
+
+        let batch = if size.is_some() { Batch::parse(rest).ok().flatten() } else { None };
+        match batch {
             Some(batch) if batch.check_crc().is_ok() => {
-                see(&batch);
-                at += needed as u64;
+                visit(&batch);
+                position += needed as u64;
             }
-            _ => at += 1,
+            _ => position += 1,
         }
     }
     Ok(())

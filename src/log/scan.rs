@@ -65,33 +65,33 @@ pub struct Scanner<'a> {
     end: u64,
     /// The lowest offset that the next batch may have.
     expected: Offset,
+    /// The bytes that one read takes, unless more are needed.
     window: usize,
     /// Bytes from this position on are read only when they are asked for.
     ahead_end: u64,
-    /// Its first `filled` bytes were read. It never shrinks, so that it need not be cleared for each read.
+    /// The read buffer, whose first `filled` bytes are valid. It never shrinks, so that it need not
+    /// be cleared for each read.
     buffer: Vec<u8>,
     filled: usize,
     /// The position of the buffer in the file.
     buffer_at: u64,
     /// Whether the buffer keeps all bytes of the walk.
     keeps_all: bool,
-    /// It holds the pages that the buffer was filled from.
+    /// Pins the cached pages that the buffer is filled from, so that they can be sent afterwards.
     loan: Option<&'a mut dyn Loan>,
 }
 
 impl<'a> Scanner<'a> {
     /// Reads headers only, from `position` to `end`; offsets must not be below `first_offset`.
     pub fn headers(file: &'a dyn File, position: u64, end: u64, first_offset: Offset) -> Self {
-        let window = HEADER_WINDOW;
-        let buffer = Vec::new();
         Self {
             file,
             position,
             end,
             expected: first_offset,
-            window,
+            window: HEADER_WINDOW,
             ahead_end: end,
-            buffer,
+            buffer: Vec::new(),
             filled: 0,
             buffer_at: position,
             keeps_all: false,
@@ -123,7 +123,8 @@ impl<'a> Scanner<'a> {
         self.position
     }
 
-    /// The next batch; none at the end.
+    /// Reads the header of the next batch, checks its length and offsets, and moves past the batch.
+    /// Returns `None` at the end.
     pub fn next_header(&mut self) -> Result<Option<Found>, Bad> {
         // A damaged index may lead to any position.
         let left = self.end.checked_sub(self.position).ok_or(Bad::Short)?;
@@ -133,10 +134,11 @@ impl<'a> Scanner<'a> {
         if left < BatchHeader::SIZE as u64 {
             return Err(Bad::Short);
         }
+
         let header =
             BatchHeader::parse(self.bytes(self.position, BatchHeader::SIZE)?)?.ok_or(Bad::Short)?;
-        let found = Found { position: self.position, header };
-        if found.end() > self.end {
+        let located = Found { position: self.position, header };
+        if located.end() > self.end {
             return Err(Bad::Short);
         }
         if header.last_offset_delta < 0 {
@@ -145,42 +147,47 @@ impl<'a> Scanner<'a> {
         if header.base_offset < self.expected {
             return Err(Bad::Order(header.base_offset));
         }
-        self.position = found.end();
+
+        self.position = located.end();
         self.expected = header.next_offset();
-        Ok(Some(found))
+        Ok(Some(located))
     }
 
     /// The whole batch that [`Scanner::next_header`] has found.
-    pub fn batch(&mut self, found: &Found) -> Result<Batch<'_>, Bad> {
-        let bytes = self.bytes(found.position, found.header.size_in_bytes())?;
+    pub fn batch(&mut self, located: &Found) -> Result<Batch<'_>, Bad> {
+        let bytes = self.bytes(located.position, located.header.size_in_bytes())?;
         Batch::parse(bytes)?.ok_or(Bad::Short)
     }
 
-    /// `len` bytes at `at`, from the buffer if it has them.
-    fn bytes(&mut self, at: u64, len: usize) -> Result<&[u8], Bad> {
-        let offset = at.checked_sub(self.buffer_at).and_then(|from| usize::try_from(from).ok());
-        let (from, least) = match offset {
+    /// Returns `len` bytes at `position` in the file. If the buffer lacks them, they are read with
+    /// a whole window after them.
+    fn bytes(&mut self, position: u64, len: usize) -> Result<&[u8], Bad> {
+        let offset =
+            position.checked_sub(self.buffer_at).and_then(|from| usize::try_from(from).ok());
+        let (from, needed) = match offset {
             Some(from) if from + len <= self.filled => return Ok(&self.buffer[from..from + len]),
             // The next header comes with the same read.
             Some(from) if self.keeps_all => (from, len + BatchHeader::SIZE),
             _ => {
-                self.buffer_at = at;
+                self.buffer_at = position;
                 self.filled = 0;
                 (0, len)
             }
         };
-        let left = usize::try_from(self.end - at).unwrap_or(usize::MAX);
-        let ahead = usize::try_from(self.ahead_end.saturating_sub(at)).unwrap_or(usize::MAX);
-        let end = from + self.window.min(ahead).max(least).min(left);
+
+        let left = usize::try_from(self.end - position).unwrap_or(usize::MAX);
+        let ahead = usize::try_from(self.ahead_end.saturating_sub(position)).unwrap_or(usize::MAX);
+        let end = from + self.window.min(ahead).max(needed).min(left);
         if let Some(more) = end.checked_sub(self.buffer.len()) {
             self.buffer.reserve_exact(more);
             self.buffer.resize(end, 0);
         }
-        let position = self.buffer_at + self.filled as u64;
+
+        let read_position = self.buffer_at + self.filled as u64;
         if let Some(loan) = &mut self.loan {
-            loan.hold(position, end - self.filled);
+            loan.hold(read_position, end - self.filled);
         }
-        self.filled += self.file.read_at(&mut self.buffer[self.filled..end], position)?;
+        self.filled += self.file.read_at(&mut self.buffer[self.filled..end], read_position)?;
         self.buffer[..self.filled].get(from..from + len).ok_or(Bad::Short)
     }
 }

@@ -25,7 +25,7 @@ use vltava_protocol::types::Offset;
 
 /// The files found in a log's directory after crash cleanup.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct Listing {
     /// The segments, by their first offsets.
     pub(super) logs: BTreeSet<Offset>,
     /// The segments without an index file.
@@ -36,41 +36,55 @@ pub(super) struct Found {
     pub(super) has_epochs: bool,
 }
 
-/// Tidies the directory of `place`, and lists its content; none if there is no such directory.
-pub(super) fn tidy(place: &Place) -> Result<Option<Found>, Error> {
+/// Cleans up after a crash in the directory of `place`, removes the index files and snapshots that
+/// belong to no segment, and lists what is left. Returns `None` if there is no such directory.
+pub(super) fn tidy(place: &Place) -> Result<Option<Listing>, Error> {
     let mut names = match list(place) {
         Err(Error::Io(error)) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other?,
     };
     if names.iter().any(|name| [DELETED, CLEANED, SWAP].iter().any(|suffix| name.ends_with(suffix)))
     {
-        finish(place, &names)?;
+        finish_interrupted(place, &names)?;
         names = list(place)?;
     }
-    // A temporary file from an interrupted replacement of a segment's file. Nothing else would remove it with its
-    // segment.
-    let is_half =
-        |name: &&String| [".txnindex.tmp", ".snapshot.tmp"].iter().any(|end| name.ends_with(end));
-    names.iter().filter(is_half).try_for_each(|name| remove(place, name))?;
-    if names.contains(ENCRYPTION_KEYS) {
-        place.data_keys.found();
+
+    // A temporary file from an interrupted replacement of a segment's file. Nothing else would
+    // remove it with its segment.
+    for name in &names {
+        if name.ends_with(".txnindex.tmp") || name.ends_with(".snapshot.tmp") {
+            remove(place, name)?;
+        }
     }
-    let of = |suffix: &str| -> BTreeSet<Offset> {
-        names.iter().filter_map(|name| names::offset(name, suffix)).collect()
-    };
-    let logs = of(LOG);
-    let (offsets, times) = (of(INDEX), of(TIME_INDEX));
+    if names.contains(ENCRYPTION_KEYS) {
+        place.data_keys.mark_in_use();
+    }
+
+    let logs = offsets_with_suffix(&names, LOG);
     for suffix in SEGMENT_SUFFIXES.iter().filter(|suffix| **suffix != LOG) {
-        for orphan in of(suffix).difference(&logs) {
+        for orphan in offsets_with_suffix(&names, suffix).difference(&logs) {
             remove(place, &names::file(*orphan, suffix))?;
         }
     }
-    let unindexed =
-        logs.iter().filter(|log| !offsets.contains(log) || !times.contains(log)).copied().collect();
-    let snapshots = useful(place, of(SNAPSHOT), &logs)?;
-    Ok(Some(Found { logs, unindexed, snapshots, has_epochs: names.contains(LEADER_EPOCHS) }))
+
+    let offset_indexes = offsets_with_suffix(&names, INDEX);
+    let time_indexes = offsets_with_suffix(&names, TIME_INDEX);
+    let unindexed = logs
+        .iter()
+        .filter(|log| !offset_indexes.contains(log) || !time_indexes.contains(log))
+        .copied()
+        .collect();
+    let snapshots = remove_stray_snapshots(place, offsets_with_suffix(&names, SNAPSHOT), &logs)?;
+    Ok(Some(Listing { logs, unindexed, snapshots, has_epochs: names.contains(LEADER_EPOCHS) }))
 }
 
+/// The offsets in those of `names` that are an offset followed by `suffix`.
+fn offsets_with_suffix(names: &BTreeSet<String>, suffix: &str) -> BTreeSet<Offset> {
+    names.iter().filter_map(|name| names::offset(name, suffix)).collect()
+}
+
+/// Lists the files of the log's directory, and removes an unfinished folder of kept records.
+/// [`names::REMOVALS`] is left out, because it must stay in spite of its suffix.
 fn list(place: &Place) -> Result<BTreeSet<String>, Error> {
     let dir = place.dir();
     let entries = place.files.list(&dir).map_err(Error::io(dir.display()))?;
@@ -86,7 +100,9 @@ fn remove(place: &Place, name: &str) -> Result<(), Error> {
     remove_if_there(&*place.files, &path).map_err(Error::io(path.display()))
 }
 
-fn finish(place: &Place, names: &BTreeSet<String>) -> Result<(), Error> {
+/// Removes the `.deleted` and `.cleaned` files among `names`, and completes or discards the
+/// replacements that have left `.swap` files. The module's header has the rules.
+fn finish_interrupted(place: &Place, names: &BTreeSet<String>) -> Result<(), Error> {
     // Remove `.deleted` files: their readers died with the last process. Snapshots of the metadata quorum have the same
     // suffix, and are removed by the quorum.
     for name in names
@@ -95,22 +111,25 @@ fn finish(place: &Place, names: &BTreeSet<String>) -> Result<(), Error> {
     {
         remove(place, name)?;
     }
+
+    // A `.swap` file is complete only if no `.cleaned` file begins at or before it.
     let cleaned: Vec<_> = names.iter().filter(|name| name.ends_with(CLEANED)).collect();
-    let unfinished =
+    let first_cleaned =
         cleaned.iter().filter_map(|name| leading_offset(name)).min().unwrap_or(Offset::MAX);
-    let swaps: Vec<_> = names.iter().filter(|name| name.ends_with(SWAP)).collect();
-    let (finished, halves): (Vec<&&String>, Vec<_>) = swaps
+    let (finished, unfinished): (Vec<_>, Vec<_>) = names
         .iter()
-        .partition(|name| leading_offset(name).is_some_and(|offset| offset < unfinished));
-    for name in halves.into_iter().chain(&cleaned) {
+        .filter(|name| name.ends_with(SWAP))
+        .partition(|name| leading_offset(name).is_some_and(|offset| offset < first_cleaned));
+    for name in unfinished.into_iter().chain(cleaned) {
         remove(place, name)?;
     }
+
     // The offsets that the finished segments replace. All old files in that range are removed, including those that
     // were renamed already.
     let mut replaced: Option<(Offset, Offset)> = None;
     for name in &finished {
         if let Some(base) = name.strip_suffix(SWAP).and_then(|name| names::offset(name, LOG)) {
-            let end = end_of(place, name, base)?;
+            let end = read_end_offset(place, name, base)?;
             replaced =
                 Some(replaced.map_or((base, end), |(from, to)| (from.min(base), to.max(end))));
         }
@@ -120,12 +139,13 @@ fn finish(place: &Place, names: &BTreeSet<String>) -> Result<(), Error> {
             for offset in names
                 .iter()
                 .filter_map(|name| names::offset(name, suffix))
-                .filter(|at| (from..to).contains(at))
+                .filter(|offset| (from..to).contains(offset))
             {
                 remove(place, &names::file(offset, suffix))?;
             }
         }
     }
+
     let dir = place.dir();
     // Rename the `.swap` files last, when the old files are gone, so that another crash just repeats the cleanup.
     for name in finished {
@@ -139,15 +159,15 @@ fn finish(place: &Place, names: &BTreeSet<String>) -> Result<(), Error> {
     Ok(())
 }
 
-/// The offset after the last batch of a file of records.
-fn end_of(place: &Place, name: &str, base: Offset) -> Result<Offset, Error> {
+/// Returns the offset after the last valid batch of the file `name`, or `base` if it has none.
+fn read_end_offset(place: &Place, name: &str, base: Offset) -> Result<Offset, Error> {
     let path = place.dir().join(name);
     let file = place.files.open(&path).map_err(Error::io(path.display()))?;
     let mut scanner = Scanner::headers(&*file, 0, file.len()?, base);
     let mut end = base;
     loop {
         match scanner.next_header() {
-            Ok(Some(found)) => end = found.header.next_offset(),
+            Ok(Some(located)) => end = located.header.next_offset(),
             // Fail on an I/O error: with too low an end offset, old segments would stay beside the new one.
             Err(Bad::Io(error)) => return Err(Error::io(path.display())(error)),
             Ok(None) | Err(_) => return Ok(end),
@@ -157,7 +177,7 @@ fn end_of(place: &Place, name: &str, base: Offset) -> Result<Offset, Error> {
 
 /// Keeps the producers' snapshots at the beginning of a segment, and the newest one if it is not below the last
 /// segment. Removes the others.
-fn useful(
+fn remove_stray_snapshots(
     place: &Place,
     mut snapshots: BTreeSet<Offset>,
     logs: &BTreeSet<Offset>,

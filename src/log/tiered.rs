@@ -52,24 +52,29 @@ impl Log {
         self.publish_all(self.view.high_watermark());
     }
 
-    /// Puts the epochs of a remote segment before the known ones. Epochs that were rebuilt from the batches, after
-    /// their file was lost, only begin at the local start.
+    /// Puts `older`, the leader epochs of a remote segment, in front of the log's own epochs. This
+    /// is needed after the file of epochs was lost: those rebuilt from the batches begin only at
+    /// the local start.
     pub fn restore_epochs(&mut self, older: &Epochs) -> Result<(), Error> {
-        let known = self.view.epochs();
-        let mut all = older.clone();
-        let local = self.local_start_offset();
-        all.truncate_from_end(
-            known.earliest().map_or(local, |first| first.start_offset.min(local)),
+        let local_epochs = self.view.epochs();
+        let mut merged = older.clone();
+        let local_start = self.local_start_offset();
+        merged.truncate_from_end(
+            local_epochs
+                .earliest()
+                .map_or(local_start, |first| first.start_offset.min(local_start)),
         );
-        for entry in known.entries() {
-            all.assign(entry.epoch, entry.start_offset);
+        for entry in local_epochs.entries() {
+            merged.assign(entry.epoch, entry.start_offset);
         }
-        all.truncate_from_start(self.log_start_offset());
-        self.adopt_epochs(all)
+        merged.truncate_from_start(self.log_start_offset());
+        self.adopt_epochs(merged)
     }
 
-    /// Removes all records, and continues at `offset`, after a remote segment with these epochs and this producer
-    /// snapshot. Waits for the disk. Error: `Corrupt` for a damaged snapshot, and nothing has changed.
+    /// Removes all records, and continues at `offset`, where a remote segment ends that has these
+    /// `epochs` and this producer `snapshot`. Blocks on the disk.
+    ///
+    /// Fails with `Corrupt`, and changes nothing, if the snapshot is damaged.
     pub fn begin_from_copy(
         &mut self,
         log_start: Offset,
@@ -84,6 +89,7 @@ impl Log {
                 self.topic_partition
             ))
         })?;
+
         let log_start = if self.view.is_tiered() { log_start.min(offset) } else { offset };
         epochs.truncate_from_end(offset);
         epochs.truncate_from_start(log_start);
@@ -96,10 +102,13 @@ impl Log {
     pub fn begin_like(&mut self, source: &PartitionView, now: Millis) -> Result<(), Error> {
         let log_start = source.log_start_offset();
         let segments = source.segments();
-        let first = segments.first().filter(|_| source.is_tiered());
-        let Some(first) = first.filter(|first| first.base_offset() > log_start) else {
-            return self.truncate_fully_and_start_at(log_start, now);
+        let first = match segments.first() {
+            Some(first) if source.is_tiered() && first.base_offset() > log_start => first,
+            _ => return self.truncate_fully_and_start_at(log_start, now),
         };
+
+        // The source's earlier records are in remote segments, and its first snapshot stands for
+        // them.
         let offset = first.base_offset();
         let path = first.place().dir().join(names::file(offset, names::SNAPSHOT));
         let snapshot = match first.read_beside(&first.path(names::LOG), &path)? {

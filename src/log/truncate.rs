@@ -15,7 +15,7 @@ use crate::epochs::Epochs;
 use crate::files::{Durability, remove_if_there, replace};
 use crate::producers::{ProducerEntry, Producers, snapshot};
 use crate::rebuild::rebuild_producers;
-use crate::segment::Segment;
+use crate::segment::{Newest, Segment};
 use crate::{Log, names};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset};
@@ -32,9 +32,12 @@ pub(super) struct Beginning {
 }
 
 impl Log {
-    /// Truncates the log so that it ends at `offset`. The batch with that offset is removed, and all after it. False if
-    /// there was nothing to remove. A tiered log that is truncated below its first segment restarts at its log start,
-    /// because it cannot know the producers at `offset`.
+    /// Truncates the log so that it ends at `offset`: removes the batch that contains `offset`, and
+    /// all later ones. Returns whether anything was removed, be it only an epoch without records.
+    ///
+    /// A tiered log that is truncated below its first segment restarts at its log start, because it
+    /// cannot know the producers at `offset`. An error after the first change makes the log
+    /// unusable.
     pub fn truncate_to(&mut self, offset: Offset, now: Millis) -> Result<bool, Error> {
         self.check_usable()?;
         if offset >= self.log_end_offset() {
@@ -46,6 +49,7 @@ impl Log {
             }
             return Ok(has_changed);
         }
+
         self.forbid_replacing()?;
         self.leave_journal()?;
         let mut segments = self.view.segments().to_vec();
@@ -54,25 +58,29 @@ impl Log {
             self.truncate_fully_and_start_at(offset.min(start), now)?;
             return Ok(true);
         }
+
         let kept = segments.partition_point(|segment| segment.base_offset() <= offset);
-        let mut gone = segments.split_off(kept);
-        gone.reverse();
+        let mut removed = segments.split_off(kept);
+        removed.reverse();
         let last =
             segments.last().expect("the first segment begins at the offset or before").clone();
+
         // Batches are never split. If `offset` is inside of one, the log ends at `offset` all the same, with a gap
         // before it, as in Kafka.
-        let (size, end) = if last.base_offset() == offset {
+        let (size, records_end) = if last.base_offset() == offset {
             // The whole segment goes. It is not read, because damage may be the reason for the truncation.
             (0, offset)
         } else {
             match last.locate(offset, last.size())? {
-                Some(found) => (found.position, offset.min(found.header.base_offset)),
+                Some(located) => (located.position, offset.min(located.header.base_offset)),
                 None => (last.size(), offset),
             }
         };
-        // Read this before changing anything, so that a damaged batch leaves the log as it is.
+        // Read these before changing anything, so that a damaged batch leaves the log as it is.
         let newest = last.newest_below(offset, size)?;
-        let producers = self.producers_at(&segments, end, now)?;
+        let producers = self.producers_at(&segments, records_end, now)?;
+
+        // Publish the new end before any file is cut, so that no reader is sent to removed bytes.
         last.set_size(size);
         last.findings.forget_search();
         self.begin_active(last.clone(), now);
@@ -82,31 +90,26 @@ impl Log {
             self.view.set_log_start_offset(offset);
         }
         self.publish_end(offset);
-        let is_trusted = offset <= self.recovery_point();
-        let cut = || -> Result<(), Error> {
-            last.cut(size, true)?;
-            last.truncate_indexes(offset)?;
-            last.set_newest(newest);
-            if is_trusted {
-                last.sync_aborted()?;
-            }
-            Ok(())
-        };
-        let given_up = self.give_up(&gone, now).and_then(|()| self.settle_names(offset));
-        let cut = given_up.and_then(|()| cut()).and_then(|()| self.reload(offset, producers));
-        if cut.is_err() {
+
+        let was_synced = offset <= self.recovery_point();
+        let truncated = self
+            .delete_segments(&removed, now)
+            .and_then(|()| self.remove_later_snapshots(offset))
+            .and_then(|()| cut_segment(&last, size, offset, newest, was_synced))
+            .and_then(|()| self.reload(offset, producers));
+        if truncated.is_err() {
             self.fail();
         }
         self.assert_invariants();
-        cut.map(|()| true)
+        truncated.map(|()| true)
     }
 
     /// Removes the snapshots after `offset`, and syncs the directory. Otherwise a power loss could bring them back, or
     /// later segments, beside other records. A process that was killed in a truncation may have removed some.
-    fn settle_names(&mut self, offset: Offset) -> Result<(), Error> {
+    fn remove_later_snapshots(&mut self, offset: Offset) -> Result<(), Error> {
         let dir = self.dir();
-        for behind in self.snapshots.split_off(&(offset + 1)) {
-            remove_if_there(&*self.place.files, &dir.join(names::file(behind, names::SNAPSHOT)))?;
+        for later in self.snapshots.split_off(&(offset + 1)) {
+            remove_if_there(&*self.place.files, &dir.join(names::file(later, names::SNAPSHOT)))?;
         }
         Ok(self.place.files.fsync_dir(&dir)?)
     }
@@ -120,9 +123,7 @@ impl Log {
         now: Millis,
     ) -> Result<Producers, Error> {
         let expiration_ms = self.settings.producer_id_expiration_ms;
-        let place = &self.place;
-        let snapshots = &mut self.snapshots;
-        rebuild_producers(place, segments, snapshots, end, expiration_ms, now)
+        rebuild_producers(&self.place, segments, &mut self.snapshots, end, expiration_ms, now)
     }
 
     /// Adapts everything but the segments and snapshots to the new end at `offset`.
@@ -142,6 +143,8 @@ impl Log {
         Ok(())
     }
 
+    /// Records that the log was cut at `end`. Flushes and compactions that began earlier notice the
+    /// new count, and are discarded.
     fn count_truncation(&mut self, end: Offset) {
         self.truncations += 1;
         self.first_copy = None;
@@ -159,11 +162,13 @@ impl Log {
         self.begin_again(Beginning { log_start: offset, offset, epochs, producers: None }, now)
     }
 
+    /// Removes all records, and restarts the log from `beginning`. An error makes the log unusable.
     pub(super) fn begin_again(&mut self, beginning: Beginning, now: Millis) -> Result<(), Error> {
         self.check_usable()?;
         self.forbid_replacing()?;
         self.leave_journal()?;
         self.skip_for_undo(now);
+
         let begun = self.begin_at(beginning, now);
         if begun.is_err() {
             // Fail the log: the old segments may be gone without a new one having been created.
@@ -173,30 +178,34 @@ impl Log {
         begun
     }
 
+    /// Deletes all segments and snapshots, creates an empty segment, and syncs the directory.
     fn begin_at(&mut self, beginning: Beginning, now: Millis) -> Result<(), Error> {
         let Beginning { log_start, offset, epochs, producers } = beginning;
-        let mut gone = self.view.segments().to_vec();
+        let mut removed = self.view.segments().to_vec();
         self.view.set_highest_remote_offset(None);
         // The first segment goes last. If a crash left only later ones, the offsets before them would count as deleted,
         // or as uploaded: the replica would be in sync without them, and as a leader make the others delete them.
-        gone.reverse();
-        let (later, first) = gone.split_at(gone.len().saturating_sub(1));
+        removed.reverse();
+        let (later, first) = removed.split_at(removed.len().saturating_sub(1));
         if !later.is_empty() {
-            self.give_up(later, now)?;
+            self.delete_segments(later, now)?;
             self.place.files.fsync_dir(&self.dir())?;
         }
-        self.give_up(first, now)?;
-        for left in std::mem::take(&mut self.snapshots) {
+        self.delete_segments(first, now)?;
+        for snapshot_offset in std::mem::take(&mut self.snapshots) {
             remove_if_there(
                 &*self.place.files,
-                &self.dir().join(names::file(left, names::SNAPSHOT)),
+                &self.dir().join(names::file(snapshot_offset, names::SNAPSHOT)),
             )?;
         }
+
         self.producers.clear();
         if let Some(producers) = producers {
             // The snapshot is written before the segment, which must not exist without it. The next start removes a
             // snapshot without a segment.
-            producers.into_iter().for_each(|(id, entry)| self.producers.load(id, entry));
+            for (id, entry) in producers {
+                self.producers.load(id, entry);
+            }
             let path = self.dir().join(names::file(offset, names::SNAPSHOT));
             let bytes = snapshot::encode(self.producers.active());
             replace(&*self.place.files, &path, &bytes, Durability::Content)?;
@@ -204,6 +213,7 @@ impl Log {
             // The old epochs must not be mistaken for those of the remote segments.
             crate::epochs::write(&*self.place.files, &self.dir(), &epochs)?;
         }
+
         let segment = Segment::create(&self.place, offset)?;
         self.begin_active(segment.clone(), now);
         self.view.set_segments(vec![segment]);
@@ -213,14 +223,36 @@ impl Log {
         self.gap = None;
         self.view.set_final_gap(0..0);
         self.view.set_recovery_point(self.recovery_point().min(offset));
-        self.change_epochs(|known| *known = epochs);
+        self.change_epochs(|current| *current = epochs);
         self.store_epochs()?;
         self.publish_all(self.view.high_watermark());
+
         self.place.files.fsync_dir(&self.dir())?;
         // Sync a new directory's name now: the replica may be in sync already, and an empty log is never flushed.
-        match self.dir().parent().filter(|_| self.unsynced.has_new_dir()) {
-            Some(parent) => Ok(self.place.files.fsync_dir(parent)?),
-            None => Ok(()),
+        if let Some(parent) = self.dir().parent()
+            && self.unsynced.has_new_dir()
+        {
+            self.place.files.fsync_dir(parent)?;
         }
+        Ok(())
     }
+}
+
+/// Cuts the files of `segment` to `size` bytes and the records before `offset`, of which `newest`
+/// is the newest. `was_synced` says that `offset` is not above the recovery point. Recovery does
+/// not check that part, so the shortened transaction index is synced at once.
+fn cut_segment(
+    segment: &Arc<Segment>,
+    size: u64,
+    offset: Offset,
+    newest: Newest,
+    was_synced: bool,
+) -> Result<(), Error> {
+    segment.cut(size, true)?;
+    segment.truncate_indexes(offset)?;
+    segment.set_newest(newest);
+    if was_synced {
+        segment.sync_aborted()?;
+    }
+    Ok(())
 }

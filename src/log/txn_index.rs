@@ -48,7 +48,7 @@ pub struct AbortedTxn {
 
 impl AbortedTxn {
     /// The entry of a transaction that has ended, if it was aborted.
-    pub(crate) fn of(txn: &CompletedTxn, last_stable_offset: Offset) -> Option<Self> {
+    pub(crate) fn from_completed(txn: &CompletedTxn, last_stable_offset: Offset) -> Option<Self> {
         let CompletedTxn { producer_id, first_offset, last_offset, aborted } = *txn;
         aborted.then_some(Self { producer_id, first_offset, last_offset, last_stable_offset })
     }
@@ -90,6 +90,7 @@ pub(super) struct Evidence {
     pub(super) knows_beginning: bool,
 }
 
+/// The entries of an index, and how far they agree with its file and with the batches.
 #[derive(Debug, Default)]
 struct State {
     /// Whether the `.txnindex` file has been read.
@@ -103,7 +104,7 @@ struct State {
     /// How many of the first entries are in the file. Fewer than all only if the disk was full.
     stored: usize,
     /// Whether the file may have leftover bytes after the stored entries.
-    has_rest: bool,
+    has_stale_tail: bool,
     /// Counts truncations, to discard the result of a batch scan that began before one.
     truncations: u64,
 }
@@ -113,7 +114,7 @@ impl State {
     fn splice(&mut self, kept: usize, new: &[AbortedTxn]) {
         let same = self.entries[kept..].iter().zip(new).take_while(|(old, new)| old == new).count();
         self.unchecked = self.unchecked.map(|unchecked| unchecked.min(kept));
-        self.has_rest |= self.stored > kept + same;
+        self.has_stale_tail |= self.stored > kept + same;
         self.stored = self.stored.min(kept + same);
         let entries = Arc::make_mut(&mut self.entries);
         entries.truncate(kept + same);
@@ -121,7 +122,7 @@ impl State {
     }
 
     fn is_stored(&self) -> bool {
-        self.stored == self.entries.len() && !self.has_rest
+        self.stored == self.entries.len() && !self.has_stale_tail
     }
 
     /// Makes the end of the file agree with the entries.
@@ -131,43 +132,53 @@ impl State {
         }
         let file = if self.stored == 0 { files.create(path)? } else { files.open(path)? };
         let position = (self.stored * SIZE) as u64;
-        if self.has_rest && self.stored > 0 {
+        if self.has_stale_tail && self.stored > 0 {
             file.truncate(position)?;
         }
         if self.stored < self.entries.len() {
             // A failed write may leave partial data.
-            self.has_rest = true;
+            self.has_stale_tail = true;
             file.write_at(&encode(&self.entries[self.stored..]), position)?;
         }
         self.stored = self.entries.len();
-        self.has_rest = false;
+        self.has_stale_tail = false;
         Ok(())
     }
 
     /// The index entries, corrected by a scan of the batches. Where the scan says nothing, the file is trusted.
     fn corrected(&self, evidence: &Evidence) -> Vec<AbortedTxn> {
         let unchecked = self.unchecked.unwrap_or(0);
-        let stays = |(at, entry): &(usize, &AbortedTxn)| {
-            if entry.last_offset < evidence.until {
+        let mut by_marker = BTreeMap::new();
+        for (index, entry) in self.entries.iter().enumerate() {
+            let is_kept = if entry.last_offset < evidence.until {
+                // The scan has seen this marker, but may not know where its transaction began.
                 !evidence.knows_beginning
             } else {
-                *at >= unchecked || !evidence.is_complete
-            }
-        };
-        let staying = self.entries.iter().enumerate().filter(stays);
-        let mut all: BTreeMap<_, _> = staying.map(|(_, one)| (one.last_offset, *one)).collect();
-        for found in &evidence.entries {
-            let covers = |known: &AbortedTxn| {
-                known.producer_id == found.producer_id && known.first_offset <= found.first_offset
+                // The entry was appended by this process, or lies behind damage that ended the
+                // scan.
+                index >= unchecked || !evidence.is_complete
             };
-            if evidence.knows_beginning {
-                all.insert(found.last_offset, *found);
-            } else if !all.get(&found.last_offset).is_some_and(covers) {
-                // An older transaction may have been open, so no reader may stop at this entry.
-                all.insert(found.last_offset, AbortedTxn { last_stable_offset: 0, ..*found });
+            if is_kept {
+                by_marker.insert(entry.last_offset, *entry);
             }
         }
-        all.into_values().collect()
+
+        for scanned in &evidence.entries {
+            if evidence.knows_beginning {
+                by_marker.insert(scanned.last_offset, *scanned);
+                continue;
+            }
+
+            let is_covered = by_marker.get(&scanned.last_offset).is_some_and(|kept| {
+                kept.producer_id == scanned.producer_id && kept.first_offset <= scanned.first_offset
+            });
+            if !is_covered {
+                // An older transaction may have been open, so no reader may stop at this entry.
+                by_marker
+                    .insert(scanned.last_offset, AbortedTxn { last_stable_offset: 0, ..*scanned });
+            }
+        }
+        by_marker.into_values().collect()
     }
 }
 
@@ -201,11 +212,11 @@ pub(super) struct TxnIndex {
 impl TxnIndex {
     /// The index of a new segment.
     pub(super) fn empty() -> Self {
-        Self::of(Arc::default())
+        Self::from_entries(Arc::default())
     }
 
     /// The index of a segment whose file has these entries, which are right.
-    pub(super) fn of(entries: Arc<Vec<AbortedTxn>>) -> Self {
+    pub(super) fn from_entries(entries: Arc<Vec<AbortedTxn>>) -> Self {
         let state = State { is_loaded: true, stored: entries.len(), entries, ..State::default() };
         Self { state: RwLock::new(state), ..Self::default() }
     }
@@ -226,7 +237,7 @@ impl TxnIndex {
             state.entries = Arc::new(parse(bytes));
             state.stored = state.entries.len();
             state.unchecked = Some(state.stored);
-            state.has_rest = bytes.len() != state.stored * SIZE;
+            state.has_stale_tail = bytes.len() != state.stored * SIZE;
         }
     }
 
@@ -246,6 +257,7 @@ impl TxnIndex {
         state.unchecked = Some(state.entries.len());
     }
 
+    /// Whether the entries need no comparison with the batches.
     fn is_right(&self, state: &State) -> bool {
         let may_be_lost = state.is_assumed && self.is_suspected.load(Ordering::Acquire);
         state.unchecked.is_none() && !may_be_lost
@@ -269,8 +281,11 @@ impl TxnIndex {
         state.corrected(evidence) == *state.entries
     }
 
-    /// Corrects the entries from batches scanned at the truncation count `truncations`, and replaces a wrong file. Does
-    /// nothing after another truncation. Waits for the disk.
+    /// Corrects the entries by the `evidence` of a scan, and replaces the file at `path` if it is
+    /// wrong. Blocks on the disk.
+    ///
+    /// `truncations` is the count from before the scan. If the segment was truncated since, nothing
+    /// happens.
     pub(super) fn correct(
         &self,
         files: &dyn Files,
@@ -282,19 +297,27 @@ impl TxnIndex {
         if state.truncations != truncations {
             return;
         }
+
         let entries = state.corrected(evidence);
         state.splice(0, &entries);
         state.unchecked = None;
         state.is_assumed = false;
-        let Some(path) = path.filter(|_| !state.is_stored()) else { return };
+
+        let Some(path) = path else { return };
+        if state.is_stored() {
+            return;
+        }
         tracing::info!(path = %path.display(), "rebuilding the index of aborted transactions from the batches");
         match replace(files, path, &encode(&entries), Durability::All) {
-            Ok(()) => (state.stored, state.has_rest) = (entries.len(), false),
+            Ok(()) => {
+                state.stored = entries.len();
+                state.has_stale_tail = false;
+            }
             // Only warn: readers still get the right entries, and the next process checks the file again.
             Err(error) => {
                 tracing::warn!(path = %path.display(), %error, "cannot replace a wrong index of aborted transactions");
-                state.has_rest = true;
-                self.doubt();
+                state.has_stale_tail = true;
+                self.mark_unsynced();
             }
         }
     }
@@ -304,21 +327,28 @@ impl TxnIndex {
         self.change(&mut self.state.write(), files, path, new.last_offset, &[new])
     }
 
-    /// Replaces the transactions that ended at `offset` or later by `new`, also in the file. `is_all`: the segment has
-    /// no records below `offset`, so nothing is left to compare.
+    /// Replaces the transactions that ended at `offset` or later by `new`, also in the file.
+    ///
+    /// `replaces_all` says that the segment has no records below `offset`, so that no entry is left
+    /// to compare with the batches.
     pub(super) fn replace_from(
         &self,
         files: &dyn Files,
         path: &Path,
-        (offset, is_all): (Offset, bool),
+        offset: Offset,
+        replaces_all: bool,
         new: &[AbortedTxn],
     ) -> io::Result<()> {
         let mut state = self.state.write();
         state.truncations += 1;
-        state.unchecked = state.unchecked.filter(|_| !is_all);
-        self.change(&mut state, files, path, if is_all { 0 } else { offset }, new)
+        if replaces_all {
+            state.unchecked = None;
+        }
+        self.change(&mut state, files, path, if replaces_all { 0 } else { offset }, new)
     }
 
+    /// Replaces the entries whose markers are at `from` or later by `new`, in memory and in the
+    /// file.
     fn change(
         &self,
         state: &mut State,
@@ -331,7 +361,7 @@ impl TxnIndex {
         let kept = state.entries.partition_point(|entry| entry.last_offset < from);
         state.splice(kept, new);
         if !state.is_stored() {
-            self.doubt();
+            self.mark_unsynced();
         }
         match state.store(files, path) {
             // A resource shortage is ignored: the next sync writes the entries, or fails.
@@ -341,7 +371,7 @@ impl TxnIndex {
     }
 
     /// Makes the next sync include the transaction index file.
-    pub(super) fn doubt(&self) {
+    pub(super) fn mark_unsynced(&self) {
         self.dirty.store(true, Ordering::Release);
     }
 
@@ -354,7 +384,7 @@ impl TxnIndex {
         let stored = self.state.write().store(files, &path);
         match stored.and_then(|()| files.open(&path)?.fdatasync()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            synced => synced.inspect_err(|_| self.doubt()),
+            synced => synced.inspect_err(|_| self.mark_unsynced()),
         }
     }
 }
@@ -393,7 +423,7 @@ mod tests {
         let (files, path, index) = loaded(&[]);
         (1..=3).for_each(|n| index.append(&files, path, entry(n)).unwrap());
         assert_eq!(parse(&files.read(path).unwrap()), [entry(1), entry(2), entry(3)]);
-        index.replace_from(&files, path, (20, false), &[]).unwrap();
+        index.replace_from(&files, path, 20, false, &[]).unwrap();
         assert_eq!(files.read(path).unwrap(), entry(1).encode());
     }
 
@@ -401,7 +431,7 @@ mod tests {
     fn entries_that_the_file_has_are_not_written_again() {
         let (files, path, index) = loaded(&encode(&[entry(1), entry(2)]));
         let changes = files.changes();
-        index.replace_from(&files, path, (0, true), &[entry(1), entry(2)]).unwrap();
+        index.replace_from(&files, path, 0, true, &[entry(1), entry(2)]).unwrap();
         assert_eq!((files.changes(), index.known().unwrap().len()), (changes, 2));
     }
 
@@ -423,7 +453,7 @@ mod tests {
     fn batches_from_before_a_truncation_are_no_evidence() {
         let (files, path, index) = loaded(&encode(&[entry(1), entry(2)]));
         let truncations = index.checked().unwrap_err();
-        index.replace_from(&files, path, (15, false), &[]).unwrap();
+        index.replace_from(&files, path, 15, false, &[]).unwrap();
         index.correct(&files, Some(path), truncations, &evidence(&[entry(1), entry(2)], 30));
         assert!(index.known().is_none());
     }

@@ -39,10 +39,12 @@ pub(super) struct ValidEnd {
     pub(super) next_offset: Offset,
 }
 
-/// What the reads of a segment have met.
+/// What the reads of a segment have found out about it.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
+    /// Whether a read has met damage.
     is_suspect: AtomicBool,
+    /// Whether a read has met a transactional batch.
     has_transactions: AtomicBool,
     /// The bytes whose batches were last searched for transactions.
     searched: Mutex<Range<u64>>,
@@ -57,13 +59,14 @@ impl Findings {
         self.has_transactions.load(Ordering::Acquire)
     }
 
-    /// For a truncation, after which other batches take the positions.
+    /// Forgets which bytes were searched, because other batches take them after a truncation.
     pub(super) fn forget_search(&self) {
         *self.searched.lock() = 0..0;
     }
 
-    pub(super) fn note(&self, found: &Found) {
-        if found.header.is_transactional() && !self.has_transactions() {
+    /// Records whether a batch that was read is transactional.
+    pub(super) fn note(&self, located: &Found) {
+        if located.header.is_transactional() && !self.has_transactions() {
             self.has_transactions.store(true, Ordering::Release);
         }
     }
@@ -80,8 +83,11 @@ pub(super) struct Origin {
 }
 
 impl Origin {
-    /// Reads the first whole batches of `range` into `buffer`, until they have `room` bytes, and returns their length.
-    /// `InvalidData` says that they must not be served, and that another read of the log gives the right answer.
+    /// Reads and checks the first whole batches of `range` into `buffer`, until they have `room`
+    /// bytes, and returns their length.
+    ///
+    /// The error `InvalidData` says that the batches must not be served, and that another read of
+    /// the log gives the right answer.
     pub(super) fn read(
         &self,
         file: &dyn File,
@@ -91,7 +97,8 @@ impl Origin {
         loan: Option<&mut dyn Loan>,
     ) -> io::Result<usize> {
         let segment = &*self.segment;
-        let mut check = Check { segment, file, to: range.end, offsets: &self.offsets, sound: None };
+        let mut check =
+            Check { segment, file, to: range.end, offsets: &self.offsets, last_valid: None };
         let (end, bad) = check.piece(range.start, room, buffer, loan)?;
         let Some(why) = bad else { return Ok((end - range.start) as usize) };
         let path = segment.path(names::LOG);
@@ -103,35 +110,37 @@ impl Origin {
 impl Segment {
     /// Notes whether the batches in `bytes` have transactions, by their headers. Later readers need not look again.
     pub(super) fn look_for_transactions(self: &Arc<Self>, bytes: Range<u64>) -> io::Result<()> {
-        let known = self.findings.searched.lock().clone();
-        let known = if (known.start..=known.end).contains(&bytes.start) {
-            known
-        } else {
-            bytes.start..bytes.start
-        };
-        if known.end >= bytes.end {
+        // Continue the last search if it reaches the start of these bytes.
+        let mut searched = self.findings.searched.lock().clone();
+        if !(searched.start..=searched.end).contains(&bytes.start) {
+            searched = bytes.start..bytes.start;
+        }
+        if searched.end >= bytes.end {
             return Ok(());
         }
-        if bytes.end - known.end > SERVING_BYTES_MAX {
+        if bytes.end - searched.end > SERVING_BYTES_MAX {
             page_cache::may_wait()?;
         }
+
         let file = self.file()?;
-        let mut scanner = Scanner::headers(&*file, known.end, bytes.end, self.base_offset());
+        let mut scanner = Scanner::headers(&*file, searched.end, bytes.end, self.base_offset());
         loop {
             match scanner.next_header() {
-                Ok(Some(found)) => self.findings.note(&found),
+                Ok(Some(located)) => self.findings.note(&located),
                 Ok(None) => break,
                 Err(Bad::Io(error)) => return Err(error),
                 // The reader will not get past the damage.
                 Err(_) => return Ok(()),
             }
         }
-        *self.findings.searched.lock() = known.start..bytes.end;
+        *self.findings.searched.lock() = searched.start..bytes.end;
         Ok(())
     }
 
-    /// Checks the batches from byte `from` to `to`, whose last offsets must be in `offsets`. None if all are valid;
-    /// otherwise the end of the batches before the damage. Errors: `Io`; `Corrupt` if the first batch is damaged.
+    /// Checks the batches from byte `from` to `to`, whose last offsets must be in `offsets`.
+    ///
+    /// Returns `None` if all are valid, and otherwise the end of the batches before the damage.
+    /// Fails with `Corrupt` if the first batch is damaged.
     pub(super) fn verify(
         self: &Arc<Self>,
         mut from: u64,
@@ -141,16 +150,17 @@ impl Segment {
         if to - from > SERVING_BYTES_MAX {
             page_cache::may_wait()?;
         }
+
         let file = self.file()?;
         let mut buffer = Vec::new();
-        let mut check = Check { segment: self, file: &*file, to, offsets, sound: None };
+        let mut check = Check { segment: self, file: &*file, to, offsets, last_valid: None };
         while from < to {
             let piece = check.piece(from, PIECE_BYTES, &mut buffer, None);
             match piece.map_err(|error| Error::io(self.path(names::LOG).display())(error))? {
                 (end, None) => from = end,
                 // Serve the batches before the damage; only a reader of the following records gets the error.
                 (end, Some(bad)) => {
-                    return check.sound.map(Some).ok_or_else(|| self.corrupt(end, &bad));
+                    return check.last_valid.map(Some).ok_or_else(|| self.corrupt(end, &bad));
                 }
             }
         }
@@ -164,16 +174,16 @@ struct Check<'a> {
     file: &'a dyn File,
     to: u64,
     offsets: &'a Range<Offset>,
-    /// The last valid batch.
-    sound: Option<ValidEnd>,
+    /// The end of the last valid batch.
+    last_valid: Option<ValidEnd>,
 }
 
 impl Check<'_> {
     /// Checks the batches that begin in the `room` bytes at `from`, and leaves them in `buffer`. Returns the end of the
     /// valid ones, and the error after them.
     ///
-    /// A batch's offset is not covered by its crc. It is valid if the next batch continues it; otherwise neither of the
-    /// two is.
+    /// A batch's offset is not covered by its crc. So a batch counts only once the next header has
+    /// proved to be in order. If that header is out of order, either batch may be the damaged one.
     fn piece(
         &mut self,
         from: u64,
@@ -184,23 +194,27 @@ impl Check<'_> {
         // A truncation lowers the size before it publishes the new end, and cuts the file after that.
         let size = self.segment.size().max(self.to);
         let stop = self.to.min(from + room as u64);
-        let scanner = Scanner::batches(self.file, from, size, self.segment.base_offset());
-        let mut scanner =
-            scanner.stopping_at(stop).keeping_in(std::mem::take(buffer), loan.map(|it| it as _));
+        let mut scanner = Scanner::batches(self.file, from, size, self.segment.base_offset())
+            .stopping_at(stop)
+            .keeping_in(std::mem::take(buffer), loan.map(|loan| loan as _));
+
         let mut end = from;
         let mut candidate = None::<ValidEnd>;
         let bad = loop {
             let next = scanner.next_header();
-            if let (Some(believed), false) = (candidate.take(), matches!(next, Err(Bad::Order(_))))
+            let is_out_of_order = matches!(next, Err(Bad::Order(_)));
+            if let Some(confirmed) = candidate.take()
+                && !is_out_of_order
             {
-                end = believed.end;
-                self.sound = Some(believed);
+                end = confirmed.end;
+                self.last_valid = Some(confirmed);
             }
+
             match next {
                 Err(Bad::Io(error)) => return Err(error),
                 _ if end >= stop => break None,
                 Ok(None) => break None,
-                Ok(Some(found)) => match self.batch(&mut scanner, &found) {
+                Ok(Some(located)) => match self.batch(&mut scanner, &located) {
                     Ok(next) => candidate = Some(next),
                     Err(Bad::Io(error)) => return Err(error),
                     Err(bad) => break Some(bad),
@@ -208,6 +222,7 @@ impl Check<'_> {
                 Err(bad) => break Some(bad),
             }
         };
+
         if bad.is_some() {
             self.segment.findings.is_suspect.store(true, Ordering::Release);
         }
@@ -215,23 +230,25 @@ impl Check<'_> {
         Ok((end, bad))
     }
 
-    fn batch(&self, scanner: &mut Scanner<'_>, found: &Found) -> Result<ValidEnd, Bad> {
-        let last = found.header.last_offset();
+    /// Checks the offsets, the length and the crc of one batch, and returns where it ends.
+    fn batch(&self, scanner: &mut Scanner<'_>, located: &Found) -> Result<ValidEnd, Bad> {
+        let last = located.header.last_offset();
         if !self.offsets.contains(&last) {
-            return Err(Bad::Order(found.header.base_offset));
+            return Err(Bad::Order(located.header.base_offset));
         }
         if last.saturating_sub(self.segment.base_offset()) > Offset::from(i32::MAX) {
             return Err(Bad::Order(last));
         }
-        if found.end() > self.to {
+        if located.end() > self.to {
             return Err(Bad::Short);
         }
-        scanner.batch(found)?.check_crc()?;
-        self.segment.findings.note(found);
-        if is_encrypted(&found.header) {
+
+        scanner.batch(located)?.check_crc()?;
+        self.segment.findings.note(located);
+        if is_encrypted(&located.header) {
             // Mark the log as encrypted, or it would serve the encrypted bytes if its key file is lost.
-            self.segment.place().data_keys.found();
+            self.segment.place().data_keys.mark_in_use();
         }
-        Ok(ValidEnd { end: found.end(), next_offset: found.header.next_offset() })
+        Ok(ValidEnd { end: located.end(), next_offset: located.header.next_offset() })
     }
 }

@@ -54,6 +54,7 @@ impl fmt::Debug for Wake {
 }
 
 impl Wake {
+    /// Returns whether the waiter stops waiting.
     fn wake(&self, offset: Offset) -> bool {
         match self {
             Self::Task(waker) => {
@@ -68,6 +69,7 @@ impl Wake {
 /// The waiters for one watched offset, keyed by the offset that must be passed and by waiter id.
 type Parked = BTreeMap<(Offset, u64), Wake>;
 
+/// The waiters for each of the watched offsets, and the subscriptions.
 #[derive(Debug, Default)]
 struct Slots {
     log_end: Parked,
@@ -80,7 +82,7 @@ struct Slots {
 }
 
 impl Slots {
-    const fn of(&mut self, watch: Watch) -> &mut Parked {
+    const fn parked_for(&mut self, watch: Watch) -> &mut Parked {
         match watch {
             Watch::LogEnd => &mut self.log_end,
             Watch::HighWatermark => &mut self.high_watermark,
@@ -111,13 +113,13 @@ pub struct Guard {
 impl Guard {
     /// Whether this guard's waiter is still parked.
     pub fn is_parked(&self) -> bool {
-        self.waiters.slots.lock().of(self.watch).contains_key(&self.key)
+        self.waiters.slots.lock().parked_for(self.watch).contains_key(&self.key)
     }
 }
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        if self.waiters.slots.lock().of(self.watch).remove(&self.key).is_some() {
+        if self.waiters.slots.lock().parked_for(self.watch).remove(&self.key).is_some() {
             self.waiters.count.fetch_sub(1, Ordering::SeqCst);
         }
     }
@@ -129,11 +131,12 @@ impl Waiters {
         let mut slots = self.slots.lock();
         let key = (beyond, slots.next_ticket);
         slots.next_ticket += 1;
-        slots.of(watch).insert(key, wake);
+        slots.parked_for(watch).insert(key, wake);
         self.count.fetch_add(1, Ordering::SeqCst);
         Guard { waiters: self.clone(), watch, key }
     }
 
+    /// Adds a subscription, and returns the id that removes it.
     pub(super) fn subscribe(&self, signal: Arc<Signal>) -> u64 {
         let mut slots = self.slots.lock();
         let ticket = slots.next_ticket;
@@ -145,8 +148,8 @@ impl Waiters {
 
     pub(super) fn unsubscribe(&self, ticket: u64) {
         let signals = &mut self.slots.lock().signals;
-        if let Ok(at) = signals.binary_search_by_key(&ticket, |(ticket, _)| *ticket) {
-            signals.remove(at);
+        if let Ok(index) = signals.binary_search_by_key(&ticket, |(ticket, _)| *ticket) {
+            signals.remove(index);
             self.count.fetch_sub(1, Ordering::SeqCst);
         }
     }
@@ -154,8 +157,11 @@ impl Waiters {
     /// Makes the subscribers read the partition again, because something other than its end offsets has changed. Wakes
     /// nobody.
     pub fn changed(&self) {
-        if !self.is_empty() {
-            self.slots.lock().signals.iter().for_each(|(_, signal)| signal.raise(Level::Routine));
+        if self.is_empty() {
+            return;
+        }
+        for (_, signal) in &self.slots.lock().signals {
+            signal.raise(Level::Routine);
         }
     }
 
@@ -184,43 +190,55 @@ impl Waiters {
 
     /// Wakes the waiters for the watched offset, which is `offset` now.
     pub fn moved(&self, watch: Watch, offset: Offset) {
-        if !self.is_empty() && !self.held.load(Ordering::SeqCst) {
-            let mut slots = self.slots.lock();
-            slots.signals.iter().for_each(|(_, signal)| signal.moved(watch, offset));
-            let woken = wake(slots.of(watch), ..(offset, 0), offset);
-            self.count.fetch_sub(woken, Ordering::SeqCst);
+        if self.is_empty() || self.held.load(Ordering::SeqCst) {
+            return;
         }
+
+        let mut slots = self.slots.lock();
+        for (_, signal) in &slots.signals {
+            signal.moved(watch, offset);
+        }
+        let woken = wake(slots.parked_for(watch), ..(offset, 0), offset);
+        self.count.fetch_sub(woken, Ordering::SeqCst);
     }
 
     /// Wakes the tasks that wait for the watched offset, although it has not moved. Functions ([`Wake::Call`]) keep
     /// waiting.
     pub fn wake_tasks(&self, watch: Watch) {
-        if !self.is_empty() {
-            let mut slots = self.slots.lock();
-            let signals = slots.signals.iter().filter(|(_, signal)| signal.watch == watch);
-            signals.for_each(|(_, signal)| signal.raise(Level::Urgent));
-            let parked = slots.of(watch);
-            let before = parked.len();
-            parked.retain(|_, wake| match wake {
-                Wake::Task(waker) => {
-                    waker.wake_by_ref();
-                    false
-                }
-                Wake::Call(_) => true,
-            });
-            self.count.fetch_sub(before - parked.len(), Ordering::SeqCst);
+        if self.is_empty() {
+            return;
         }
+
+        let mut slots = self.slots.lock();
+        for (_, signal) in slots.signals.iter().filter(|(_, signal)| signal.watch == watch) {
+            signal.raise(Level::Urgent);
+        }
+
+        let parked = slots.parked_for(watch);
+        let before = parked.len();
+        parked.retain(|_, wake| match wake {
+            Wake::Task(waker) => {
+                waker.wake_by_ref();
+                false
+            }
+            Wake::Call(_) => true,
+        });
+        self.count.fetch_sub(before - parked.len(), Ordering::SeqCst);
     }
 
     /// Wakes all waiters, because the partition has another leader, or is gone.
     pub fn wake_all(&self) {
-        if !self.is_empty() {
-            let mut slots = self.slots.lock();
-            slots.signals.iter().for_each(|(_, signal)| signal.raise(Level::Urgent));
-            for watch in [Watch::LogEnd, Watch::HighWatermark, Watch::LastStable] {
-                let woken = wake(slots.of(watch), .., -1);
-                self.count.fetch_sub(woken, Ordering::SeqCst);
-            }
+        if self.is_empty() {
+            return;
+        }
+
+        let mut slots = self.slots.lock();
+        for (_, signal) in &slots.signals {
+            signal.raise(Level::Urgent);
+        }
+        for watch in [Watch::LogEnd, Watch::HighWatermark, Watch::LastStable] {
+            let woken = wake(slots.parked_for(watch), .., -1);
+            self.count.fetch_sub(woken, Ordering::SeqCst);
         }
     }
 }
@@ -230,10 +248,17 @@ fn wake(parked: &mut Parked, passed: impl RangeBounds<(Offset, u64)>, offset: Of
     if parked.is_empty() {
         return 0;
     }
-    let met = parked.range(passed).filter(|(_, wake)| wake.wake(offset));
-    let woken: Vec<_> = met.map(|(key, _)| *key).collect();
-    woken.iter().for_each(|key| drop(parked.remove(key)));
-    woken.len()
+
+    let mut finished = Vec::new();
+    for (key, waiter) in parked.range(passed) {
+        if waiter.wake(offset) {
+            finished.push(*key);
+        }
+    }
+    for key in &finished {
+        parked.remove(key);
+    }
+    finished.len()
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use smallvec::SmallVec;
 
 use crate::append::Appended;
 use crate::encryption::{DataKey, Nonces, OVERHEAD};
-use crate::reference::bytes_elsewhere;
+use crate::reference::extra_referenced_bytes;
 use vltava_protocol::types::Offset;
 use vltava_protocol::wire::records::{BatchHeader, checksum_of};
 
@@ -34,6 +34,7 @@ thread_local! {
     static SPARE: RefCell<WriteBuffer> = RefCell::default();
 }
 
+/// One slice of a vectored write: a range of [`WriteBuffer::copied`], or a large body in place.
 #[derive(Debug)]
 enum Piece {
     Copied(Range<usize>),
@@ -66,29 +67,38 @@ pub(super) struct WriteBuffer {
 }
 
 impl WriteBuffer {
-    /// Adds the batch at position `at` of `records` with another header: another offset and epoch, and if it is
-    /// `stamped`, another timestamp, which needs a new crc.
-    pub(super) fn push(&mut self, header: &BatchHeader, records: &Bytes, at: usize, stamped: bool) {
+    /// Adds the batch at `position` of `records`, with the offset and the epoch of `header`. If it
+    /// is `stamped`, it also gets the header's timestamp, which needs a new crc.
+    pub(super) fn push(
+        &mut self,
+        header: &BatchHeader,
+        records: &Bytes,
+        position: usize,
+        stamped: bool,
+    ) {
         debug_assert!(header.base_offset >= self.next_offset, "offsets only grow");
-        let body = at + BatchHeader::SIZE;
-        let end = at + header.size_in_bytes();
-        self.elsewhere += bytes_elsewhere(header, &records[at..end]);
+        let body_start = position + BatchHeader::SIZE;
+        let end = position + header.size_in_bytes();
+        self.elsewhere += extra_referenced_bytes(header, &records[position..end]);
         if self.encryption.is_some() {
-            return self.push_encrypted(*header, &records[body..end], stamped);
+            return self.push_encrypted(*header, &records[body_start..end], stamped);
         }
-        let large = end - body > COPY_MAX;
-        let from = self.copied.len();
-        self.copied.extend_from_slice(&records[at..if large { body } else { end }]);
-        self.copied[from..from + 8].copy_from_slice(&header.base_offset.to_be_bytes());
-        self.copied[from + 12..from + 16]
+
+        let is_large = end - body_start > COPY_MAX;
+        let header_start = self.copied.len();
+        self.copied.extend_from_slice(&records[position..if is_large { body_start } else { end }]);
+        self.copied[header_start..header_start + 8]
+            .copy_from_slice(&header.base_offset.to_be_bytes());
+        self.copied[header_start + 12..header_start + 16]
             .copy_from_slice(&header.partition_leader_epoch.to_be_bytes());
         if stamped {
-            let rest = if large { &records[body..end] } else { &[] };
-            stamp(header, &mut self.copied[from..], rest);
+            let rest = if is_large { &records[body_start..end] } else { &[] };
+            stamp(header, &mut self.copied[header_start..], rest);
         }
-        self.note(header, from);
-        if large {
-            self.pieces.push(Piece::Body(records.slice(body..end)));
+
+        self.note_added(header, header_start);
+        if is_large {
+            self.pieces.push(Piece::Body(records.slice(body_start..end)));
         }
     }
 
@@ -100,11 +110,11 @@ impl WriteBuffer {
         }
         let from = self.copied.len();
         let stored = key.encrypt(&header, records, nonces, &mut self.copied);
-        self.note(&stored, from);
+        self.note_added(&stored, from);
     }
 
     /// Records the header of the batch that begins at `from` in `copied`.
-    fn note(&mut self, header: &BatchHeader, from: usize) {
+    fn note_added(&mut self, header: &BatchHeader, from: usize) {
         self.bytes += header.size_in_bytes() as u64;
         self.batches.push(*header);
         self.next_offset = header.next_offset();
@@ -130,11 +140,13 @@ impl WriteBuffer {
     }
 
     pub(super) fn slices(&self) -> SmallVec<[IoSlice<'_>; 4]> {
-        let slices = self.pieces.iter().map(|piece| match piece {
-            Piece::Copied(range) => IoSlice::new(&self.copied[range.clone()]),
-            Piece::Body(body) => IoSlice::new(body),
-        });
-        slices.collect()
+        self.pieces
+            .iter()
+            .map(|piece| match piece {
+                Piece::Copied(range) => IoSlice::new(&self.copied[range.clone()]),
+                Piece::Body(body) => IoSlice::new(body),
+            })
+            .collect()
     }
 
     /// Takes the thread's memory for one write.

@@ -16,7 +16,7 @@ use crate::epochs::{self, Epochs};
 use crate::eviction::Growth;
 use crate::flush::Unsynced;
 use crate::journal::{Journal, Run};
-use crate::open::{OpenOptions, doubtful};
+use crate::open::{OpenOptions, find_unsynced};
 use crate::producers::{ProducerEntry, Producers, snapshot};
 use crate::recovery::Loaded;
 use crate::repair::Repairs;
@@ -29,9 +29,11 @@ use crate::{names, partition_metadata, removals};
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicId, TopicPartition};
 
+/// The segment that is being appended to, and what the writer tracks about it.
 #[derive(Debug)]
 pub(super) struct Active {
     pub(super) segment: Arc<Segment>,
+    /// The newest timestamp in the segment, and the last offset of its batch.
     pub(super) newest: Newest,
     /// The newest timestamp of the active segment's first batch.
     pub(super) first_timestamp: Option<Millis>,
@@ -47,6 +49,23 @@ pub(super) struct Active {
     pub(super) encryption: Encryption,
 }
 
+impl Active {
+    /// The state of a segment that becomes active at the time `now`. The caller sets `jitter_ms`.
+    fn new(segment: Arc<Segment>, now: Millis) -> Self {
+        Self {
+            newest: Newest { timestamp: -1, offset: segment.base_offset() },
+            segment,
+            first_timestamp: None,
+            created: now,
+            since_index: 0,
+            reserve: None,
+            jitter_ms: 0,
+            encryption: Encryption::Plain,
+        }
+    }
+}
+
+/// Files that were renamed to `.deleted`, and the time from which they may be removed.
 #[derive(Debug)]
 pub(super) struct Deletion {
     pub(super) due: Millis,
@@ -73,7 +92,7 @@ pub struct Log {
     pub(super) latest_epoch: LeaderEpoch,
     /// See [`Log::followed_epoch`].
     pub(super) followed_epoch: LeaderEpoch,
-    /// The offset from which on the batches are of that leader.
+    /// The offset from which the batches have come from the leader of `followed_epoch`.
     pub(super) followed_from: Offset,
     /// The leader epoch of the last [`Log::ask_for_start`], and whether its answer is still due.
     pub(super) start_question: (LeaderEpoch, bool),
@@ -90,6 +109,7 @@ pub struct Log {
     pub(super) unflushed: i64,
     /// The log's growth since its last page cache eviction, on a follower.
     pub(super) growth: Growth,
+    /// When the last sync ended, or the first record after it was appended.
     pub(super) last_flush: Millis,
     /// The offsets with a producers' snapshot.
     pub(super) snapshots: BTreeSet<Offset>,
@@ -97,7 +117,7 @@ pub struct Log {
     pub(super) unsynced: Unsynced,
     /// The journal of the log directory, while the log's directory has its partition's name.
     pub(super) journal: Option<Arc<Journal>>,
-    /// The last entries that the log has added to it.
+    /// The last run of entries that the log has added to the journal.
     pub(super) run: Option<Arc<Run>>,
     /// The topic id in `partition.metadata`, once it was read.
     pub(super) topic_id: Option<TopicId>,
@@ -124,7 +144,8 @@ pub struct Log {
 }
 
 impl Log {
-    /// Builds a log from the state loaded from its directory.
+    /// Builds a log from the state that recovery has loaded, and publishes its segments, epochs and
+    /// offsets to `view`.
     pub(super) fn assemble(
         view: Arc<PartitionView>,
         place: Arc<Place>,
@@ -139,28 +160,21 @@ impl Log {
             position: segment.size(),
         };
         let latest_epoch = loaded.epochs.latest().map_or(NONE, |entry| entry.epoch);
-        let unsynced = doubtful(&loaded, options);
+        let unsynced = find_unsynced(&loaded, options);
+
         view.change_epochs(|epochs| *epochs = loaded.epochs);
         view.set_highest_remote_offset(None);
         view.set_log_start_offset(loaded.log_start_offset);
         view.set_tiered(settings.tier.is_some());
         view.begin(loaded.segments, end);
         view.set_recovery_point(loaded.recovery_point);
+
         let mut log = Self {
             topic_partition: view.topic_partition().clone(),
             place,
             settings,
             view,
-            active: Active {
-                newest: Newest { timestamp: -1, offset: segment.base_offset() },
-                segment,
-                first_timestamp: None,
-                created: options.now,
-                since_index: 0,
-                reserve: None,
-                jitter_ms: 0,
-                encryption: Encryption::Plain,
-            },
+            active: Active::new(segment, options.now),
             producers: loaded.producers,
             truncations: 0,
             gap: loaded.gap,
@@ -195,6 +209,7 @@ impl Log {
         log
     }
 
+    /// Publishes the producers' state and the high watermark, after the log was opened or cut.
     pub(super) fn publish_all(&mut self, high_watermark: Offset) {
         self.publish_unstable();
         self.set_high_watermark(high_watermark);
@@ -293,10 +308,10 @@ impl Log {
     /// Writes the topic id into the directory. Error: `INCONSISTENT_TOPIC_ID` if the directory has another one.
     pub(crate) fn assign_topic_id(&mut self, id: TopicId) -> Result<(), Error> {
         match self.topic_id()? {
-            Some(known) if known == id => Ok(()),
-            Some(known) => {
+            Some(stored) if stored == id => Ok(()),
+            Some(stored) => {
                 let text =
-                    format!("{} belongs to topic id {known}, not {id}", self.dir().display());
+                    format!("{} belongs to topic id {stored}, not {id}", self.dir().display());
                 Err(ApiError::new(ErrorCode::InconsistentTopicId, text).into())
             }
             None => {
@@ -333,13 +348,13 @@ impl Log {
         self.publish_unstable();
     }
 
-    /// Moves the high watermark, and calls `tell`, which answers producers, before it wakes waiters: a producer should
-    /// not wait until all consumers have been woken.
-    pub fn advance(&mut self, offset: Offset, tell: impl FnOnce()) {
+    /// Moves the high watermark, and calls `answer_producers` before it wakes the waiters: a
+    /// producer should not wait until all consumers have been woken.
+    pub fn advance(&mut self, offset: Offset, answer_producers: impl FnOnce()) {
         let view = self.view.clone();
         view.waking_last(|| {
             self.set_high_watermark(offset);
-            tell();
+            answer_producers();
         });
     }
 
@@ -408,6 +423,7 @@ impl Log {
         }
     }
 
+    /// Writes the file of leader epochs, without a sync.
     pub(super) fn store_epochs(&mut self) -> Result<(), Error> {
         epochs::write(&*self.place.files, &self.dir(), &self.view.epochs())?;
         self.epochs_stored = true;
@@ -416,18 +432,10 @@ impl Log {
         Ok(())
     }
 
+    /// Makes `segment` the one that is appended to.
     pub(super) fn begin_active(&mut self, segment: Arc<Segment>, now: Millis) {
         self.unsynced.names_changed();
-        self.active = Active {
-            newest: Newest { timestamp: -1, offset: segment.base_offset() },
-            segment,
-            first_timestamp: None,
-            created: now,
-            since_index: 0,
-            reserve: None,
-            jitter_ms: 0,
-            encryption: Encryption::Plain,
-        };
+        self.active = Active::new(segment, now);
         self.active.jitter_ms = self.jitter();
     }
 
@@ -440,6 +448,7 @@ impl Log {
             "{}: the local start offset {start} is beyond the end offset {end}",
             self.topic_partition
         );
+
         if cfg!(debug_assertions) && !self.failed {
             let view = &self.view;
             let committed = view.high_watermark();
@@ -454,6 +463,7 @@ impl Log {
                 self.recovery_point() <= end,
                 "the recovery point is beyond the log end offset"
             );
+
             let segments = view.segments();
             let in_order =
                 segments.windows(2).all(|pair| pair[0].base_offset() < pair[1].base_offset());
@@ -472,6 +482,7 @@ impl Log {
         }
     }
 
+    /// Tells readers that the log ends at `offset`, which is the end of the active segment.
     pub(super) fn publish_end(&self, offset: Offset) {
         let segment = &self.active.segment;
         let end = End { offset, segment: segment.base_offset(), position: segment.size() };
@@ -508,7 +519,9 @@ impl Log {
 
     /// Closes all files without writing anything, as if the process were killed.
     pub fn abandon(self) {
-        self.view.segments().iter().for_each(|segment| segment.close_file());
+        for segment in self.view.segments().iter() {
+            segment.close_file();
+        }
     }
 
     /// Renames the directory so that it will be removed, and gives the new path. It is not opened as a log again.
@@ -525,19 +538,25 @@ impl Log {
         let dir = self.dir();
         let target = dir.with_file_name(name);
         self.place.files.rename(&dir, &target).map_err(Error::io(dir.display()))?;
+
         // Segments use the new path from now on. Files that wait for their removal have moved with the directory.
         self.place.set_dir(target.clone());
         self.journal = None;
-        self.deletions.iter_mut().flat_map(|deletion| &mut deletion.paths).for_each(|path| {
+        for path in self.deletions.iter_mut().flat_map(|deletion| &mut deletion.paths) {
             if let Some(name) = path.file_name() {
                 *path = target.join(name);
             }
-        });
+        }
         Ok(target)
     }
 
-    /// Removes segments from the log: their files are renamed now, and removed after `file.delete.delay.ms`.
-    pub(super) fn give_up(&mut self, segments: &[Arc<Segment>], now: Millis) -> Result<(), Error> {
+    /// Deletes segments that have left the log, with the producers' snapshots at their beginnings.
+    /// The files are renamed now, and removed after `file.delete.delay.ms`.
+    pub(super) fn delete_segments(
+        &mut self,
+        segments: &[Arc<Segment>],
+        now: Millis,
+    ) -> Result<(), Error> {
         let mut paths = Vec::new();
         let dir = self.dir();
         for segment in segments {
@@ -552,6 +571,7 @@ impl Log {
                 paths.push(target);
             }
         }
+
         if !paths.is_empty() {
             self.deletions.push(Deletion {
                 due: now.saturating_add(self.settings.file_delete_delay_ms),

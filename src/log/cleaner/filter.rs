@@ -7,10 +7,12 @@
 use bytes::Bytes;
 
 use super::offset_map::OffsetMap;
-use super::records::each;
+use super::records::for_each_record;
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::compression::Compression;
-use vltava_protocol::wire::records::{Batch, BatchBuilder, Record, RecordsError, empty_batch};
+use vltava_protocol::wire::records::{
+    Batch, BatchBuilder, BatchHeader, Record, RecordsError, empty_batch,
+};
 
 /// The result for one batch.
 #[derive(Debug, PartialEq, Eq)]
@@ -28,12 +30,20 @@ pub(super) enum Kept {
 pub(super) struct Verdict {
     /// Whether all records of the batch are removed.
     pub(super) discard: bool,
-    /// Its header stays even without records: for its producer's sequence numbers, or as the end of a segment.
-    pub(super) keep_head: bool,
+    /// Whether the header stays even without records: for its producer's sequence numbers, or as
+    /// the end of a segment.
+    pub(super) keep_header: bool,
     /// Whether the batch is the marker of a transaction with no records left, so its delete horizon starts now.
     pub(super) idle_marker: bool,
-    /// Whether its tombstones go.
+    /// Whether the batch's delete horizon has passed, so that its tombstones are removed.
     pub(super) expired: bool,
+}
+
+impl Verdict {
+    /// What is kept of a batch that loses all its records.
+    fn without_records(self, header: &BatchHeader) -> Kept {
+        if self.keep_header { Kept::Other(empty_batch(header)) } else { Kept::Nothing }
+    }
 }
 
 /// The rules for keeping records, for all batches of one compaction run.
@@ -57,36 +67,39 @@ impl Rules<'_> {
         is_latest && (record.value.is_some() || !expired)
     }
 
-    /// Decides how much of a batch the compaction keeps.
+    /// Decides how much of a batch the compaction keeps. A first pass counts the records that stay.
+    /// The batch is rebuilt in a second pass only if it loses records or gets a delete horizon.
     pub(super) fn filter(&self, batch: &Batch<'_>, verdict: Verdict) -> Result<Kept, RecordsError> {
         let header = batch.header();
-        let nothing =
-            || if verdict.keep_head { Kept::Other(empty_batch(header)) } else { Kept::Nothing };
         if verdict.discard {
-            return Ok(nothing());
+            return Ok(verdict.without_records(header));
         }
+
         let keeps =
             |record: &Record<'_>| header.is_control() || self.keeps(record, verdict.expired);
         let mut kept = 0;
         let mut seen = 0;
-        let mut tombstones = false;
-        each(batch, |record| {
+        let mut has_tombstones = false;
+        for_each_record(batch, |record| {
             seen += 1;
             if keeps(record) {
                 kept += 1;
-                tombstones |= record.value.is_none();
+                has_tombstones |= record.value.is_none();
             }
             true
         })?;
         if kept == 0 {
-            return Ok(nothing());
+            return Ok(verdict.without_records(header));
         }
+
         // The first compaction that finds the batch sets its delete horizon. Later ones keep that value.
-        let begins = (tombstones || verdict.idle_marker) && !header.has_delete_horizon();
-        if kept == seen && !begins {
+        let starts_horizon =
+            (has_tombstones || verdict.idle_marker) && !header.has_delete_horizon();
+        if kept == seen && !starts_horizon {
             return Ok(Kept::Whole);
         }
-        let horizon = if begins {
+
+        let horizon = if starts_horizon {
             Some(self.now.saturating_add(self.delete_retention_ms))
         } else {
             header.delete_horizon_ms()
@@ -94,7 +107,7 @@ impl Rules<'_> {
         let mut builder = BatchBuilder::like(header, Compression::from(header.codec()?))
             .delete_horizon(horizon)
             .last_offset(header.last_offset());
-        each(batch, |record| {
+        for_each_record(batch, |record| {
             if keeps(record) {
                 builder.append_record(record);
             }

@@ -18,7 +18,8 @@ pub(super) struct Bounds {
     pub(super) end: Offset,
 }
 
-/// Groups segments that will be merged into one. `index_bytes` gives the sizes of a segment's two indexes.
+/// Splits `segments` into groups of neighbours, each of which fits into one segment within
+/// `bounds`. `index_bytes` returns the sizes of a segment's offset index and time index.
 pub(super) fn group(
     segments: &[Arc<Segment>],
     bounds: Bounds,
@@ -27,31 +28,31 @@ pub(super) fn group(
     let mut groups: VecDeque<Vec<Arc<Segment>>> = VecDeque::new();
     // The log, offset index and time index sizes of the group that is being filled.
     let mut bytes = 0;
-    let mut offsets = 0;
-    let mut times = 0;
-    for (at, segment) in segments.iter().enumerate() {
+    let mut offset_index_bytes = 0;
+    let mut time_index_bytes = 0;
+
+    for (index, segment) in segments.iter().enumerate() {
         let (more_offsets, more_times) = index_bytes(segment);
         // A segment's last offset is below the first one of the next segment; relative offsets have 32 bits.
-        let last = segments.get(at + 1).map_or(bounds.end, |next| next.base_offset()) - 1;
+        let last_offset = segments.get(index + 1).map_or(bounds.end, |next| next.base_offset()) - 1;
         let fits = groups.back().and_then(|group| group.first()).is_some_and(|first| {
             bytes + segment.size() <= bounds.segment_bytes
-                && offsets + more_offsets <= bounds.index_bytes
-                && times + more_times <= bounds.index_bytes
-                && (segment.size() == 0 || last - first.base_offset() <= Offset::from(i32::MAX))
+                && offset_index_bytes + more_offsets <= bounds.index_bytes
+                && time_index_bytes + more_times <= bounds.index_bytes
+                && (segment.size() == 0
+                    || last_offset - first.base_offset() <= Offset::from(i32::MAX))
         });
-        match groups.back_mut().filter(|_| fits) {
-            Some(group) => {
-                group.push(segment.clone());
-                bytes += segment.size();
-                offsets += more_offsets;
-                times += more_times;
-            }
-            None => {
-                groups.push_back(vec![segment.clone()]);
-                bytes = segment.size();
-                offsets = more_offsets;
-                times = more_times;
-            }
+
+        if fits && let Some(group) = groups.back_mut() {
+            group.push(segment.clone());
+            bytes += segment.size();
+            offset_index_bytes += more_offsets;
+            time_index_bytes += more_times;
+        } else {
+            groups.push_back(vec![segment.clone()]);
+            bytes = segment.size();
+            offset_index_bytes = more_offsets;
+            time_index_bytes = more_times;
         }
     }
     groups

@@ -1,6 +1,7 @@
 //! Rewrites a closed segment of a diskless topic, replacing its references with the real batches, so that the cleaner
 //! can compact it like any log. The caller fetches the batches.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::output::{Output, Replacement};
@@ -20,8 +21,8 @@ use vltava_protocol::wire::records::split;
 pub struct Inlining {
     old: Arc<Segment>,
     output: Output,
-    /// The offset range still to be written: the next offset, and the offset after the segment.
-    rest: (Offset, Offset),
+    /// The offsets that are still to be written, up to the end of the segment.
+    remaining: Range<Offset>,
 }
 
 impl Inlining {
@@ -34,37 +35,40 @@ impl Inlining {
         let segments = view.segments();
         for pair in segments.windows(2).take_while(|pair| pair[0].base_offset() < below) {
             let old = &pair[0];
-            let mut needs = Needs::default();
-            old.add_needs(&mut needs)?;
-            if needs == Needs::default() {
+            let mut referenced = Needs::default();
+            old.add_needs(&mut referenced)?;
+            if referenced == Needs::default() {
                 continue;
             }
+
             let place = old.place();
             let base = old.base_offset();
             remove_leftovers(place)?;
             let interval = settings.index_interval_bytes;
             let master = place.master_for_copies(settings)?;
             let output = Output::create(place, base, interval.into(), master.as_ref())?;
-            let rest = (base.max(view.log_start_offset()), pair[1].base_offset());
-            return Ok(Some(Self { old: old.clone(), output, rest }));
+            let remaining = base.max(view.log_start_offset())..pair[1].base_offset();
+            return Ok(Some(Self { old: old.clone(), output, remaining }));
         }
         Ok(None)
     }
 
-    /// The offset range whose batches are still missing; none when the segment is complete.
+    /// The first offset whose batch is still missing, and the offset after the segment. `None` when
+    /// the segment is complete.
     pub fn rest(&self) -> Option<(Offset, Offset)> {
-        (self.rest.0 < self.rest.1).then_some(self.rest)
+        let Range { start, end } = self.remaining;
+        (start < end).then_some((start, end))
     }
 
     /// Appends the next real batches, after checking them. Empty input means that the segment has no more.
     pub fn push(&mut self, batches: &[u8]) -> Result<(), Error> {
         if batches.is_empty() {
-            self.rest.0 = self.rest.1;
+            self.remaining.start = self.remaining.end;
         }
         for batch in split(batches) {
             let batch = batch?;
             self.output.push(batch.header(), batch.bytes())?;
-            self.rest.0 = batch.header().next_offset();
+            self.remaining.start = batch.header().next_offset();
         }
         Ok(())
     }
@@ -73,7 +77,7 @@ impl Inlining {
     pub fn finish(mut self) -> Result<Replacement, Error> {
         // The new index of aborted transactions will be trusted, so a missing old index must be checked against the
         // batches.
-        self.old.suspect_no_file();
+        self.old.verify_missing_txn_index();
         for aborted in self.old.aborted()?.iter() {
             self.output.aborted(*aborted)?;
         }

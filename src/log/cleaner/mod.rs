@@ -52,7 +52,7 @@ pub(super) use offset_map::OffsetMap;
 pub(super) use output::Output;
 pub use output::Replacement;
 pub use plan::{Candidate, candidate};
-pub(super) use records::each;
+pub(super) use records::for_each_record;
 pub(super) use work::remove_leftovers;
 pub use work::{Basis, Limits, Stats, Work};
 

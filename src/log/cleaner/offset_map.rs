@@ -40,17 +40,18 @@ impl OffsetMap {
         Self { slots: vec![[0; 3]; slots], len: 0, len_max, latest: Offset::from(NONE), hashers }
     }
 
-    /// The slot of the key, or the empty one where it belongs.
+    /// Returns the index of the key's slot, or of the empty slot where it belongs, and its digest.
     fn find(&self, key: &[u8]) -> (usize, [u64; 2]) {
         let digest = [self.hashers[0].hash_one(key), self.hashers[1].hash_one(key)];
         let count = self.slots.len();
-        let mut at = ((u128::from(digest[0]) * count as u128) >> 64) as usize;
+        // Multiplying maps the digest evenly onto the slots, without a division.
+        let mut index = ((u128::from(digest[0]) * count as u128) >> 64) as usize;
         loop {
-            let slot = &self.slots[at];
+            let slot = &self.slots[index];
             if slot[2] == 0 || slot[..2] == digest {
-                return (at, digest);
+                return (index, digest);
             }
-            at = if at + 1 == count { 0 } else { at + 1 };
+            index = if index + 1 == count { 0 } else { index + 1 };
         }
     }
 
@@ -59,9 +60,9 @@ impl OffsetMap {
         if self.len >= self.len_max {
             return false;
         }
-        let (at, [one, other]) = self.find(key);
-        self.len += usize::from(self.slots[at][2] == 0);
-        self.slots[at] = [one, other, offset.unsigned_abs() + 1];
+        let (index, [first_half, second_half]) = self.find(key);
+        self.len += usize::from(self.slots[index][2] == 0);
+        self.slots[index] = [first_half, second_half, offset.unsigned_abs() + 1];
         debug_assert!(
             self.len <= self.len_max && self.len < self.slots.len(),
             "no slot is left empty"
@@ -72,8 +73,8 @@ impl OffsetMap {
 
     /// The last offset of the key.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Offset> {
-        let (at, _) = self.find(key);
-        self.slots[at][2].checked_sub(1).map(|offset| offset as Offset)
+        let (index, _) = self.find(key);
+        self.slots[index][2].checked_sub(1).map(|offset| offset as Offset)
     }
 
     /// The offset up to which all records have been added to the map; −1 at first.

@@ -38,6 +38,8 @@ const ENCRYPTED_SIZE_MAX: u64 = u32::MAX as u64;
 /// The suffixes of a segment's files, in the order in which they are renamed to `.swap`.
 const SUFFIXES: [&str; 4] = [TXN_INDEX, TIME_INDEX, INDEX, LOG];
 
+/// The path of a segment's file with `suffix`. `stage` is `.cleaned`, `.swap`, or empty for the
+/// final name.
 fn path(place: &Place, base_offset: Offset, suffix: &str, stage: &str) -> PathBuf {
     place.dir().join(format!("{}{stage}", names::file(base_offset, suffix)))
 }
@@ -47,14 +49,18 @@ fn path(place: &Place, base_offset: Offset, suffix: &str, stage: &str) -> PathBu
 pub(in super::super) struct Output {
     place: Arc<Place>,
     base_offset: Offset,
+    /// `index.interval.bytes`.
     interval: u64,
     file: Arc<dyn File>,
+    /// The batches that are not written to `file` yet.
     buffer: Vec<u8>,
+    /// The bytes in `file`.
     written: u64,
     offsets: Index<OffsetEntry>,
     times: Index<TimeEntry>,
     aborted: TxnIndex,
     newest: Newest,
+    /// The bytes since the last index entry.
     since_index: u64,
     encryption: Option<Encryption>,
 }
@@ -77,12 +83,14 @@ impl Output {
         interval: u64,
         master: Option<&Arc<str>>,
     ) -> Result<Self, Error> {
-        let encryption = master
-            .map(|master| {
+        let encryption = match master {
+            Some(master) => {
                 let (key, claim) = place.claim_data_key(base_offset, master)?;
-                Ok::<_, Error>(Encryption { key, nonces: Nonces::random(), claim })
-            })
-            .transpose()?;
+                Some(Encryption { key, nonces: Nonces::random(), claim })
+            }
+            None => None,
+        };
+
         let log = path(place, base_offset, LOG, CLEANED);
         let file = place.files.create(&log).map_err(Error::io(log.display()))?;
         Ok(Self {
@@ -109,7 +117,8 @@ impl Output {
         u32::try_from((offset - self.base_offset).max(0)).unwrap_or(u32::MAX)
     }
 
-    /// Appends a plain batch.
+    /// Appends a plain batch, encrypted if the segment is, and indexes it. Fails with `Corrupt` if
+    /// the segment would become too large.
     pub(in super::super) fn push(
         &mut self,
         header: &BatchHeader,
@@ -128,6 +137,7 @@ impl Output {
             );
             return Err(Error::Corrupt(text));
         }
+
         if header.max_timestamp > self.newest.timestamp {
             self.newest = Newest { timestamp: header.max_timestamp, offset: header.last_offset() };
         }
@@ -139,6 +149,7 @@ impl Output {
             self.since_index = 0;
         }
         self.since_index += size;
+
         match &mut self.encryption {
             Some(Encryption { key, nonces, .. }) => {
                 let records = bytes.get(BatchHeader::SIZE..).unwrap_or_default();
@@ -169,6 +180,7 @@ impl Output {
         self.written + self.buffer.len() as u64
     }
 
+    /// Writes the buffer to the file.
     fn write(&mut self) -> Result<(), Error> {
         self.file
             .write_at(&self.buffer, self.written)
@@ -188,6 +200,7 @@ impl Output {
         for suffix in [INDEX, TIME_INDEX] {
             files.open(&self.path(suffix))?.fdatasync()?;
         }
+
         self.aborted.sync(files, || self.path(TXN_INDEX))?;
         files.set_modified(&self.path(LOG), modified)?;
         if !faults::is_planted("compacted-not-synced") {
@@ -303,6 +316,7 @@ impl Replacement {
 
     /// Removes the replacement's files. Must not be called once they have become a segment of the log.
     pub fn discard(&self) {
-        [SWAP, CLEANED].into_iter().for_each(|stage| remove(&self.place, self.base_offset, stage));
+        remove(&self.place, self.base_offset, SWAP);
+        remove(&self.place, self.base_offset, CLEANED);
     }
 }

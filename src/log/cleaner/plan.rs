@@ -45,19 +45,20 @@ impl Candidate {
     }
 }
 
-/// The segments from the one with `from` up to `to`, where a segment begins.
+/// The segments from the one that contains the offset `from` up to the one that begins at `to`,
+/// exclusively.
 fn between(segments: &[Arc<Segment>], from: Offset, to: Offset) -> &[Arc<Segment>] {
     let first = segments.partition_point(|segment| segment.base_offset() <= from).saturating_sub(1);
     let end = segments.partition_point(|segment| segment.base_offset() < to).max(first);
     &segments[first..end]
 }
 
-fn bytes(segments: &[Arc<Segment>], settings: &LogSettings) -> u64 {
+fn total_size(segments: &[Arc<Segment>], settings: &LogSettings) -> u64 {
     segments.iter().map(|segment| settings.counted_size(segment)).sum()
 }
 
-/// The cleanable part of a log whose records below `checkpoint` are compacted. It excludes the active segment, and
-/// records that are unsynced, too recent or in open transactions.
+/// Finds the cleanable part of a log whose records below `checkpoint` are compacted. That part
+/// excludes the active segment, and records that are unsynced, too recent or in open transactions.
 pub fn candidate(
     view: &PartitionView,
     settings: &LogSettings,
@@ -66,15 +67,17 @@ pub fn candidate(
 ) -> Result<Candidate, Error> {
     let segments = view.segments();
     let start = view.log_start_offset();
-    let known = checkpoint.unwrap_or(start);
+    let checkpointed = checkpoint.unwrap_or(start);
     // The log was truncated since the checkpoint was written, or its records were deleted.
-    let reset = known < start || known > view.log_end_offset();
-    let first_dirty = if reset { start } else { known };
-    let active = segments.last().map_or(first_dirty, |active| active.base_offset());
+    let reset = checkpointed < start || checkpointed > view.log_end_offset();
+    let first_dirty = if reset { start } else { checkpointed };
+    let active_base = segments.last().map_or(first_dirty, |active_base| active_base.base_offset());
+
     // Beyond the last stable offset, records may still be aborted. And an old value may only be removed when the new
     // one is synced: a power loss could take both. Closed segments are synced every few seconds.
-    let mut limit = view.last_stable_offset().min(view.recovery_point()).min(active);
-    let closed = if first_dirty > active { &[] } else { between(&segments, first_dirty, active) };
+    let mut limit = view.last_stable_offset().min(view.recovery_point()).min(active_base);
+    let closed =
+        if first_dirty > active_base { &[] } else { between(&segments, first_dirty, active_base) };
     if settings.min_compaction_lag_ms > 0 {
         for segment in closed {
             if segment.newest_or_modified()? > now.saturating_sub(settings.min_compaction_lag_ms) {
@@ -83,37 +86,53 @@ pub fn candidate(
             }
         }
     }
+
+    // Only whole segments are compacted, so round the limit down to the start of its segment.
     let limit = limit.max(first_dirty);
-    let first_uncleanable = if limit > active {
-        active
+    let first_uncleanable = if limit > active_base {
+        active_base
     } else {
-        between(&segments, limit, active).first().map_or(active, |one| one.base_offset())
+        between(&segments, limit, active_base)
+            .first()
+            .map_or(active_base, |segment| segment.base_offset())
     };
+
     let dirty = between(&segments, first_dirty.min(first_uncleanable), first_uncleanable);
     let clean = segments.partition_point(|segment| segment.base_offset() < first_dirty);
     Ok(Candidate {
         first_dirty,
         first_uncleanable,
-        clean_bytes: bytes(&segments[..clean], settings),
-        cleanable_bytes: if first_dirty < first_uncleanable { bytes(dirty, settings) } else { 0 },
-        overdue_ms: overdue(closed, settings, now)?,
+        clean_bytes: total_size(&segments[..clean], settings),
+        cleanable_bytes: if first_dirty < first_uncleanable {
+            total_size(dirty, settings)
+        } else {
+            0
+        },
+        overdue_ms: overdue_ms(closed, settings, now)?,
         reset,
     })
 }
 
-/// The time since the oldest of the segments should have been compacted.
-fn overdue(
+/// Returns by how many milliseconds the oldest first batch of `segments` has exceeded
+/// `max.compaction.lag.ms`, or 0.
+fn overdue_ms(
     segments: &[Arc<Segment>],
     settings: &LogSettings,
     now: Millis,
 ) -> Result<Millis, Error> {
-    let until = now.saturating_sub(settings.max_compaction_lag_ms.max(0));
-    let mut earliest = Millis::MAX;
-    // Without a `max.compaction.lag.ms` limit, as in most topics, `until` is not above 0: nothing is read.
-    for segment in segments.iter().filter(|_| until > 0) {
-        let first = segment.locate(segment.base_offset(), segment.size())?;
-        let first = first.map(|first| first.header.max_timestamp).filter(|time| *time > 0);
-        earliest = earliest.min(first.unwrap_or(Millis::MAX));
+    let due_before = now.saturating_sub(settings.max_compaction_lag_ms.max(0));
+    // Most topics have no such limit, and nothing is read for them.
+    if due_before <= 0 {
+        return Ok(0);
     }
-    Ok(if earliest < until { until - earliest } else { 0 })
+
+    let mut earliest = Millis::MAX;
+    for segment in segments {
+        if let Some(first) = segment.locate(segment.base_offset(), segment.size())?
+            && first.header.max_timestamp > 0
+        {
+            earliest = earliest.min(first.header.max_timestamp);
+        }
+    }
+    Ok(if earliest < due_before { due_before - earliest } else { 0 })
 }

@@ -3,22 +3,23 @@
 use vltava_protocol::wire::compression::Codec;
 use vltava_protocol::wire::records::{Batch, ControlType, Record, RecordsError};
 
-/// Calls `see` with each record until it returns false.
-pub(crate) fn each(
+/// Calls `visit` with each record of `batch` until it returns false.
+pub(crate) fn for_each_record(
     batch: &Batch<'_>,
-    mut see: impl FnMut(&Record<'_>) -> bool,
+    mut visit: impl FnMut(&Record<'_>) -> bool,
 ) -> Result<(), RecordsError> {
     if batch.header().codec()? == Codec::None {
         for record in batch.payload(usize::MAX)?.records() {
-            if !see(&record?) {
+            if !visit(&record?) {
                 break;
             }
         }
         return Ok(());
     }
+
     let mut stream = batch.stream(i32::MAX as usize)?;
     while let Some(record) = stream.next_record()? {
-        if !see(&record) {
+        if !visit(&record) {
             break;
         }
     }
@@ -28,7 +29,7 @@ pub(crate) fn each(
 /// The type of a control batch; none if its record was removed.
 pub(super) fn control_type(batch: &Batch<'_>) -> Result<Option<ControlType>, RecordsError> {
     let mut kind = Ok(None);
-    each(batch, |record| {
+    for_each_record(batch, |record| {
         kind = ControlType::parse(record.key).map(Some);
         false
     })?;

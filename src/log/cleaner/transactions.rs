@@ -11,6 +11,7 @@ use crate::txn_index::AbortedTxn;
 use vltava_protocol::types::Offset;
 use vltava_protocol::wire::records::{BatchHeader, ControlType};
 
+/// An aborted transaction that has begun at the cleaner's position, and whose marker is ahead.
 struct Aborting {
     txn: AbortedTxn,
     /// Whether the aborted transaction still has batches.

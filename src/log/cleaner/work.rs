@@ -10,11 +10,11 @@ use super::filter::{Kept, Rules, Verdict};
 use super::group::{self, Bounds};
 use super::offset_map::OffsetMap;
 use super::output::{Output, Replacement};
-use super::records::{control_type, each};
+use super::records::{control_type, for_each_record};
 use super::transactions::Transactions;
 use super::{Candidate, Pace, stopped};
 use crate::names::{self, CLEANED, INDEX, LOG, SWAP, TIME_INDEX};
-use crate::producers::{AppendedBatch, ProducerEntry};
+use crate::producers::ProducerEntry;
 use crate::scan::Scanner;
 use crate::segment::{Place, Segment};
 use crate::settings::LogSettings;
@@ -80,12 +80,14 @@ pub struct Work {
     now: Millis,
     /// How long after `now` the retention of tombstones begins.
     delay_ms: Millis,
+    /// See [`Work::hold_tombstones`].
     holds_tombstones: bool,
     stats: Stats,
 }
 
 impl Work {
-    /// Builds the offset map from the log's dirty range, or from as much of it as fits. Reads the disk.
+    /// Begins a compaction: builds the offset map from the log's dirty range, or from as much of it
+    /// as fits, and divides the segments into groups. Reads the disk.
     pub fn begin(
         basis: Basis,
         candidate: &Candidate,
@@ -98,9 +100,12 @@ impl Work {
         let end = candidate.first_uncleanable;
         let keys_max = u64::try_from(end - from).unwrap_or(0);
         let map = OffsetMap::new(keys_max, limits.map_bytes, limits.load_factor);
+
         // Check the indexes of aborted transactions: if one is lost, aborted records would replace committed ones.
         let segments = basis.view.segments();
-        segments.iter().filter(|one| one.base_offset() < end).for_each(|one| one.suspect_no_file());
+        for segment in segments.iter().filter(|segment| segment.base_offset() < end) {
+            segment.verify_missing_txn_index();
+        }
         let transactions = Transactions::new(basis.view.aborted_transactions(from, end)?);
         let mut work = Self {
             basis,
@@ -113,6 +118,7 @@ impl Work {
             holds_tombstones: false,
             stats: Stats::default(),
         };
+
         work.basis.view.raise_compacted_end(end);
         work.build_map(from, pace)?;
         work.stats.map_utilization = work.map.utilization();
@@ -140,25 +146,30 @@ impl Work {
         self.stats
     }
 
+    /// Adds the keys from the offset `from` on to the offset map, until the map is full or the
+    /// cleanable range ends.
     fn build_map(&mut self, from: Offset, pace: Pace<'_>) -> Result<(), Error> {
         let segments = self.basis.view.segments();
         let first =
             segments.partition_point(|segment| segment.base_offset() <= from).saturating_sub(1);
-        for (at, segment) in segments.iter().enumerate().skip(first) {
+        for (index, segment) in segments.iter().enumerate().skip(first) {
             if segment.base_offset() >= self.first_uncleanable {
                 break;
             }
-            let next = segments.get(at + 1).map_or(self.first_uncleanable, |one| one.base_offset());
+            let next_base =
+                segments.get(index + 1).map_or(self.first_uncleanable, |next| next.base_offset());
             if !self.map_segment(segment, from, pace)? {
                 return Ok(());
             }
             // The segment's last offsets may have no records.
-            self.map.seen(next.min(self.first_uncleanable) - 1);
+            self.map.seen(next_base.min(self.first_uncleanable) - 1);
         }
         Ok(())
     }
 
-    /// Adds the keys of one segment to the offset map. False if the map is full.
+    /// Adds the keys of one segment, from the offset `from` on, to the offset map. Aborted records
+    /// are left out, because they must not replace committed ones. Returns `false` if the map is
+    /// full.
     fn map_segment(
         &mut self,
         segment: &Arc<Segment>,
@@ -170,11 +181,12 @@ impl Work {
             .locate(from, segment.size())
             .map_err(|error| note_damage(damaged_at, segment, error))?;
         let Some(first) = first else { return Ok(true) };
+
         let map = &mut self.map;
         let transactions = &mut self.transactions;
-        let mut full = false;
+        let mut is_full = false;
         let stats = &mut self.stats;
-        walk(segment, first.position, damaged_at, pace, |batch| {
+        for_each_batch(segment, first.position, damaged_at, pace, |batch| {
             let header = batch.header();
             stats.mapped_bytes += batch.bytes().len() as u64;
             if header.is_control() {
@@ -182,29 +194,32 @@ impl Work {
             } else if !transactions.is_aborted(header)
                 || faults::is_planted("aborted-value-replaces")
             {
-                each(batch, |record| {
+                for_each_record(batch, |record| {
                     if let Some(key) = record.key
                         && record.offset >= from
                     {
-                        full = !map.put(key, record.offset);
+                        is_full = !map.put(key, record.offset);
                     }
-                    !full
+                    !is_full
                 })?;
             }
-            if !full && header.last_offset() >= from {
+            if !is_full && header.last_offset() >= from {
                 map.seen(header.last_offset());
             }
-            Ok(!full)
+            Ok(!is_full)
         })?;
-        Ok(!full)
+        Ok(!is_full)
     }
 
+    /// Divides the segments that the offset map covers, and all earlier ones, into the groups that
+    /// are rewritten.
     fn plan_groups(&mut self) -> Result<(), Error> {
         let end = self.end();
         let segments = self.basis.view.segments();
         let count = segments.partition_point(|segment| segment.base_offset() < end);
         let mut segments = segments.to_vec();
         segments.truncate(count);
+
         let settings = &self.basis.settings;
         let bounds = Bounds {
             segment_bytes: u64::from(settings.segment_bytes),
@@ -212,10 +227,12 @@ impl Work {
             end: self.first_uncleanable,
         };
         let files = &self.basis.place.files;
-        let len = |segment: &Segment, suffix| files.len(&segment.path(suffix)).unwrap_or(0);
         self.groups = group::group(&segments, bounds, |segment| {
-            (len(segment, INDEX), len(segment, TIME_INDEX))
+            let offset_index_bytes = files.len(&segment.path(INDEX)).unwrap_or(0);
+            let time_index_bytes = files.len(&segment.path(TIME_INDEX)).unwrap_or(0);
+            (offset_index_bytes, time_index_bytes)
         });
+
         let from = segments.first().map_or(end, |first| first.base_offset());
         let until = self.first_uncleanable;
         // Restart the transaction tracking at the log's beginning: rewriting also covers the clean range.
@@ -229,11 +246,13 @@ impl Work {
         let (Some(first), Some(last)) = (segments.first(), segments.last()) else {
             return Ok(None);
         };
+
         let interval = u64::from(self.basis.settings.index_interval_bytes);
         let modified = self.basis.place.files.modified(&last.path(LOG))?;
         let master = self.basis.place.master_for_copies(&self.basis.settings)?;
         let mut output =
             Output::create(&self.basis.place, first.base_offset(), interval, master.as_ref())?;
+
         let cleaned = segments.iter().try_for_each(|segment| {
             self.clean_into(segment, Arc::ptr_eq(segment, last), &mut output, pace)
         });
@@ -241,11 +260,14 @@ impl Work {
             output.discard();
             return Err(error);
         }
+
         self.stats.segments += segments.len();
         self.stats.written_bytes += output.size();
         Ok(Some(output.replace(segments)))
     }
 
+    /// Writes what compaction keeps of `segment` to `output`. `is_last` says that it is the last
+    /// segment of its group, whose last batch must keep at least its header.
     fn clean_into(
         &mut self,
         segment: &Arc<Segment>,
@@ -257,22 +279,29 @@ impl Work {
         let delete_retention_ms = basis.settings.delete_retention_ms.saturating_add(*delay_ms);
         let rules = Rules { map, now: *now, delete_retention_ms };
         let mut written = 0;
-        let end = is_last
-            .then(|| segment.read_next_offset())
-            .transpose()
-            .map_err(|error| note_damage(&basis.damaged_at, segment, error))?;
-        walk(segment, 0, &basis.damaged_at, &mut |bytes| pace(bytes), |batch| {
+        let group_end = if is_last {
+            let end = segment
+                .read_next_offset()
+                .map_err(|error| note_damage(&basis.damaged_at, segment, error))?;
+            Some(end)
+        } else {
+            None
+        };
+
+        for_each_batch(segment, 0, &basis.damaged_at, &mut |bytes| pace(bytes), |batch| {
             let header = batch.header();
             stats.read_bytes += batch.bytes().len() as u64;
             let is_due = header.delete_horizon_ms().is_some_and(|horizon| horizon <= *now);
             stats.expired_batches += u64::from(is_due);
             let expired = is_due && !*holds_tombstones;
-            // Tombstones beyond the map of keys stay.
+            // Tell the replicas which tombstones and markers may go. Tombstones beyond the offset
+            // map stay.
             if expired && (header.is_control() || header.base_offset <= map.latest()) {
                 basis.view.raise_complete_from(header.next_offset());
             }
-            let mut verdict = judge(basis, transactions, batch, expired, output)?;
-            verdict.keep_head |= Some(header.next_offset()) == end;
+
+            let mut verdict = judge_batch(basis, transactions, batch, expired, output)?;
+            verdict.keep_header |= Some(header.next_offset()) == group_end;
             match rules.filter(batch, verdict)? {
                 Kept::Whole => {
                     output.push(header, batch.bytes())?;
@@ -292,7 +321,7 @@ impl Work {
 }
 
 /// The decisions about a batch that do not depend on its records.
-fn judge(
+fn judge_batch(
     basis: &Basis,
     transactions: &mut Transactions,
     batch: &Batch<'_>,
@@ -300,29 +329,39 @@ fn judge(
     output: &Output,
 ) -> Result<Verdict, Fault> {
     let header = batch.header();
-    let is_batch = |known: &AppendedBatch| known.last_offset == header.last_offset();
-    let is_needed = |producer: &ProducerEntry| match producer.batches() {
-        // If the producer's last data batch is unknown, its marker of the current epoch is kept instead.
-        [] => header.is_control() && header.producer_epoch == producer.epoch,
-        // The batches of a transaction that has ended are not repeated.
-        [.., last] if header.is_transactional() => is_batch(last),
-        batches => batches.iter().any(is_batch),
-    };
-    let keep_head = basis.producers.get(&header.producer_id).is_some_and(is_needed);
+    let keep_header = basis
+        .producers
+        .get(&header.producer_id)
+        .is_some_and(|producer| is_needed_by(producer, header));
+
     if !header.is_control() {
         let discard = transactions.is_aborted(header);
-        return Ok(Verdict { discard, keep_head, idle_marker: false, expired });
+        return Ok(Verdict { discard, keep_header, idle_marker: false, expired });
     }
+
     let control = transactions.control(header, control_type(batch)?);
     if let Some(aborted) = control.aborted {
         output.aborted(aborted).map_err(Error::from)?;
     }
     Ok(Verdict {
         discard: control.discard && expired,
-        keep_head,
+        keep_header,
         idle_marker: control.discard,
         expired,
     })
+}
+
+/// Whether the header of a batch must stay, so that a replica which rebuilds the state of
+/// `producer` from the log finds its epoch and its last sequence numbers.
+fn is_needed_by(producer: &ProducerEntry, header: &BatchHeader) -> bool {
+    match producer.batches() {
+        // If the producer's last data batch is unknown, its marker of the current epoch is kept
+        // instead.
+        [] => header.is_control() && header.producer_epoch == producer.epoch,
+        // The batches of a transaction that has ended are not repeated.
+        [.., last] if header.is_transactional() => last.last_offset == header.last_offset(),
+        batches => batches.iter().any(|batch| batch.last_offset == header.last_offset()),
+    }
 }
 
 /// An error in a batch, or in its processing.
@@ -352,30 +391,31 @@ fn note_damage(damaged_at: &OnceLock<Offset>, segment: &Segment, error: Error) -
     error
 }
 
-/// Calls `see` with the batches of a segment from `position` on, checked and in their plain form, until it returns
-/// false.
-pub(super) fn walk(
+/// Calls `visit` with the batches of `segment` from `position` on, checked and decrypted, until it
+/// returns false. A damaged batch is an error, and is recorded in `damaged_at`.
+pub(super) fn for_each_batch(
     segment: &Arc<Segment>,
     position: u64,
     damaged_at: &OnceLock<Offset>,
     pace: Pace<'_>,
-    mut see: impl FnMut(&Batch<'_>) -> Result<bool, Fault>,
+    mut visit: impl FnMut(&Batch<'_>) -> Result<bool, Fault>,
 ) -> Result<(), Error> {
     let file = segment.file()?;
     let mut scanner = Scanner::batches(&*file, position, segment.size(), segment.base_offset());
     let mut buffer = Vec::new();
     let damaged = |error| note_damage(damaged_at, segment, error);
-    while let Some(found) =
+    while let Some(located) =
         scanner.next_header().map_err(|bad| damaged(segment.corrupt(scanner.position(), &bad)))?
     {
-        if !pace(found.header.size_in_bytes() as u64) {
+        if !pace(located.header.size_in_bytes() as u64) {
             return Err(stopped());
         }
-        let corrupt = |bad| segment.corrupt(found.position, &bad);
-        let batch = scanner.batch(&found).map_err(|bad| damaged(corrupt(bad)))?;
+        let corrupt = |bad| segment.corrupt(located.position, &bad);
+        let batch = scanner.batch(&located).map_err(|bad| damaged(corrupt(bad)))?;
         batch.check_crc().map_err(|error| damaged(corrupt(error.into())))?;
+
         let batch = segment.place().plain(batch, &mut buffer)?;
-        match see(&batch) {
+        match visit(&batch) {
             Ok(true) => {}
             Ok(false) => break,
             Err(Fault::Records(error)) => return Err(corrupt(error.into())),
@@ -390,11 +430,11 @@ pub(super) fn walk(
 pub(in super::super) fn remove_leftovers(place: &Place) -> Result<(), Error> {
     let dir = place.dir();
     for entry in place.files.list(&dir).map_err(Error::io(dir.display()))? {
-        let stage = [CLEANED, SWAP].into_iter().find_map(|stage| entry.name.strip_suffix(stage));
-        let is_ours = |name: &str| {
+        let unstaged = [CLEANED, SWAP].into_iter().find_map(|stage| entry.name.strip_suffix(stage));
+        let is_segment_file = unstaged.is_some_and(|name| {
             names::SEGMENT_SUFFIXES.iter().any(|suffix| names::offset(name, suffix).is_some())
-        };
-        if stage.is_some_and(is_ours) {
+        });
+        if is_segment_file {
             place.files.remove(&dir.join(&entry.name)).map_err(Error::io(&entry.name))?;
         }
     }

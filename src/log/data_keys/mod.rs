@@ -67,21 +67,23 @@ struct Line {
 }
 
 impl Line {
+    /// Parses a line of the file; `None` if it is damaged or of another format.
     fn parse(text: &str) -> Option<Self> {
         let (crc, rest) = text.strip_prefix(FORMAT)?.split_once(' ')?;
         // Check the crc: a power loss may leave a partly written line in the key file.
         if u32::from_str_radix(crc, 16).ok()? != checksum(rest.as_bytes()) {
             return None;
         }
+
         let mut words = rest.splitn(4, ' ');
-        let mut word = || words.next();
-        let base_offset = word()?.parse().ok()?;
-        let id = u32::from_str_radix(word()?, 16).ok()?;
-        let wrapped = BASE64_STANDARD.decode(word()?).ok()?;
-        let master = Arc::from(word()?);
+        let base_offset = words.next()?.parse().ok()?;
+        let id = u32::from_str_radix(words.next()?, 16).ok()?;
+        let wrapped = BASE64_STANDARD.decode(words.next()?).ok()?;
+        let master = Arc::from(words.next()?);
         Some(Self { base_offset, id, wrapped, master, claim: Weak::new() })
     }
 
+    /// Appends this line to `text`.
     fn write(&self, text: &mut String) {
         let id = self.id;
         let wrapped = BASE64_STANDARD.encode(&self.wrapped);
@@ -97,9 +99,10 @@ struct Table {
     lines: Vec<Line>,
     /// Lines of another format, or damaged ones. They are kept byte for byte: their keys exist nowhere else, and a
     /// flipped bit can still be corrected.
-    others: Vec<Vec<u8>>,
-    /// The length of the file, and whether its last line is whole.
+    unreadable_lines: Vec<Vec<u8>>,
+    /// The length of the file in bytes.
     len: u64,
+    /// Whether the file ends with a newline.
     is_whole: bool,
     /// Counts changes to the lines of the key file.
     changes: u64,
@@ -114,17 +117,20 @@ impl Table {
         for line in bytes.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
             match std::str::from_utf8(line).ok().and_then(Line::parse) {
                 Some(line) => table.lines.push(line),
-                None => table.others.push(line.to_owned()),
+                None => table.unreadable_lines.push(line.to_owned()),
             }
         }
         table
     }
 
+    /// The content of the file: the unreadable lines first, then the keys.
     fn bytes(&self) -> Vec<u8> {
         let mut text = String::new();
-        self.lines.iter().for_each(|line| line.write(&mut text));
-        let others = self.others.iter().flat_map(|line| line.iter().chain(b"\n"));
-        others.copied().chain(text.bytes()).collect()
+        for line in &self.lines {
+            line.write(&mut text);
+        }
+        let unreadable = self.unreadable_lines.iter().flat_map(|line| line.iter().chain(b"\n"));
+        unreadable.copied().chain(text.bytes()).collect()
     }
 
     fn find(&self, id: u32) -> Option<&Line> {
@@ -188,7 +194,7 @@ impl DataKeys {
     }
 
     /// Records that an encrypted batch, or the key file, was found.
-    pub(crate) fn found(&self) {
+    pub(crate) fn mark_in_use(&self) {
         self.in_use.store(true, Ordering::Release);
     }
 
@@ -213,6 +219,7 @@ impl Place {
         self.dir().join(names::ENCRYPTION_KEYS)
     }
 
+    /// Locks the table of keys, and reads its file on first use.
     fn table(&self) -> Result<MappedMutexGuard<'_, Table>, Error> {
         // The writer holds the lock while it adds a key to the file.
         let mut table = match self.data_keys.table.try_lock() {
@@ -240,7 +247,7 @@ impl Place {
         Ok(Some(LastKeys {
             master: table.lines.last().map(|line| line.master.clone()),
             base_offset: table.lines.iter().map(|line| line.base_offset).max(),
-            has_damaged: !table.others.is_empty(),
+            has_damaged: !table.unreadable_lines.is_empty(),
         }))
     }
 
@@ -249,14 +256,19 @@ impl Place {
         Ok(self.table()?.find(id).is_some())
     }
 
-    /// The data key `id`. Errors: `Io`; `Corrupt` if it is missing. Without its master key the records are intact, so
-    /// the error is an `Api` one: `KAFKA_STORAGE_ERROR` while Vault has not given it, else `CORRUPT_MESSAGE`.
+    /// Returns the data key `id`, unwrapped.
+    ///
+    /// # Errors
+    /// `Io`, or `Corrupt` if the key is not in the file. If only its master key is missing, the
+    /// records are intact, so the error is an `Api` one: `KAFKA_STORAGE_ERROR` while Vault has not
+    /// given the master key, and otherwise `CORRUPT_MESSAGE`.
     pub(crate) fn data_key(&self, id: u32) -> Result<Arc<DataKey>, Error> {
         let keys = &self.data_keys;
         let mut table = self.table()?;
         if let Some(open) = table.open.get(&id).filter(|open| keys.is_current(open)) {
             return Ok(open.clone());
         }
+
         // A key whose master key was destroyed must not stay in memory either.
         table.open.retain(|_, open| keys.is_current(open));
         let unreadable = |why: &str| {
@@ -269,6 +281,7 @@ impl Place {
                 path.display()
             )))
         })?;
+
         let context = keys.context(line.base_offset, id);
         let changes = keys.masters.changes();
         let opened = DataKey::open(&keys.masters, &line.master, id, &context, &line.wrapped);
@@ -282,6 +295,7 @@ impl Place {
                 ApiError::new(ErrorCode::KafkaStorageError, text)
             }
         })?);
+
         if table.open.len() >= OPEN_MAX {
             table.open.clear();
         }
@@ -289,7 +303,8 @@ impl Place {
         Ok(opened)
     }
 
-    /// Makes a data key for the segment at `base_offset`. The caller has the file synced with the records.
+    /// Creates a data key for the segment at `base_offset`, and appends it to the file. The caller
+    /// has the file synced with the records.
     pub(crate) fn add_data_key(
         &self,
         base_offset: Offset,
@@ -297,22 +312,23 @@ impl Place {
     ) -> Result<Arc<DataKey>, Error> {
         let mut table = self.table()?;
         let (key, line) = self.new_line(&table, base_offset, master, Weak::new())?;
+        // A torn last line must not run into the new one.
         let mut text = String::from(if table.is_whole || table.len == 0 { "" } else { "\n" });
         line.write(&mut text);
+
         let path = self.keys_path();
         let file = match self.files.open(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.files.create(&path),
             opened => opened,
-        };
-        let written = file.and_then(|file| {
-            let written = file.write_at(text.as_bytes(), table.len);
-            if written.is_err() {
-                // Cut off the partial line; if that fails, it is overwritten or skipped as damaged.
-                let _ = file.truncate(table.len);
-            }
-            written
-        });
-        written.map_err(Error::io(path.display()))?;
+        }
+        .map_err(Error::io(path.display()))?;
+        if let Err(error) = file.write_at(text.as_bytes(), table.len) {
+            // Cut off the partial line; if that fails, it is overwritten or skipped as damaged.
+            let _ = file.truncate(table.len);
+            return Err(Error::io(path.display())(error));
+        }
+        drop(file);
+
         table.len += text.len() as u64;
         table.is_whole = true;
         Ok(self.add(&mut table, key, line))
@@ -335,6 +351,7 @@ impl Place {
         Ok((key, claim))
     }
 
+    /// Generates a data key with an id that `table` does not have, and the line that stores it.
     fn new_line(
         &self,
         table: &Table,
@@ -345,25 +362,29 @@ impl Place {
         let keys = &self.data_keys;
         let id = table.unused_id();
         let context = keys.context(base_offset, id);
-        let made = DataKey::create(&keys.masters, master, id, &context);
-        let (key, wrapped) = made.map_err(|why| {
-            let text = format!("cannot encrypt {}: {why}", keys.partition);
-            Error::from(ApiError::new(ErrorCode::KafkaStorageError, text))
-        })?;
+        let (key, wrapped) =
+            DataKey::create(&keys.masters, master, id, &context).map_err(|why| {
+                let text = format!("cannot encrypt {}: {why}", keys.partition);
+                Error::from(ApiError::new(ErrorCode::KafkaStorageError, text))
+            })?;
         Ok((key, Line { base_offset, id, wrapped, master: master.clone(), claim }))
     }
 
+    /// Adds a new key to the table in memory.
     fn add(&self, table: &mut Table, key: DataKey, line: Line) -> Arc<DataKey> {
         let key = Arc::new(key);
         table.open.insert(line.id, key.clone());
         table.lines.push(line);
         table.changes += 1;
         // Set before the first batch is written, so that a reader that finds the batch knows that it may be encrypted.
-        self.data_keys.found();
+        self.data_keys.mark_in_use();
         key
     }
 
-    /// Rewrites the key file, and makes it durable. The writer may add keys meanwhile. Waits for the disk.
+    /// Rewrites the key file, and makes it durable. Blocks on the disk.
+    ///
+    /// The table is not locked during the sync. If the writer adds a key meanwhile, the file is
+    /// written once more.
     pub(crate) fn store_keys(&self) -> Result<(), Error> {
         let _storing = self.data_keys.storing.lock();
         loop {
@@ -372,12 +393,13 @@ impl Place {
                 (table.bytes(), table.changes)
             };
             let path = self.keys_path();
-            let new = path.with_extension("tmp");
+            let temporary = path.with_extension("tmp");
             let failed = |error| Error::io(path.display())(error);
-            write_new(&*self.files, &new, &bytes, Durability::Content).map_err(failed)?;
+            write_new(&*self.files, &temporary, &bytes, Durability::Content).map_err(failed)?;
+
             let mut table = self.table()?;
             if table.changes == changes {
-                self.files.rename(&new, &path).map_err(failed)?;
+                self.files.rename(&temporary, &path).map_err(failed)?;
                 table.len = bytes.len() as u64;
                 table.is_whole = true;
                 drop(table);
@@ -402,13 +424,13 @@ impl Place {
                 other => other.insert(self.data_key(id)?),
             };
             if !key.decrypt(&batch, out) {
-                return Err(self.forged(batch.header()));
+                return Err(self.tampered_error(batch.header()));
             }
         }
         Ok(())
     }
 
-    fn forged(&self, header: &BatchHeader) -> Error {
+    fn tampered_error(&self, header: &BatchHeader) -> Error {
         Error::Corrupt(format!(
             "{}: the encrypted batch at offset {} was changed since it was written, and is not served",
             self.dir().display(),
@@ -427,8 +449,7 @@ impl Place {
         }
         buffer.clear();
         self.decrypt(stored.bytes(), buffer)?;
-        let plain = Batch::parse(buffer).ok().flatten();
-        plain.ok_or_else(|| self.forged(stored.header()))
+        Batch::parse(buffer).ok().flatten().ok_or_else(|| self.tampered_error(stored.header()))
     }
 }
 
@@ -437,17 +458,23 @@ impl Segment {
     pub(crate) fn data_key_id(self: &Arc<Self>) -> io::Result<Option<u32>> {
         let mut front = [0; BatchHeader::SIZE + 4];
         let read = self.file()?.read_at(&mut front, 0)?;
-        let front = front.get(..read).filter(|_| self.size() > 0).unwrap_or_default();
-        let header = BatchHeader::parse(front).ok().flatten();
-        Ok(header.filter(is_encrypted).and_then(|_| key_id(front)))
+        if self.size() == 0 {
+            return Ok(None);
+        }
+
+        let front = front.get(..read).unwrap_or_default();
+        match BatchHeader::parse(front) {
+            Ok(Some(header)) if is_encrypted(&header) => Ok(key_id(front)),
+            _ => Ok(None),
+        }
     }
 
     /// Whether the segment's first batch has a correct crc. Only then is [`Segment::data_key_id`] reliable.
     pub(crate) fn has_valid_first_batch(self: &Arc<Self>) -> io::Result<bool> {
         let file = self.file()?;
         let mut scanner = Scanner::headers(&*file, 0, self.size(), self.base_offset());
-        let first = scanner.next_header().and_then(|found| found.ok_or(Bad::Short));
-        match first.and_then(|found| Ok(scanner.batch(&found)?.check_crc()?)) {
+        let first = scanner.next_header().and_then(|located| located.ok_or(Bad::Short));
+        match first.and_then(|located| Ok(scanner.batch(&located)?.check_crc()?)) {
             Err(Bad::Io(error)) => Err(error),
             checked => Ok(checked.is_ok()),
         }
@@ -461,22 +488,23 @@ pub struct KeyReader(Arc<Place>);
 impl KeyReader {
     /// The keys in `dir`; none if it is neither a partition's directory nor a folder of records that were cut from one.
     pub fn open(dir: &Path, masters: MasterKeys) -> Option<Self> {
-        let is_aside = crate::kept::Kind::of_folder(dir.file_name()?.to_str()?).is_some();
-        let named = if is_aside { dir.parent()? } else { dir };
-        let (Directory::Partition(at)
-        | Directory::Future(at)
-        | Directory::Stray(at)
-        | Directory::Deleted(at)) = names::directory(named.file_name()?.to_str()?)
+        let is_kept_folder = crate::kept::Kind::of_folder(dir.file_name()?.to_str()?).is_some();
+        let partition_dir = if is_kept_folder { dir.parent()? } else { dir };
+        let (Directory::Partition(partition)
+        | Directory::Future(partition)
+        | Directory::Stray(partition)
+        | Directory::Deleted(partition)) = names::directory(partition_dir.file_name()?.to_str()?)
         else {
             return None;
         };
-        let data_keys = DataKeys::new(masters, &at);
+        let data_keys = DataKeys::new(masters, &partition);
         Some(Self(Place::new(Arc::new(Disk), Arc::default(), dir.to_owned(), data_keys)))
     }
 
     /// The plain form of an encrypted batch.
     pub fn decrypt(&self, stored: &Batch<'_>) -> Result<Vec<u8>, Error> {
         let mut plain = Vec::new();
-        self.0.decrypt(stored.bytes(), &mut plain).map(|()| plain)
+        self.0.decrypt(stored.bytes(), &mut plain)?;
+        Ok(plain)
     }
 }

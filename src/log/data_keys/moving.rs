@@ -10,6 +10,7 @@ use crate::names::{self, ENCRYPTION_KEYS};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::TopicPartition;
 
+/// Reads the key file of `dir`. A missing file has no keys.
 fn read(files: &dyn Files, dir: &Path) -> io::Result<Table> {
     match files.read(&dir.join(ENCRYPTION_KEYS)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Table::default()),
@@ -17,6 +18,7 @@ fn read(files: &dyn Files, dir: &Path) -> io::Result<Table> {
     }
 }
 
+/// Replaces the key file of `dir`, unless `table` has no keys.
 fn write(files: &dyn Files, dir: &Path, table: &Table) -> io::Result<()> {
     if table.lines.is_empty() {
         Ok(())
@@ -27,34 +29,41 @@ fn write(files: &dyn Files, dir: &Path, table: &Table) -> io::Result<()> {
 
 /// Writes the keys of the segments in the directory `to`, each from the first of the directories `from` that has it.
 pub(crate) fn gather(files: &dyn Files, from: &[&Path], to: &Path) -> io::Result<()> {
-    let mut all = Table::default();
+    let mut gathered = Table::default();
     for dir in from {
         for line in read(files, dir)?.lines {
-            if all.find(line.id).is_none()
+            if gathered.find(line.id).is_none()
                 && files.len(&to.join(names::file(line.base_offset, names::LOG))).is_ok()
             {
-                all.lines.push(line);
+                gathered.lines.push(line);
             }
         }
     }
-    all.lines.sort_by_key(|line| line.base_offset);
-    write(files, to, &all)
+    gathered.lines.sort_by_key(|line| line.base_offset);
+    write(files, to, &gathered)
 }
 
-/// Binds the keys in `dir` to another partition. It may be repeated.
+/// Rewraps the keys in `dir`, which are bound to the partition `from`, for the partition `to`. A
+/// key that is bound to `to` already is accepted, so an interrupted call may be repeated.
 pub(crate) fn rebind(
     files: &dyn Files,
     masters: &MasterKeys,
     dir: &Path,
-    (from, to): (&TopicPartition, &TopicPartition),
+    from: &TopicPartition,
+    to: &TopicPartition,
 ) -> Result<(), Error> {
-    let ([old, new], mut table) =
-        ([from, to].map(|at| DataKeys::new(masters.clone(), at)), read(files, dir)?);
+    let old_keys = DataKeys::new(masters.clone(), from);
+    let new_keys = DataKeys::new(masters.clone(), to);
+    let mut table = read(files, dir)?;
+
     for line in &mut table.lines {
-        let [old, new] = [&old, &new].map(|keys| keys.context(line.base_offset, line.id));
-        let names = (&*line.master, &*line.master);
-        let rewrap = |context| masters.rewrap(names, (context, &new), &line.wrapped);
-        let wrapped = rewrap(&old).or_else(|why| rewrap(&new).map_err(|_| why));
+        let old_context = old_keys.context(line.base_offset, line.id);
+        let new_context = new_keys.context(line.base_offset, line.id);
+        let rewrap_from = |context| {
+            masters.rewrap(&line.wrapped, &line.master, context, &line.master, &new_context)
+        };
+        let wrapped =
+            rewrap_from(&old_context).or_else(|why| rewrap_from(&new_context).map_err(|_| why));
         line.wrapped = wrapped.map_err(|why| {
             io::Error::other(format!("a data key of {from} cannot be read: {why}"))
         })?;

@@ -25,9 +25,17 @@ pub struct KeysTask {
     master: Option<Arc<str>>,
 }
 
+impl Table {
+    /// Whether a second key exists for the segment of `line`.
+    fn has_other_key_for_segment(&self, line: &Line) -> bool {
+        self.lines.iter().any(|other| other.base_offset == line.base_offset && other.id != line.id)
+    }
+}
+
 impl KeysTask {
-    /// Prepares the task for a log with these segments; `waiting` are those whose files await removal. None if there is
-    /// nothing to do.
+    /// Prepares the task for a log with these `segments`, or returns `None` if there is nothing to
+    /// do. `waiting` has the base offsets of deleted segments whose files await removal. `master`
+    /// is the topic's master key, or `None` if its encryption is off.
     pub(crate) fn prepare(
         place: &Arc<Place>,
         segments: Arc<Vec<Arc<Segment>>>,
@@ -37,55 +45,66 @@ impl KeysTask {
         if !place.data_keys.in_use() {
             return Ok(None);
         }
+
         let table = place.table()?;
-        let is_there = |base: Offset| {
-            segments.binary_search_by_key(&base, |segment| segment.base_offset()).is_ok()
-        };
-        let is_doubled = |line: &Line| {
-            table.lines.iter().any(|one| one.base_offset == line.base_offset && one.id != line.id)
-        };
-        let may_go = |line: &&Line| {
-            let is_free = line.claim.strong_count() == 0 && !waiting.contains(&line.base_offset);
-            is_free && (!is_there(line.base_offset) || is_doubled(line) || master.is_none())
-        };
-        // The newest key stays as long as the log is to be encrypted: it names the master key if the setting is lost.
-        let older = table.lines.iter().rev().skip(usize::from(master.is_some()));
-        let candidates: Vec<_> =
-            older.filter(may_go).map(|line| (line.base_offset, line.id)).collect();
-        let is_old = |line: &Line| master.as_ref().is_some_and(|master| *master != line.master);
-        let has_work = !candidates.is_empty() || table.lines.iter().any(is_old);
+        // The newest key stays as long as the log is to be encrypted: it names the master key if
+        // the setting is lost.
+        let older_lines = table.lines.iter().rev().skip(usize::from(master.is_some()));
+        let mut candidates = Vec::new();
+        for line in older_lines {
+            if line.claim.strong_count() > 0 || waiting.contains(&line.base_offset) {
+                continue;
+            }
+
+            // A segment that is still there may have been rewritten with another key, or with none.
+            let has_segment = segments
+                .binary_search_by_key(&line.base_offset, |segment| segment.base_offset())
+                .is_ok();
+            if !has_segment || table.has_other_key_for_segment(line) || master.is_none() {
+                candidates.push((line.base_offset, line.id));
+            }
+        }
+
+        let has_work = !candidates.is_empty()
+            || master
+                .as_ref()
+                .is_some_and(|master| table.lines.iter().any(|line| line.master != *master));
         drop(table);
         Ok(has_work.then(|| Self { place: place.clone(), segments, candidates, master }))
     }
 
-    /// Runs the task.
+    /// Removes the keys that no segment uses, rewraps the others, and stores the file if that has
+    /// changed anything.
     pub fn run(&self) -> Result<(), Error> {
-        let mut gone = Vec::new();
+        let mut unused = Vec::new();
         for (base_offset, id) in &self.candidates {
-            let at = self.segments.binary_search_by_key(base_offset, |one| one.base_offset());
-            let is_gone = match at.ok().and_then(|at| self.segments.get(at)) {
+            let index =
+                self.segments.binary_search_by_key(base_offset, |segment| segment.base_offset());
+            let is_unused = match index.ok().and_then(|index| self.segments.get(index)) {
                 // If the first batch is damaged, it does not tell which key the other batches need, so the key stays.
                 Some(segment) => {
                     segment.data_key_id()? != Some(*id) && segment.has_valid_first_batch()?
                 }
                 None => true,
             };
-            if is_gone {
-                gone.push(*id);
+            if is_unused {
+                unused.push(*id);
             }
         }
+
         let mut table = self.place.table()?;
-        let before = table.changes;
-        if !gone.is_empty() {
-            table.lines.retain(|line| !gone.contains(&line.id));
-            table.open.retain(|id, _| !gone.contains(id));
+        let changes_before = table.changes;
+        if !unused.is_empty() {
+            table.lines.retain(|line| !unused.contains(&line.id));
+            table.open.retain(|id, _| !unused.contains(id));
             table.changes += 1;
         }
         self.rewrap(&mut table);
-        if table.changes == before {
+        if table.changes == changes_before {
             return Ok(());
         }
-        if table.lines.is_empty() && table.others.is_empty() {
+
+        if table.lines.is_empty() && table.unreadable_lines.is_empty() {
             // No data keys are left: remove the key file, so that the log is read like an unencrypted one.
             remove_if_there(&*self.place.files, &self.place.keys_path())?;
             *table = Table { changes: table.changes + 1, ..Table::default() };
@@ -103,13 +122,15 @@ impl KeysTask {
         let mut count = 0;
         for line in table.lines.iter_mut().filter(|line| line.master != *master) {
             let context = keys.context(line.base_offset, line.id);
-            let names = (&*line.master, &**master);
-            if let Ok(wrapped) = keys.masters.rewrap(names, (&context, &context), &line.wrapped) {
+            if let Ok(wrapped) =
+                keys.masters.rewrap(&line.wrapped, &line.master, &context, master, &context)
+            {
                 line.wrapped = wrapped;
                 line.master = master.clone();
                 count += 1;
             }
         }
+
         if count > 0 {
             table.changes += 1;
             table.open.clear();

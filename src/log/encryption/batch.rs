@@ -28,10 +28,10 @@ const TAG_BYTES: usize = 16;
 const NONCE_AT: usize = BatchHeader::SIZE + 4;
 const RECORDS_AT: usize = NONCE_AT + NONCE_LEN;
 /// The size of the plain batch's attributes and crc, which are encrypted with the records.
-const OWN_BYTES: usize = 6;
+const TRAILER_BYTES: usize = 6;
 
 /// The number of bytes that encryption adds to a batch.
-pub const OVERHEAD: usize = RECORDS_AT - BatchHeader::SIZE + OWN_BYTES + TAG_BYTES;
+pub const OVERHEAD: usize = RECORDS_AT - BatchHeader::SIZE + TRAILER_BYTES + TAG_BYTES;
 
 /// Whether the batch with this header is encrypted.
 pub const fn is_encrypted(header: &BatchHeader) -> bool {
@@ -84,26 +84,31 @@ impl DataKey {
             attributes: plain.attributes | CODEC,
             ..*plain
         };
-        let from = out.len();
+
+        // Lay the batch out in its plain form. The records of a control batch stay readable.
+        let batch_start = out.len();
         let nonce = nonces.next();
         out.reserve(BatchHeader::SIZE + records.len() + OVERHEAD);
         out.extend_from_slice(&stored.encode());
         out.extend_from_slice(&self.id().to_be_bytes());
         out.extend_from_slice(&nonce);
-        let mut secret = out.len();
+        let mut secret_start = out.len();
         out.extend_from_slice(records);
         if plain.is_control() {
-            secret = out.len();
+            secret_start = out.len();
         }
         out.extend_from_slice(&plain.attributes.to_be_bytes());
         out.extend_from_slice(&plain.crc.to_be_bytes());
-        let (readable, hidden) = out.split_at_mut(secret);
-        let aad = Aad::from(authenticated(&readable[from..]));
+
+        // Encrypt the secret part in place, and authenticate the readable part with it.
+        let (readable, hidden) = out.split_at_mut(secret_start);
+        let aad = Aad::from(authenticated(&readable[batch_start..]));
         let nonce = Nonce::assume_unique_for_key(nonce);
         let tag = self.cipher.seal_in_place_separate_tag(nonce, aad, hidden);
         out.extend_from_slice(tag.expect("a batch is far below the cipher's limit").as_ref());
-        stored.crc = checksum(&out[from + BatchHeader::ATTRIBUTES_AT..]);
-        out[from + BatchHeader::CRC_AT..from + BatchHeader::ATTRIBUTES_AT]
+
+        stored.crc = checksum(&out[batch_start + BatchHeader::ATTRIBUTES_AT..]);
+        out[batch_start + BatchHeader::CRC_AT..batch_start + BatchHeader::ATTRIBUTES_AT]
             .copy_from_slice(&stored.crc.to_be_bytes());
         stored
     }
@@ -117,34 +122,38 @@ impl DataKey {
         if bytes.len() < BatchHeader::SIZE + OVERHEAD {
             return false;
         }
-        let secret =
-            if header.is_control() { bytes.len() - TAG_BYTES - OWN_BYTES } else { RECORDS_AT };
-        let (readable, hidden) = bytes.split_at(secret);
+
+        let secret_start =
+            if header.is_control() { bytes.len() - TAG_BYTES - TRAILER_BYTES } else { RECORDS_AT };
+        let (readable, hidden) = bytes.split_at(secret_start);
         let mut nonce = [0; NONCE_LEN];
         nonce.copy_from_slice(&readable[NONCE_AT..RECORDS_AT]);
-        let from = out.len();
+
+        // Leave room for the header, which needs the trailer, and decrypt the rest in place.
+        let batch_start = out.len();
         out.reserve(bytes.len());
         out.extend_from_slice(&[0; BatchHeader::SIZE]);
         out.extend_from_slice(&readable[RECORDS_AT..]);
-        let begin = out.len();
+        let hidden_start = out.len();
         out.extend_from_slice(hidden);
         let nonce = Nonce::assume_unique_for_key(nonce);
         let aad = Aad::from(authenticated(readable));
-        if self.cipher.open_in_place(nonce, aad, &mut out[begin..]).is_err() {
-            out.truncate(from);
+        if self.cipher.open_in_place(nonce, aad, &mut out[hidden_start..]).is_err() {
+            out.truncate(batch_start);
             return false;
         }
+
         out.truncate(out.len() - TAG_BYTES);
-        let end = out.len() - OWN_BYTES;
-        let own = &out[end..];
+        let end = out.len() - TRAILER_BYTES;
+        let trailer = &out[end..];
         let plain = BatchHeader {
             batch_length: header.batch_length - OVERHEAD as i32,
-            attributes: i16::from_be_bytes([own[0], own[1]]),
-            crc: u32::from_be_bytes([own[2], own[3], own[4], own[5]]),
+            attributes: i16::from_be_bytes([trailer[0], trailer[1]]),
+            crc: u32::from_be_bytes([trailer[2], trailer[3], trailer[4], trailer[5]]),
             ..*header
         };
         out.truncate(end);
-        out[from..from + BatchHeader::SIZE].copy_from_slice(&plain.encode());
+        out[batch_start..batch_start + BatchHeader::SIZE].copy_from_slice(&plain.encode());
         true
     }
 }
@@ -153,8 +162,12 @@ impl DataKey {
 pub fn control_batch(stored: &Batch<'_>) -> Option<Vec<u8>> {
     let header = stored.header();
     let bytes = stored.bytes();
-    let end = bytes.len().checked_sub(TAG_BYTES + OWN_BYTES)?;
-    let records = bytes.get(RECORDS_AT..end).filter(|_| header.is_control())?;
+    let end = bytes.len().checked_sub(TAG_BYTES + TRAILER_BYTES)?;
+    if !header.is_control() {
+        return None;
+    }
+
+    let records = bytes.get(RECORDS_AT..end)?;
     let plain = BatchHeader {
         batch_length: header.batch_length - OVERHEAD as i32,
         attributes: header.attributes & !CODEC,

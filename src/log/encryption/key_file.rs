@@ -27,7 +27,7 @@ use ring::hmac;
 
 use super::data_key::cipher;
 use super::provider::{KEY_BYTES, KeyError, KeyProvider};
-use super::wrapped::{Answer, Held, WrappedKey, is_wrapped};
+use super::wrapped::{Answer, WrappedKey, WrappedMaster, is_wrapped};
 use vltava_config::parse_properties;
 use vltava_protocol::encoding::from_hex;
 use vltava_protocol::random;
@@ -50,7 +50,7 @@ pub(super) enum Line {
 #[derive(Default)]
 struct Keys {
     lines: Lines,
-    wrapped: BTreeMap<String, Held>,
+    wrapped: BTreeMap<String, WrappedMaster>,
 }
 
 impl Keys {
@@ -61,14 +61,19 @@ impl Keys {
         }
     }
 
-    /// The keys after the file has changed to `lines`.
-    fn with(&self, lines: Lines) -> Self {
-        let state = |(name, line): (&String, &Line)| {
-            let Line::Wrapped(text) = line else { return None };
-            let same = self.wrapped.get(name).filter(|held| held.state.text == *text).cloned();
-            Some((name.clone(), same.unwrap_or_else(|| Held::new(name, text, self.get(name)))))
-        };
-        Self { wrapped: lines.iter().filter_map(state).collect(), lines }
+    /// Returns the keys after the file has changed to `lines`. An unchanged wrapped line keeps its
+    /// state.
+    fn with_lines(&self, lines: Lines) -> Self {
+        let mut wrapped = BTreeMap::new();
+        for (name, line) in &lines {
+            let Line::Wrapped(text) = line else { continue };
+            let entry = match self.wrapped.get(name) {
+                Some(entry) if entry.state.text == *text => entry.clone(),
+                _ => WrappedMaster::new(name, text, self.get(name)),
+            };
+            wrapped.insert(name.clone(), entry);
+        }
+        Self { lines, wrapped }
     }
 }
 
@@ -77,14 +82,14 @@ pub struct KeyFile {
     path: PathBuf,
     keys: RwLock<Keys>,
     changes: AtomicU64,
-    looks: Mutex<Looks>,
+    reload: Mutex<ReloadState>,
 }
 
 /// Unconfirmed results of the last read of the file.
 #[derive(Default)]
-struct Looks {
+struct ReloadState {
     /// The keys of the last read, if it dropped or changed a key that is in use.
-    doubted: Option<Lines>,
+    unconfirmed: Option<Lines>,
     /// The reason why the file could not be read.
     problem: Option<String>,
 }
@@ -99,18 +104,18 @@ impl KeyFile {
     /// Reads the file. The error names the file, and the key that is wrong.
     pub fn open(path: &Path) -> Result<Self, String> {
         let keys = read(path)?;
-        if File::open(path)
+        let is_world_readable = File::open(path)
             .and_then(|file| file.metadata())
-            .is_ok_and(|metadata| metadata.permissions().mode() & 0o004 != 0)
-        {
+            .is_ok_and(|metadata| metadata.permissions().mode() & 0o004 != 0);
+        if is_world_readable {
             tracing::warn!(path = %path.display(), "the master key file is readable by all users: run chmod o-r on it");
         }
         tracing::info!(path = %path.display(), keys = keys.len(), "read the master keys");
         Ok(Self {
             path: path.to_owned(),
-            keys: RwLock::new(Keys::default().with(keys)),
+            keys: RwLock::new(Keys::default().with_lines(keys)),
             changes: AtomicU64::new(0),
-            looks: Mutex::default(),
+            reload: Mutex::default(),
         })
     }
 
@@ -119,9 +124,9 @@ impl KeyFile {
     pub(crate) fn in_memory(text: &str) -> Self {
         Self {
             path: PathBuf::new(),
-            keys: RwLock::new(Keys::default().with(parse(text.as_bytes()).expect("keys"))),
+            keys: RwLock::new(Keys::default().with_lines(parse(text.as_bytes()).expect("keys"))),
             changes: AtomicU64::new(0),
-            looks: Mutex::default(),
+            reload: Mutex::default(),
         }
     }
 
@@ -132,7 +137,7 @@ impl KeyFile {
 
     fn use_lines(&self, lines: Lines) {
         let mut keys = self.keys.write();
-        *keys = keys.with(lines);
+        *keys = keys.with_lines(lines);
         self.changes.fetch_add(1, Ordering::AcqRel);
     }
 
@@ -145,8 +150,8 @@ impl KeyFile {
     fn key(&self, master: &str) -> Result<Key, KeyError> {
         let keys = self.keys.read();
         keys.get(master).ok_or_else(|| match keys.wrapped.get(master) {
-            Some(held) => {
-                let why = held.state.problem.as_deref().unwrap_or("Vault has not answered yet");
+            Some(entry) => {
+                let why = entry.state.problem.as_deref().unwrap_or("Vault has not answered yet");
                 KeyError::Unavailable(format!("the master key {master} is not unwrapped: {why}"))
             }
             None => KeyError::Lost(format!(
@@ -158,6 +163,7 @@ impl KeyFile {
 }
 
 impl KeyProvider for KeyFile {
+    /// The wrapped form is a random nonce, the encrypted key, and the tag.
     fn wrap(&self, master: &str, context: &str, data_key: &Key) -> Result<Vec<u8>, String> {
         let cipher = cipher(&self.key(master).map_err(|error| error.to_string())?);
         let mut wrapped = random::entropy()[..NONCE_LEN].to_vec();
@@ -175,16 +181,17 @@ impl KeyProvider for KeyFile {
 
     fn unwrap(&self, master: &str, context: &str, wrapped: &[u8]) -> Result<Key, KeyError> {
         let cipher = cipher(&self.key(master)?);
-        let bad = || {
+        let wrong_key = || {
             KeyError::Lost(format!(
                 "the master key {master} is not the key that wrapped this data key"
             ))
         };
-        let (nonce, rest) = wrapped.split_first_chunk::<NONCE_LEN>().ok_or_else(bad)?;
+        let (nonce, rest) = wrapped.split_first_chunk::<NONCE_LEN>().ok_or_else(wrong_key)?;
         let mut rest = rest.to_vec();
         let nonce = Nonce::assume_unique_for_key(*nonce);
-        let key = cipher.open_in_place(nonce, Aad::from(context), &mut rest).map_err(|_| bad())?;
-        Key::try_from(&*key).map_err(|_| bad())
+        let key =
+            cipher.open_in_place(nonce, Aad::from(context), &mut rest).map_err(|_| wrong_key())?;
+        Key::try_from(&*key).map_err(|_| wrong_key())
     }
 
     fn derive(&self, master: &str, purpose: &str) -> Result<Key, KeyError> {
@@ -198,22 +205,26 @@ impl KeyProvider for KeyFile {
     }
 
     fn wrapped(&self) -> Vec<WrappedKey> {
-        self.keys.read().wrapped.values().map(|held| held.state.clone()).collect()
+        self.keys.read().wrapped.values().map(|entry| entry.state.clone()).collect()
     }
 
     fn take_answer(&self, asked: &WrappedKey, answer: Answer) {
         let mut keys = self.keys.write();
-        let held = keys.wrapped.get_mut(&asked.name).filter(|held| held.state.text == asked.text);
-        let Some(held) = held else { return };
-        let before = held.clone();
-        held.take(answer);
-        let after = held.clone();
+        let entry =
+            keys.wrapped.get_mut(&asked.name).filter(|entry| entry.state.text == asked.text);
+        let Some(entry) = entry else { return };
+        let before = entry.clone();
+        entry.apply_answer(answer);
+        let after = entry.clone();
         drop(keys);
+
         if after.key != before.key {
             self.changes.fetch_add(1, Ordering::AcqRel);
         }
+        if after.state == before.state {
+            return;
+        }
         match after.state.problem_line() {
-            _ if after.state == before.state => {}
             Some(line) if after.state.is_held => tracing::warn!("{line}"),
             Some(line) => tracing::error!("{line}"),
             None => tracing::info!(key = asked.name, "Vault has unwrapped a master key"),
@@ -221,50 +232,59 @@ impl KeyProvider for KeyFile {
     }
 
     fn is_unavailable(&self, master: &str) -> bool {
-        self.keys.read().wrapped.get(master).is_some_and(|held| held.key.is_none())
+        self.keys.read().wrapped.get(master).is_some_and(|entry| entry.key.is_none())
     }
 
     fn has(&self, master: &str) -> bool {
         self.keys.read().get(master).is_some()
     }
 
+    /// Reads the file again. New keys take effect at once. A key that is missing or different does
+    /// so only if the previous read had the same result.
     fn look(&self) {
-        let mut looks = self.looks.lock();
-        let found = match read(&self.path) {
-            Ok(found) => found,
+        let mut reload = self.reload.lock();
+        let read_lines = match read(&self.path) {
+            Ok(read_lines) => read_lines,
             Err(why) => {
-                if looks.problem.as_ref() != Some(&why) {
+                if reload.problem.as_ref() != Some(&why) {
                     tracing::error!(%why, "cannot reload the master keys; the old ones stay in use");
-                    looks.problem = Some(why);
+                    reload.problem = Some(why);
                 }
                 return;
             }
         };
-        looks.problem = None;
-        let has_all = |found: &Lines, keys: &Lines| {
-            keys.iter().all(|(name, key)| found.get(name) == Some(key))
-        };
-        let known = self.keys.read().lines.clone();
-        if found == known {
-            looks.doubted = None;
+
+        reload.problem = None;
+        let in_use = self.keys.read().lines.clone();
+        if read_lines == in_use {
+            reload.unconfirmed = None;
             return;
         }
-        if !has_all(&found, &known) && looks.doubted.as_ref() != Some(&found) {
-            looks.doubted = Some(found);
+        let keeps_all = in_use.iter().all(|(name, key)| read_lines.get(name) == Some(key));
+        if !keeps_all && reload.unconfirmed.as_ref() != Some(&read_lines) {
+            reload.unconfirmed = Some(read_lines);
             return;
         }
-        looks.doubted = None;
-        let lacking = |of: &Lines, keys: &Lines| {
-            let names = keys.iter().filter(|(name, key)| of.get(*name) != Some(key));
-            names.map(|(name, _)| name.clone()).collect::<Vec<_>>().join(", ")
-        };
-        let new = lacking(&known, &found);
-        let gone = lacking(&found, &known);
+
+        reload.unconfirmed = None;
+        let new = names_missing_in(&in_use, &read_lines);
+        let gone = names_missing_in(&read_lines, &in_use);
         tracing::info!(path = %self.path.display(), new, gone, "the master keys have changed");
-        self.use_lines(found);
+        self.use_lines(read_lines);
     }
 }
 
+/// Lists the names of the `keys` that `lines` lacks, or has with another value.
+fn names_missing_in(lines: &Lines, keys: &Lines) -> String {
+    let names: Vec<_> = keys
+        .iter()
+        .filter(|(name, key)| lines.get(*name) != Some(key))
+        .map(|(name, _)| name.as_str())
+        .collect();
+    names.join(", ")
+}
+
+/// Reads and parses the key file. The error begins with its path.
 fn read(path: &Path) -> Result<Lines, String> {
     let in_file = |why: &dyn fmt::Display| format!("{}: {why}", path.display());
     let mut bytes = Vec::new();
@@ -276,17 +296,23 @@ fn read(path: &Path) -> Result<Lines, String> {
     parse(&bytes).map_err(|why| in_file(&why))
 }
 
+/// Parses the content of a key file.
 pub(super) fn parse(bytes: &[u8]) -> Result<Lines, String> {
     let mut keys = BTreeMap::new();
     for (name, text) in parse_properties(bytes)? {
         if name.is_empty() || name.contains(char::is_control) {
             return Err("a key has no name".to_owned());
         }
-        let wrapped =
-            is_wrapped(unquoted(&text)).then(|| Line::Wrapped(unquoted(&text).to_owned()));
-        let line = wrapped.or_else(|| parse_key(&text).map(Line::Plain)).ok_or_else(|| {
-            format!("{name} is not a key of 32 bytes in base64 or hex, nor vault:v1:…: vltava master-keys makes one")
-        })?;
+
+        let line = if is_wrapped(unquoted(&text)) {
+            Line::Wrapped(unquoted(&text).to_owned())
+        } else if let Some(key) = parse_key(&text) {
+            Line::Plain(key)
+        } else {
+            return Err(format!(
+                "{name} is not a key of 32 bytes in base64 or hex, nor vault:v1:…: vltava master-keys makes one"
+            ));
+        };
         if keys.insert(name.clone(), line.clone()).is_some_and(|other| other != line) {
             return Err(format!("the key {name} is defined twice"));
         }

@@ -109,15 +109,17 @@ impl MasterKeys {
         self.provider()?.derive(master, purpose).map_err(|error| error.to_string())
     }
 
-    /// Wraps a data key with another master key.
+    /// Unwraps a data key with its master key and context, and wraps it with new ones.
     pub(crate) fn rewrap(
         &self,
-        (from, to): (&str, &str),
-        (context, new_context): (&str, &str),
         wrapped: &[u8],
+        master: &str,
+        context: &str,
+        new_master: &str,
+        new_context: &str,
     ) -> Result<Vec<u8>, String> {
-        let key = self.unwrap(from, context, wrapped).map_err(|error| error.to_string())?;
-        self.wrap(to, new_context, &key)
+        let key = self.unwrap(master, context, wrapped).map_err(|error| error.to_string())?;
+        self.wrap(new_master, new_context, &key)
     }
 
     /// See [`KeyProvider::changes`].
@@ -133,7 +135,9 @@ impl MasterKeys {
     /// Applies Vault's answers, one for each key of `asked`.
     pub fn take_answers(&self, asked: &[WrappedKey], answers: Vec<Answer>) {
         let Some(provider) = &self.0 else { return };
-        asked.iter().zip(answers).for_each(|(key, answer)| provider.take_answer(key, answer));
+        for (key, answer) in asked.iter().zip(answers) {
+            provider.take_answer(key, answer);
+        }
     }
 
     /// See [`KeyProvider::is_unavailable`].

@@ -117,7 +117,7 @@ fn data_keys_unwrap_only_with_their_master_key_and_context() {
     assert_eq!(opened(&again, &batch), Some(marker()));
     assert!(DataKey::open(&keys, &two, 7, "t-0", &wrapped).is_err());
     assert!(DataKey::open(&keys, &one, 7, "t-1", &wrapped).is_err());
-    let rewrapped = keys.rewrap(("one", "two"), ("t-0", "t-0"), &wrapped).unwrap();
+    let rewrapped = keys.rewrap(&wrapped, "one", "t-0", "two", "t-0").unwrap();
     let path = dir.path().join("keys");
     // An editor may be writing the file: a missing key takes effect at the second check, a new one at once.
     fs::write(&path, TWO).unwrap();

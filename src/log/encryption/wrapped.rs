@@ -40,40 +40,38 @@ impl WrappedKey {
 
 /// A wrapped key, and the key itself if it is known.
 #[derive(Clone)]
-pub(super) struct Held {
+pub(super) struct WrappedMaster {
     pub(super) state: WrappedKey,
     pub(super) key: Option<Key>,
-    /// The digest of Vault's first key for this text. It outlasts a refusal: records under another key would be lost.
-    first: Option<Vec<u8>>,
+    /// The digest of the first key that Vault gave for this text. It outlasts a refusal, so that
+    /// another key is never accepted: records under the first one would be lost.
+    first_digest: Option<Vec<u8>>,
 }
 
-impl Held {
+impl WrappedMaster {
     /// The state of a new line. The key of an earlier line stays in use until Vault answers: wrapping a key, or
     /// wrapping it again, must not interrupt its topics.
     pub(super) fn new(name: &str, text: &str, key: Option<Key>) -> Self {
         let name = name.to_owned();
         let text = text.to_owned();
         let state = WrappedKey { name, text, is_held: key.is_some(), is_new: true, problem: None };
-        Self { state, key, first: None }
+        Self { state, key, first_digest: None }
     }
 
     /// Applies Vault's answer.
-    pub(super) fn take(&mut self, answer: Answer) {
-        // `vault write` is easily given the text of a key in place of its bytes.
-        let key_in = |bytes: Vec<u8>| {
-            let key = Key::try_from(&*bytes)
-                .ok()
-                .or_else(|| parse_key(std::str::from_utf8(&bytes).ok()?));
-            key.ok_or_else(|| Failure::Unknown("Vault's answer is no key of 32 bytes".to_owned()))
-        };
-        let digest_of = |key: &Key| digest(&SHA256, key).as_ref().to_vec();
-        self.state.problem = match answer.and_then(key_in) {
-            Ok(key) if self.first.as_ref().is_some_and(|first| *first != digest_of(&key)) => {
+    pub(super) fn apply_answer(&mut self, answer: Answer) {
+        self.state.problem = match answer.and_then(|bytes| key_from_answer(&bytes)) {
+            Ok(key)
+                if self
+                    .first_digest
+                    .as_ref()
+                    .is_some_and(|first_digest| *first_digest != digest_of(&key)) =>
+            {
                 Some("Vault has answered with another key than before".to_owned())
             }
             Ok(key) => {
                 self.key = Some(key);
-                self.first = Some(digest_of(&key));
+                self.first_digest = Some(digest_of(&key));
                 None
             }
             Err(Failure::Refused(why)) => {
@@ -85,6 +83,19 @@ impl Held {
         self.state.is_held = self.key.is_some();
         self.state.is_new = false;
     }
+}
+
+/// Reads a key from Vault's answer: its bytes, or its text, which `vault write` is easily given in
+/// their place.
+fn key_from_answer(bytes: &[u8]) -> Result<Key, Failure> {
+    Key::try_from(bytes)
+        .ok()
+        .or_else(|| parse_key(std::str::from_utf8(bytes).ok()?))
+        .ok_or_else(|| Failure::Unknown("Vault's answer is no key of 32 bytes".to_owned()))
+}
+
+fn digest_of(key: &Key) -> Vec<u8> {
+    digest(&SHA256, key).as_ref().to_vec()
 }
 
 /// Whether a text has the form of the transit engine: `vault:v`, a version, a colon, and base64.

@@ -58,9 +58,11 @@ struct DiskFile {
     can_lend: bool,
 }
 
+/// Wraps a file that was just opened. Only the pages of a file with records may be lent to sockets.
 fn opened(file: fs::File, path: &Path) -> Arc<dyn File> {
     system().keep_access_time(&file);
-    let has_records = path.file_name().is_some_and(|it| it.to_string_lossy().contains(names::LOG));
+    let has_records =
+        path.file_name().is_some_and(|name| name.to_string_lossy().contains(names::LOG));
     let can_lend = has_records && system().can_lend(&file);
     Arc::new(DiskFile { file: DropAside::new(file), can_lend })
 }
@@ -85,11 +87,11 @@ fn fill(
 
 impl File for DiskFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        fill(buffer, position, |rest, at| self.file.read_at(rest, at))
+        fill(buffer, position, |rest, position| self.file.read_at(rest, position))
     }
 
     fn read_cached_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        fill(buffer, position, |rest, at| system().read_cached(&self.file, rest, at))
+        fill(buffer, position, |rest, position| system().read_cached(&self.file, rest, position))
     }
 
     fn load(&self, position: u64, end: u64) -> Option<bool> {
@@ -101,10 +103,11 @@ impl File for DiskFile {
     }
 
     fn pwritev(&self, mut slices: &mut [IoSlice<'_>], mut position: u64) -> io::Result<()> {
+        // Skip leading empty slices: a write of nothing would look like a failure.
         IoSlice::advance_slices(&mut slices, 0);
         while !slices.is_empty() {
-            let some = &slices[..slices.len().min(SLICES_MAX)];
-            match rustix::io::pwritev(&*self.file, some, position) {
+            let limited = &slices[..slices.len().min(SLICES_MAX)];
+            match rustix::io::pwritev(&*self.file, limited, position) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
                     position += written as u64;
@@ -248,11 +251,12 @@ impl Files for Disk {
 
     fn make_private(&self, dir: &Path) -> io::Result<()> {
         let mode = fs::metadata(dir)?.mode() & 0o7777;
-        let closed = if mode & 0o020 == 0 { 0o077 } else { 0o007 };
-        if mode & closed == 0 {
+        // The group loses its access too, unless it may write.
+        let denied = if mode & 0o020 == 0 { 0o077 } else { 0o007 };
+        if mode & denied == 0 {
             return Ok(());
         }
-        fs::set_permissions(dir, fs::Permissions::from_mode(mode & !closed))
+        fs::set_permissions(dir, fs::Permissions::from_mode(mode & !denied))
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Arc<dyn File>>> {

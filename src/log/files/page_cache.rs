@@ -23,6 +23,7 @@ const BEHIND_BYTES: u64 = 32 << 20;
 /// The largest page cache folio. A folio that an eviction hint covers only in part stays cached.
 const FOLIO_BYTES: u64 = 2 << 20;
 
+/// Whether the current thread may block on the disk.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
     MayWait,
@@ -71,46 +72,65 @@ pub(crate) fn may_wait() -> io::Result<()> {
     Err(io::ErrorKind::WouldBlock.into())
 }
 
-/// The positions of the bytes that stand for a range.
+/// The positions of the bytes that are sampled for a range: one in every [`PROBE_BYTES`], and the
+/// last byte.
 fn samples(position: u64, len: usize) -> impl Iterator<Item = u64> {
     let end = position + len as u64;
-    let last = end.checked_sub(1).filter(|_| len > 1);
+    let last = if len > 1 { end.checked_sub(1) } else { None };
     (position..end).step_by(PROBE_BYTES as usize).chain(last)
 }
 
 /// Whether the page cache has these bytes, as far as samples show. Never waits.
 pub fn is_cached(file: &dyn File, position: u64, len: usize) -> bool {
-    samples(position, len).all(|at| file.read_cached_at(&mut [0], at).is_ok())
+    samples(position, len).all(|sample| file.read_cached_at(&mut [0], sample).is_ok())
 }
 
 /// Waits until [`is_cached`] holds for bytes that are being read ahead.
 pub(crate) fn wait_for(file: &dyn File, position: u64, len: usize) -> io::Result<()> {
-    samples(position, len).try_for_each(|at| file.read_at(&mut [0], at).map(drop))
+    samples(position, len).try_for_each(|sample| file.read_at(&mut [0], sample).map(drop))
 }
 
-/// Reads ahead for a reader of these bytes. True if the following bytes were not cached: then the reader is
-/// in old records, and the pages that it has passed are evicted before they push out the newest records.
+/// Reads ahead for a reader of the `len` bytes at `position`.
 ///
-/// A reader that `returns` here for each fetch needs only the next one, whose headers are read before that.
-pub(crate) fn read_ahead(file: &dyn File, position: u64, len: usize, returns: bool) -> bool {
+/// Returns `true` if the following bytes were not cached. The reader is then in old records, and
+/// the pages that it has passed are evicted before they push out the newest records.
+///
+/// `calls_each_fetch` says that the reader calls this again for its next fetch. It then needs only
+/// the bytes of that fetch, whose headers are read before the call.
+pub(crate) fn read_ahead(
+    file: &dyn File,
+    position: u64,
+    len: usize,
+    calls_each_fetch: bool,
+) -> bool {
     let end = position + len as u64;
-    let ahead = end + (len as u64 * 4).min(AHEAD_BYTES_MAX);
-    let next = ahead.min(end + len as u64 + STEP_BYTES);
-    let loaded = file.load(position, if returns { next } else { ahead });
+    let ahead_end = end + (len as u64 * 4).min(AHEAD_BYTES_MAX);
+    let next_fetch_end = ahead_end.min(end + len as u64 + STEP_BYTES);
+    let loaded = file.load(position, if calls_each_fetch { next_fetch_end } else { ahead_end });
     let is_old = loaded.unwrap_or_else(|| {
-        file.read_cached_at(&mut [0], ahead).is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock)
+        file.read_cached_at(&mut [0], ahead_end)
+            .is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     });
+
     if let Some(file) = file.as_std()
         && is_old
     {
-        for from in (position..ahead).step_by(STEP_BYTES as usize).filter(|_| loaded.is_none()) {
-            system().advise(file, from, NonZeroU64::new(STEP_BYTES), Advice::WillNeed);
+        // Where the system cannot load the pages directly, hints must do.
+        if loaded.is_none() {
+            for from in (position..ahead_end).step_by(STEP_BYTES as usize) {
+                system().advise(file, from, NonZeroU64::new(STEP_BYTES), Advice::WillNeed);
+            }
         }
-        let passed = |at: u64| at.saturating_sub(BEHIND_BYTES) / FOLIO_BYTES * FOLIO_BYTES;
-        let from = passed(position.saturating_sub(len as u64));
-        if let Some(len) = NonZeroU64::new(passed(position) - from) {
+
+        let from = evictable_before(position.saturating_sub(len as u64));
+        if let Some(len) = NonZeroU64::new(evictable_before(position) - from) {
             system().advise(file, from, Some(len), Advice::DontNeed);
         }
     }
     is_old
+}
+
+/// The position before which a reader of old records at `position` needs no more pages.
+fn evictable_before(position: u64) -> u64 {
+    position.saturating_sub(BEHIND_BYTES) / FOLIO_BYTES * FOLIO_BYTES
 }

@@ -30,7 +30,7 @@ use vltava_runtime::faults;
 const RECENT_BYTES: u64 = 16 << 20;
 
 /// Called when a directory has failed.
-type Told = Box<dyn Fn() + Send + Sync>;
+type FailureCallback = Box<dyn Fn() + Send + Sync>;
 
 /// The log directories, and whether each has failed. A failed one stays so until the next start.
 pub(crate) struct Failures {
@@ -40,7 +40,7 @@ pub(crate) struct Failures {
     devices: Arc<[Arc<Device>]>,
     /// The underlying file system, without failure reporting.
     files: Arc<dyn Files>,
-    told: OnceLock<Told>,
+    callback: OnceLock<FailureCallback>,
     /// Weak, because the journals use these files.
     pub(crate) journals: OnceLock<Vec<Weak<Journal>>>,
 }
@@ -56,18 +56,18 @@ const BROKEN: [Errno; 6] =
     [Errno::IO, Errno::NXIO, Errno::NODEV, Errno::ROFS, Errno::STALE, Errno::TIMEDOUT];
 
 /// Whether any call may fail with `error` because of the device alone.
-fn is_of_device(error: &io::Error) -> bool {
+fn is_device_error(error: &io::Error) -> bool {
     let code = error.raw_os_error();
-    let of_system = vltava_runtime::system::system().device_errors();
-    BROKEN.iter().chain(of_system).any(|errno| code == Some(errno.raw_os_error()))
+    let system_errors = vltava_runtime::system::system().device_errors();
+    BROKEN.iter().chain(system_errors).any(|errno| code == Some(errno.raw_os_error()))
 }
 
 /// Whether a sync has failed because of the device. A sync has no arguments that could be wrong, so every error counts
 /// except a resource shortage, a missing file and a missing permission.
-fn is_of_device_in_sync(error: &io::Error) -> bool {
-    let is_of_caller =
+fn is_device_error_of_sync(error: &io::Error) -> bool {
+    let is_callers_fault =
         matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied);
-    error.raw_os_error().is_some() && !is_of_caller && !is_shortage(error)
+    error.raw_os_error().is_some() && !is_callers_fault && !is_shortage(error)
 }
 
 /// Whether a read from the page cache must be made again on the disk.
@@ -82,13 +82,20 @@ impl Failures {
         let devices = dirs.iter().map(|_| Arc::default()).collect();
         let writebacks = dirs.iter().map(|_| Arc::default()).collect();
         let dirs = dirs.iter().map(|dir| (dir.clone(), AtomicBool::new(false))).collect();
-        let (told, journals) = Default::default();
-        Arc::new(Self { dirs, rooms, writebacks, devices, files: files.clone(), told, journals })
+        Arc::new(Self {
+            dirs,
+            rooms,
+            writebacks,
+            devices,
+            files: files.clone(),
+            callback: OnceLock::new(),
+            journals: OnceLock::new(),
+        })
     }
 
-    /// The free-space tracker of the directory with the index `at`.
-    pub(crate) fn room(&self, at: usize) -> &Room {
-        &self.rooms[at]
+    /// The free-space tracker of the directory at `index`.
+    pub(crate) fn room(&self, index: usize) -> &Room {
+        &self.rooms[index]
     }
 
     /// The disks of all directories.
@@ -96,51 +103,58 @@ impl Failures {
         &self.devices
     }
 
-    /// Registers an I/O call with the hang detection of directory `at`. Fails if this thread must not block.
-    fn begin(&self, at: Option<usize>, call: Call) -> io::Result<Option<Running<'_>>> {
+    /// Registers an I/O call with the hang detection of the directory at `index`, if the file is in
+    /// one. Fails if this thread must not block.
+    fn begin(&self, index: Option<usize>, call: Call) -> io::Result<Option<Running<'_>>> {
         page_cache::may_wait()?;
-        Ok(at.map(|at| self.devices[at].begin(call)))
+        Ok(index.map(|index| self.devices[index].begin(call)))
     }
 
-    /// Whether the directory with the index `at` has failed.
-    pub(crate) fn has_failed(&self, at: usize) -> bool {
-        self.dirs.get(at).is_none_or(|(_, failed)| failed.load(Ordering::SeqCst))
+    /// Whether the directory at `index` has failed.
+    pub(crate) fn has_failed(&self, index: usize) -> bool {
+        self.dirs.get(index).is_none_or(|(_, failed)| failed.load(Ordering::SeqCst))
     }
 
     /// Takes a directory offline, and calls the callback of [`Failures::on_failure`] the first time.
-    pub(crate) fn fail(&self, at: usize, why: &dyn fmt::Display) {
-        let Some((path, failed)) = self.dirs.get(at) else { return };
+    pub(crate) fn fail(&self, index: usize, why: &dyn fmt::Display) {
+        let Some((path, failed)) = self.dirs.get(index) else { return };
         if failed.swap(true, Ordering::SeqCst) {
             return;
         }
         tracing::error!(path = %path.display(), error = %why, "log directory is offline");
-        if let Some(told) = self.told.get() {
-            told();
+        if let Some(callback) = self.callback.get() {
+            callback();
         }
     }
 
-    /// Registers `told` as the callback for a failed directory; it runs on the thread that notices. Only the first
-    /// registration counts.
-    pub(crate) fn on_failure(&self, told: impl Fn() + Send + Sync + 'static) {
-        let _ = self.told.set(Box::new(told));
+    /// Registers `callback` as the callback for a failed directory; it runs on the thread that
+    /// notices. Only the first registration counts.
+    pub(crate) fn on_failure(&self, callback: impl Fn() + Send + Sync + 'static) {
+        let _ = self.callback.set(Box::new(callback));
     }
 
-    /// The directory that `path` is in: the innermost if one directory contains another.
-    fn holder(&self, path: &Path) -> Option<usize> {
-        let holders = self.dirs.iter().enumerate().filter(|(_, (dir, _))| path.starts_with(dir));
-        holders.max_by_key(|(_, (dir, _))| dir.as_os_str().len()).map(|(at, _)| at)
+    /// The index of the log directory that `path` is in: the innermost if one contains another.
+    fn dir_index(&self, path: &Path) -> Option<usize> {
+        self.dirs
+            .iter()
+            .enumerate()
+            .filter(|(_, (dir, _))| path.starts_with(dir))
+            .max_by_key(|(_, (dir, _))| dir.as_os_str().len())
+            .map(|(index, _)| index)
     }
 
-    /// Takes the directory `at` offline if `result` is an error that `is_of_device` blames on the device.
-    fn heed<T>(
+    /// Passes `result` on. If it is an error that `is_device_error` blames on the device, the
+    /// directory at `index` goes offline; if it says that the disk is full, the directory's
+    /// [`Room`] is told.
+    fn report<T>(
         &self,
-        at: Option<usize>,
+        index: Option<usize>,
         result: io::Result<T>,
-        is_of_device: fn(&io::Error) -> bool,
+        is_device_error: fn(&io::Error) -> bool,
     ) -> io::Result<T> {
-        match (&result, at) {
-            (Err(error), Some(at)) if is_of_device(error) => self.fail(at, error),
-            (Err(error), Some(at)) if is_disk_full(error) => self.room(at).ran_out(0),
+        match (&result, index) {
+            (Err(error), Some(index)) if is_device_error(error) => self.fail(index, error),
+            (Err(error), Some(index)) if is_disk_full(error) => self.room(index).ran_out(0),
             _ => {}
         }
         result
@@ -160,48 +174,61 @@ impl WatchedFiles {
         Self { files, failures }
     }
 
+    /// Runs a call on `path` under the hang detection of its directory, and reports its error.
     fn call<T>(
         &self,
-        (kind, path): (Call, &Path),
+        kind: Call,
+        path: &Path,
         call: impl FnOnce(&dyn Files) -> io::Result<T>,
     ) -> io::Result<T> {
-        let holder = self.failures.holder(path);
-        let _running = self.failures.begin(holder, kind)?;
-        self.failures.heed(holder, call(&*self.files), is_of_device)
+        let dir_index = self.failures.dir_index(path);
+        let _running = self.failures.begin(dir_index, kind)?;
+        self.failures.report(dir_index, call(&*self.files), is_device_error)
     }
 
+    /// Releases the journal's entries for `path`, which is about to lose its name or its content.
     fn release(&self, path: &Path) -> io::Result<()> {
-        let journals = self.failures.journals.get().zip(self.failures.holder(path));
-        let journal = journals.and_then(|(journals, at)| journals.get(at)?.upgrade());
-        journal.map_or(Ok(()), |journal| journal.release(path))
+        if let Some(journals) = self.failures.journals.get()
+            && let Some(index) = self.failures.dir_index(path)
+            && let Some(journal) = journals.get(index).and_then(Weak::upgrade)
+        {
+            journal.release(path)?;
+        }
+        Ok(())
     }
 
+    /// Wraps a file that was just opened at `path`.
     fn watched(&self, path: &Path, file: Arc<dyn File>) -> Arc<dyn File> {
-        let holder = self.failures.holder(path);
+        let dir_index = self.failures.dir_index(path);
         let failures = self.failures.clone();
         let holds_records = holds_records(path);
         let written_end = AtomicU64::new(0);
         let is_paced = holds_records && self.files.is_disk() && !disk::is_temporary();
-        let writeback = holder.filter(|_| is_paced).map(|at| failures.writebacks[at].clone());
-        let paced = writeback.map(|all| Paced::new(file.clone(), all));
-        Arc::new(WatchedFile { file, holder, holds_records, written_end, paced, failures })
+        let paced = match dir_index {
+            Some(index) if is_paced => {
+                Some(Paced::new(file.clone(), failures.writebacks[index].clone()))
+            }
+            _ => None,
+        };
+        Arc::new(WatchedFile { file, dir_index, holds_records, written_end, paced, failures })
     }
 }
 
 impl Files for WatchedFiles {
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        self.call((Call::Read, path), |files| files.open(path)).map(|file| self.watched(path, file))
+        self.call(Call::Read, path, |files| files.open(path)).map(|file| self.watched(path, file))
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         self.release(path)?;
-        self.call((Call::Write, path), |files| files.create(path))
+        self.call(Call::Write, path, |files| files.create(path))
             .map(|file| self.watched(path, file))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.release(from).and_then(|()| self.release(to))?;
-        self.call((Call::Write, from), |files| files.rename(from, to))
+        self.release(from)?;
+        self.release(to)?;
+        self.call(Call::Write, from, |files| files.rename(from, to))
     }
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -211,42 +238,42 @@ impl Files for WatchedFiles {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.release(path)?;
-        self.call((Call::Long, path), |files| files.remove(path))
+        self.call(Call::Long, path, |files| files.remove(path))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.call((Call::Write, path), |files| files.create_dir(path))
+        self.call(Call::Write, path, |files| files.create_dir(path))
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
         self.release(path)?;
-        self.call((Call::Long, path), |files| files.remove_dir(path))
+        self.call(Call::Long, path, |files| files.remove_dir(path))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<Entry>> {
-        self.call((Call::Read, dir), |files| files.list(dir))
+        self.call(Call::Read, dir, |files| files.list(dir))
     }
 
     fn fsync_dir(&self, dir: &Path) -> io::Result<()> {
-        let holder = self.failures.holder(dir);
-        let _running = self.failures.begin(holder, Call::Long)?;
-        self.failures.heed(holder, self.files.fsync_dir(dir), is_of_device_in_sync)
+        let dir_index = self.failures.dir_index(dir);
+        let _running = self.failures.begin(dir_index, Call::Long)?;
+        self.failures.report(dir_index, self.files.fsync_dir(dir), is_device_error_of_sync)
     }
 
     fn len(&self, path: &Path) -> io::Result<u64> {
-        self.call((Call::Read, path), |files| files.len(path))
+        self.call(Call::Read, path, |files| files.len(path))
     }
 
     fn release_reserve(&self, path: &Path) -> io::Result<()> {
-        self.call((Call::Long, path), |files| files.release_reserve(path))
+        self.call(Call::Long, path, |files| files.release_reserve(path))
     }
 
     fn modified(&self, path: &Path) -> io::Result<Millis> {
-        self.call((Call::Read, path), |files| files.modified(path))
+        self.call(Call::Read, path, |files| files.modified(path))
     }
 
     fn set_modified(&self, path: &Path, time: Millis) -> io::Result<()> {
-        self.call((Call::Write, path), |files| files.set_modified(path, time))
+        self.call(Call::Write, path, |files| files.set_modified(path, time))
     }
 
     fn volume(&self, dir: &Path) -> Option<Volume> {
@@ -262,18 +289,21 @@ impl Files for WatchedFiles {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Arc<dyn File>>> {
-        self.call((Call::Write, path), |files| files.lock(path))
+        self.call(Call::Write, path, |files| files.lock(path))
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        self.call((Call::Read, path), |files| files.read(path))
+        self.call(Call::Read, path, |files| files.read(path))
     }
 }
 
+/// An open file of [`WatchedFiles`].
 #[derive(Debug)]
 struct WatchedFile {
     file: Arc<dyn File>,
-    holder: Option<usize>,
+    /// The index of the file's log directory; none if it is in no log directory.
+    dir_index: Option<usize>,
+    /// Whether the file is a segment of a partition, which may not grow while the disk is full.
     holds_records: bool,
     /// The end of the last write.
     written_end: AtomicU64,
@@ -283,16 +313,17 @@ struct WatchedFile {
 
 impl WatchedFile {
     fn begin(&self, call: Call) -> io::Result<Option<Running<'_>>> {
-        self.failures.begin(self.holder, call)
+        self.failures.begin(self.dir_index, call)
     }
 
-    fn heed<T>(&self, result: io::Result<T>) -> io::Result<T> {
-        self.failures.heed(self.holder, result, is_of_device)
+    fn report<T>(&self, result: io::Result<T>) -> io::Result<T> {
+        self.failures.report(self.dir_index, result, is_device_error)
     }
 }
 
 impl File for WatchedFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        // A serving thread tries the page cache first, which needs no hang detection.
         if (is_serving() || page_cache::is_cached_only()) && !page_cache::has_missed() {
             match self.read_cached_at(buffer, position) {
                 Err(error) if is_miss(&error) => {}
@@ -300,16 +331,17 @@ impl File for WatchedFile {
             }
         }
         let _running = self.begin(Call::Read)?;
-        self.heed(self.file.read_at(buffer, position))
+        self.report(self.file.read_at(buffer, position))
     }
 
     fn read_cached_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        if self.holder.is_some_and(|at| self.failures.devices[at].misses_cache()) {
+        if self.dir_index.is_some_and(|index| self.failures.devices[index].misses_cache()) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
+
         let end = self.written_end.load(Ordering::Relaxed);
         let is_recent = (end.saturating_sub(RECENT_BYTES)..end).contains(&position);
-        self.heed(match self.file.read_cached_at(buffer, position) {
+        let read = match self.file.read_cached_at(buffer, position) {
             Err(error) if error.kind() == io::ErrorKind::Unsupported && is_recent => {
                 self.file.read_at(buffer, position)
             }
@@ -319,7 +351,8 @@ impl File for WatchedFile {
                 if is_end { Ok(read) } else { Err(io::ErrorKind::WouldBlock.into()) }
             }
             read => read,
-        })
+        };
+        self.report(read)
     }
 
     fn load(&self, position: u64, end: u64) -> Option<bool> {
@@ -329,61 +362,70 @@ impl File for WatchedFile {
 
     fn pwritev(&self, slices: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
         let _running = self.begin(Call::Write)?;
-        let Some(room) = self.holder.map(|at| self.failures.room(at)) else {
+        let Some(room) = self.dir_index.map(|index| self.failures.room(index)) else {
             return self.file.pwritev(slices, position);
         };
+
         let bytes: u64 = slices.iter().map(|slice| slice.len() as u64).sum();
         // Checked on every write, since space may have become free again.
         if room.is_full() && self.holds_records && position + bytes > self.len()? {
             return Err(Errno::NOSPC.into());
         }
+
         let written = self.file.pwritev(slices, position);
         if written.as_ref().is_err_and(is_disk_full) {
             room.ran_out(bytes);
         }
         self.written_end.store(position + bytes, Ordering::Relaxed);
-        self.paced.iter().for_each(|paced| paced.wrote(bytes, position + bytes));
-        self.heed(written)
+        if let Some(paced) = &self.paced {
+            paced.wrote(bytes, position + bytes);
+        }
+        self.report(written)
     }
 
     fn fdatasync(&self) -> io::Result<()> {
         let _running = self.begin(Call::Long)?;
-        self.paced.iter().for_each(|paced| paced.synced());
+        if let Some(paced) = &self.paced {
+            paced.synced();
+        }
         let synced = self.file.fdatasync();
+
         let failures = &self.failures;
-        if let (Err(error), Some(at)) = (&synced, self.holder) {
+        if let (Err(error), Some(index)) = (&synced, self.dir_index) {
             // The `.sync-failed` marker may need the reserved space, and must exist before the process ends.
             if is_disk_full(error) {
-                failures.room(at).ran_out(0);
+                failures.room(index).ran_out(0);
             }
-            failed_sync::note(&*failures.files, &failures.dirs[at].0);
+            failed_sync::note(&*failures.files, &failures.dirs[index].0);
         }
-        failures.heed(self.holder, synced, is_of_device_in_sync)
+        failures.report(self.dir_index, synced, is_device_error_of_sync)
     }
 
     fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
         let _running = self.begin(Call::Long)?;
-        let is_full = self.holder.is_some_and(|at| self.failures.room(at).is_full());
-        match if is_full { Err(Errno::NOSPC.into()) } else { self.file.allocate(position, len) } {
+        let is_full = self.dir_index.is_some_and(|index| self.failures.room(index).is_full());
+        let allocated =
+            if is_full { Err(Errno::NOSPC.into()) } else { self.file.allocate(position, len) };
+        match allocated {
             // The directory is not marked as full: there may be much free space, only less than was requested.
             Err(error) if is_disk_full(&error) => Err(error),
-            result => self.heed(result),
+            result => self.report(result),
         }
     }
 
     fn cut(&self, len: u64) -> io::Result<()> {
         let _running = self.begin(Call::Long)?;
-        self.heed(self.file.cut(len))
+        self.report(self.file.cut(len))
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {
         let _running = self.begin(Call::Long)?;
-        self.heed(self.file.truncate(len))
+        self.report(self.file.truncate(len))
     }
 
     fn len(&self) -> io::Result<u64> {
         let _running = self.begin(Call::Read)?;
-        self.heed(self.file.len())
+        self.report(self.file.len())
     }
 
     fn as_std(&self) -> Option<&std::fs::File> {
@@ -407,8 +449,8 @@ mod tests {
         let memory = MemoryFiles::new();
         let dirs = [PathBuf::from("/one"), PathBuf::from("/one/more")];
         let failures = Failures::new(&dirs, &(Arc::new(memory.clone()) as Arc<dyn Files>));
-        let told = Arc::new(AtomicUsize::new(0));
-        let count = told.clone();
+        let callback = Arc::new(AtomicUsize::new(0));
+        let count = callback.clone();
         failures.on_failure(move || {
             count.fetch_add(1, Ordering::SeqCst);
         });
@@ -420,17 +462,17 @@ mod tests {
         memory.fail_next(Call::Write, io::ErrorKind::StorageFull);
         assert!(file.write_at(b"1", 0).is_err());
         assert!(files.open(Path::new("/one/nothing")).is_err());
-        assert_eq!((has_failed(), told.load(Ordering::SeqCst)), ([false, false], 0));
+        assert_eq!((has_failed(), callback.load(Ordering::SeqCst)), ([false, false], 0));
 
         memory.break_under(Some(&dirs[1]));
         assert!(file.read_at(&mut [0], 0).is_err());
-        assert_eq!((has_failed(), told.load(Ordering::SeqCst)), ([false, true], 1));
+        assert_eq!((has_failed(), callback.load(Ordering::SeqCst)), ([false, true], 1));
 
         memory.break_under(Some(&dirs[0]));
         assert!(files.open(Path::new("/one/other")).is_err());
-        assert_eq!((has_failed(), told.load(Ordering::SeqCst)), ([true, true], 2));
+        assert_eq!((has_failed(), callback.load(Ordering::SeqCst)), ([true, true], 2));
         assert!(files.open(Path::new("/one/other")).is_err());
-        assert_eq!(told.load(Ordering::SeqCst), 2);
+        assert_eq!(callback.load(Ordering::SeqCst), 2);
     }
 
     /// Whether a directory fails when `call` fails with `errno` in it.

@@ -19,7 +19,9 @@ use parking_lot::Mutex;
 use super::File;
 use vltava_runtime::system::system;
 
+/// A file is due for writeback after this many bytes.
 const STEP_BYTES: u64 = 4 << 20;
+/// A file is also due after its directory has taken this many bytes.
 const DIRTY_BYTES_MAX: u64 = 128 << 20;
 const PAGE_BYTES: u64 = 4 << 10;
 /// Further files are left to the kernel.
@@ -28,6 +30,8 @@ const WAITING_MAX: usize = 65_536;
 /// The files of one log directory that wait for their writeback.
 #[derive(Debug, Default)]
 pub(super) struct Writeback {
+    /// The bytes that were ever written to the directory's files, and a page for each file that
+    /// began to wait.
     written: AtomicU64,
     /// Each file with the value of `written` at which it is due, in that order.
     waiting: Mutex<VecDeque<(u64, Weak<Paced>)>>,
@@ -39,7 +43,8 @@ pub(super) struct Writeback {
 #[derive(Debug)]
 pub(super) struct Paced {
     file: Arc<dyn File>,
-    all: Arc<Writeback>,
+    directory: Arc<Writeback>,
+    /// The end of the last write.
     end: AtomicU64,
     /// The bytes since the last step.
     dirty: AtomicU64,
@@ -48,38 +53,45 @@ pub(super) struct Paced {
 }
 
 impl Paced {
-    pub(super) fn new(file: Arc<dyn File>, all: Arc<Writeback>) -> Arc<Self> {
-        Arc::new(Self { file, all, end: 0.into(), dirty: 0.into(), is_waiting: false.into() })
+    pub(super) fn new(file: Arc<dyn File>, directory: Arc<Writeback>) -> Arc<Self> {
+        Arc::new(Self { file, directory, end: 0.into(), dirty: 0.into(), is_waiting: false.into() })
     }
 
     /// Notes a write of `bytes` that ends at `end`.
     pub(super) fn wrote(self: &Arc<Self>, bytes: u64, end: u64) {
         if self.count(bytes, end) {
-            self.all.wake();
+            self.directory.wake();
         }
     }
 
-    /// True if some file may have become due.
+    /// Counts a write of `bytes` that ends at `end`, and queues the file if that is needed. Returns
+    /// whether some file of the directory may have become due.
     fn count(self: &Arc<Self>, bytes: u64, end: u64) -> bool {
         self.end.store(end, Relaxed);
-        let is_first = !self.is_waiting.swap(true, Relaxed);
-        let taken = bytes + if is_first { PAGE_BYTES } else { 0 };
-        let before = self.all.written.fetch_add(taken, Relaxed);
-        let own = self.dirty.fetch_add(bytes, Relaxed);
-        let is_full = own < STEP_BYTES && own + bytes >= STEP_BYTES;
-        if is_first || is_full {
-            let mut waiting = self.all.waiting.lock();
+        let begins_to_wait = !self.is_waiting.swap(true, Relaxed);
+        // Even the smallest write dirties a whole page.
+        let counted = bytes + if begins_to_wait { PAGE_BYTES } else { 0 };
+        let written_before = self.directory.written.fetch_add(counted, Relaxed);
+        let dirty_before = self.dirty.fetch_add(bytes, Relaxed);
+        let completes_step = dirty_before < STEP_BYTES && dirty_before + bytes >= STEP_BYTES;
+
+        if begins_to_wait || completes_step {
+            let mut waiting = self.directory.waiting.lock();
             if waiting.len() < WAITING_MAX {
-                waiting.extend(is_first.then(|| (before + DIRTY_BYTES_MAX, Arc::downgrade(self))));
-                if is_full {
+                if begins_to_wait {
+                    waiting.push_back((written_before + DIRTY_BYTES_MAX, Arc::downgrade(self)));
+                }
+                if completes_step {
                     waiting.push_front((0, Arc::downgrade(self)));
                 }
             } else {
-                self.is_waiting.fetch_and(!is_first, Relaxed);
+                // The queue is full, so these bytes are left to the kernel.
+                self.is_waiting.fetch_and(!begins_to_wait, Relaxed);
                 self.synced();
             }
         }
-        is_full || before / STEP_BYTES != (before + taken) / STEP_BYTES
+
+        completes_step || written_before / STEP_BYTES != (written_before + counted) / STEP_BYTES
     }
 
     /// Notes that a sync writes everything.
@@ -87,23 +99,31 @@ impl Paced {
         self.dirty.store(0, Relaxed);
     }
 
-    /// Leaves the last page out, which the next append changes.
+    /// Starts the writeback of the file, without its last page, which the next append changes.
     fn start(&self) {
         let len = NonZeroU64::new(self.end.load(Relaxed) / PAGE_BYTES * PAGE_BYTES);
-        if let Some((file, len)) = self.file.as_std().zip(len) {
+        if let Some(file) = self.file.as_std()
+            && let Some(len) = len
+        {
             system().start_writeback(file, len);
         }
     }
 }
 
 impl Writeback {
+    /// Takes the next file from the queue that is due and has dirty bytes.
     fn next_due(&self) -> Option<Arc<Paced>> {
         loop {
             let mut waiting = self.waiting.lock();
-            waiting.front().filter(|(due, _)| *due <= self.written.load(Relaxed))?;
+            let (due, _) = waiting.front()?;
+            if *due > self.written.load(Relaxed) {
+                return None;
+            }
             let (due, file) = waiting.pop_front()?;
             drop(waiting);
+
             let Some(file) = file.upgrade() else { continue };
+            // A file that is due by its own bytes, at 0, keeps its other place in the queue.
             file.is_waiting.fetch_and(due == 0, Relaxed);
             if file.dirty.swap(0, Relaxed) > 0 {
                 return Some(file);
@@ -111,26 +131,36 @@ impl Writeback {
         }
     }
 
+    /// Wakes the directory's thread, which is started on the first call.
     fn wake(self: &Arc<Self>) {
-        let all = Arc::downgrade(self);
-        let work = move || {
-            while let Some(all) = all.upgrade() {
-                std::iter::from_fn(|| all.next_due()).for_each(|file| file.start());
-                drop(all);
-                thread::park();
+        let thread = self.thread.get_or_init(|| {
+            let weak = Arc::downgrade(self);
+            let spawned =
+                thread::Builder::new().name("writeback".to_owned()).spawn(move || Self::run(&weak));
+            spawned.ok().map(|handle| handle.thread().clone())
+        });
+        if let Some(thread) = thread {
+            thread.unpark();
+        }
+    }
+
+    /// Starts the writeback of the files that are due, and sleeps, until the directory is dropped.
+    fn run(weak: &Weak<Self>) {
+        while let Some(writeback) = weak.upgrade() {
+            while let Some(file) = writeback.next_due() {
+                file.start();
             }
-        };
-        let start = || thread::Builder::new().name("writeback".to_owned()).spawn(work).ok();
-        self.thread
-            .get_or_init(|| start().map(|it| it.thread().clone()))
-            .iter()
-            .for_each(Thread::unpark);
+            drop(writeback);
+            thread::park();
+        }
     }
 }
 
 impl Drop for Writeback {
     fn drop(&mut self) {
-        self.thread.get().into_iter().flatten().for_each(Thread::unpark);
+        if let Some(Some(thread)) = self.thread.get() {
+            thread.unpark();
+        }
     }
 }
 
@@ -145,11 +175,11 @@ mod tests {
     /// Writes 1 GiB to `count` files in turn. Returns the number of steps, and the most bytes that waited for one.
     fn pace(count: usize, is_synced: bool) -> (u64, u64) {
         const WRITE_BYTES: u64 = 16 << 10;
-        let all = Arc::<Writeback>::default();
+        let directory = Arc::<Writeback>::default();
         let disk = MemoryFiles::new();
         disk.create_dir(Path::new("/d")).unwrap();
         let file = disk.create(Path::new("/d/f")).unwrap();
-        let files = Vec::from_iter((0..count).map(|_| Paced::new(file.clone(), all.clone())));
+        let files = Vec::from_iter((0..count).map(|_| Paced::new(file.clone(), directory.clone())));
         let mut steps = 0;
         let mut dirty_max = 0;
         for file in files.iter().cycle().take((1 << 30) / WRITE_BYTES as usize) {
@@ -159,7 +189,7 @@ mod tests {
             }
             if is_woken {
                 dirty_max = dirty_max.max(files.iter().map(|it| it.dirty.load(Relaxed)).sum());
-                steps += std::iter::from_fn(|| all.next_due()).count() as u64;
+                steps += std::iter::from_fn(|| directory.next_due()).count() as u64;
             }
         }
         (steps, dirty_max)

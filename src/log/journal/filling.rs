@@ -8,6 +8,7 @@ use super::leftover::{Write, Writes};
 use crate::files::{File, Files};
 use crate::scan::{Bad, Scanner};
 use crate::segment::Segment;
+use crate::verify::ValidEnd;
 use crate::{Owner, names, partition_metadata};
 use vltava_protocol::error::is_disk_full;
 use vltava_protocol::types::{Offset, TopicId};
@@ -22,54 +23,73 @@ fn belongs(id: TopicId, owner: Option<TopicId>) -> bool {
     id.is_zero() || owner.is_none_or(|owner| owner == id)
 }
 
-/// Makes the entries of a whole journal durable in the segment `path`, over whatever a crash has left there. Without
-/// `may_write` they are only compared. False if the segment lacks an acknowledged one afterwards.
+/// Writes the entries of an undamaged journal into the segment at `path`, over whatever a crash has
+/// left there, and syncs the segment. Without `may_overwrite`, an entry is written only if the
+/// segment has the same bytes already.
+///
+/// Stops at the first entry that does not fit: one of another topic, or one that would leave a
+/// hole. Returns `false` if the segment lacks an acknowledged entry afterwards.
 pub(super) fn fill(
     files: &dyn Files,
     path: &Path,
     writes: &[Write],
-    may_write: bool,
+    may_overwrite: bool,
 ) -> io::Result<bool> {
     let file = match files.open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         opened => opened?,
     };
+
     let owner = path.parent().and_then(|dir| partition_metadata::read(files, dir).ok()?);
     let mut len = file.len()?;
-    let mut fits = true;
+    let mut is_complete = true;
+
     for Write { topic_id, position, bytes, is_after_tear } in writes {
-        let mut is_right = *position <= len && belongs(*topic_id, owner);
-        if is_right && (!may_write || faults::is_planted("stale-bytes-beat-journal")) {
-            let mut found = vec![0; bytes.len()];
-            let read = file.read_at(&mut found, *position)?;
-            let is_lost = || found.iter().zip(bytes).all(|(found, it)| found == it || *found == 0);
-            is_right = found[..read] == *bytes || (may_write && is_lost());
+        let mut fits = *position <= len && belongs(*topic_id, owner);
+        if fits && (!may_overwrite || faults::is_planted("stale-bytes-beat-journal")) {
+            let mut existing = vec![0; bytes.len()];
+            let read = file.read_at(&mut existing, *position)?;
+            let is_equal = existing[..read] == *bytes;
+            fits = is_equal || (may_overwrite && differs_only_by_zeros(&existing, bytes));
         }
-        if !is_right {
-            fits = *is_after_tear;
+        if !fits {
+            // An entry after a torn one was never acknowledged, so it is no loss.
+            is_complete = *is_after_tear;
             break;
         }
+
         // Equal bytes too: after a failed sync only the page cache may have them.
-        write(files, (path, &*file), bytes, *position)?;
+        write(files, path, &*file, bytes, *position)?;
         len = len.max(position + bytes.len() as u64);
     }
-    file.fdatasync().map(|()| fits)
+
+    file.fdatasync()?;
+    Ok(is_complete)
+}
+
+/// Whether `existing` is `wanted` with some of its bytes lost to zeros.
+fn differs_only_by_zeros(existing: &[u8], wanted: &[u8]) -> bool {
+    existing.iter().zip(wanted).all(|(existing, wanted)| existing == wanted || *existing == 0)
 }
 
 /// Writes acknowledged records. Unlike new ones, they may use the reserve of a full disk.
 fn write(
     files: &dyn Files,
-    (path, file): (&Path, &dyn File),
+    path: &Path,
+    file: &dyn File,
     bytes: &[u8],
     position: u64,
 ) -> io::Result<()> {
     match file.write_at(bytes, position) {
         Err(error) if is_disk_full(&error) => {
-            let volume = path.parent().and_then(|dir| files.volume(dir));
-            let spared = |total: u64| (total / 128).min(SPARED_BYTES_MAX);
-            if volume.is_none_or(|it| it.free < bytes.len() as u64 + spared(it.total)) {
+            let has_room = path.parent().and_then(|dir| files.volume(dir)).is_some_and(|volume| {
+                let spared = (volume.total / 128).min(SPARED_BYTES_MAX);
+                volume.free >= bytes.len() as u64 + spared
+            });
+            if !has_room {
                 return Err(error);
             }
+
             // A full directory refuses only those writes that make a segment longer.
             file.truncate(file.len()?.max(position + bytes.len() as u64))?;
             file.write_at(bytes, position)
@@ -93,56 +113,74 @@ pub struct Mending {
 impl Mending {
     /// The offset after the last acknowledged records that are known to be damaged.
     pub(crate) fn damaged_end(&self, owner: Option<TopicId>) -> Option<Offset> {
-        let ends = self.segments.values().filter_map(|writes| writes.damaged_end);
-        ends.filter(|(id, _)| belongs(*id, owner)).map(|(_, end)| end).max()
+        self.segments
+            .values()
+            .filter_map(|writes| writes.damaged_end)
+            .filter(|(id, _)| belongs(*id, owner))
+            .map(|(_, end)| end)
+            .max()
     }
 
-    /// Adds the entries to a segment whose batch at `from`, a position and an offset, is trusted.
+    /// Writes the journal's batches for `segment` behind its valid batches, and syncs it. The
+    /// search for the valid batches begins with the trusted batch at `position`, whose offset is
+    /// `offset`.
     ///
-    /// In the only replica, later batches take the place of lost ones. Otherwise the hole stays, so recovery ends the
-    /// log there and sets the rest aside: other replicas have all of it, or a lost marker could commit aborted records.
+    /// Damage in the journal leaves a hole in the segment. In a partition's only replica, later
+    /// batches move up to close it, unless there are transactions, where a lost marker could commit
+    /// aborted records. Otherwise the hole stays, so that recovery ends the log there and sets the
+    /// rest aside: other replicas have all of it.
     pub(crate) fn mend(
         &self,
         segment: &Segment,
-        from: (u64, Offset),
+        position: u64,
+        offset: Offset,
         owner: &Owner,
     ) -> io::Result<()> {
         let Some(writes) = self.segments.get(&segment.base_offset()) else { return Ok(()) };
         let files = &*segment.place().files;
         let path = segment.path(names::LOG);
         let file = files.open(&path)?;
+
         let mut batches = Vec::new();
-        for one in writes.intact.iter().filter(|one| belongs(one.topic_id, owner.topic_id)) {
-            let mut position = one.position;
-            for batch in split(&one.bytes).flatten() {
+        for write in writes.intact.iter().filter(|write| belongs(write.topic_id, owner.topic_id)) {
+            let mut position = write.position;
+            for batch in split(&write.bytes).flatten() {
                 let len = batch.bytes().len() as u64;
-                batches.push((position, batch, one.is_after_tear));
+                batches.push((position, batch, write.is_after_tear));
                 position += len;
             }
         }
-        let closes_holes =
-            owner.is_alone && batches.iter().all(|(_, it, _)| !it.header().is_transactional());
-        let (mut end, mut next) = valid_end(&*file, from, file.len()?)?;
+
+        let closes_holes = owner.is_alone
+            && batches.iter().all(|(_, batch, _)| !batch.header().is_transactional());
+        let trusted = ValidEnd { end: position, next_offset: offset };
+        let mut valid = skip_valid_batches(&*file, trusted, file.len()?)?;
         let mut has_moved = false;
+
         for (position, batch, is_after_tear) in batches {
-            if position > end {
-                (end, next) = valid_end(&*file, (end, next), position.min(file.len()?))?;
+            if position > valid.end {
+                valid = skip_valid_batches(&*file, valid, position.min(file.len()?))?;
             }
-            if position < end || batch.header().base_offset < next {
+            // The segment has valid records there, which may be newer than the entry.
+            if position < valid.end || batch.header().base_offset < valid.next_offset {
                 continue;
             }
-            if is_after_tear && batch.header().base_offset > next {
+            if is_after_tear && batch.header().base_offset > valid.next_offset {
                 break;
             }
-            let moves = closes_holes && (1..=self.damaged_bytes).contains(&(position - end));
-            let target = if moves { end } else { position };
-            write(files, (&path, &*file), batch.bytes(), target)?;
-            end = target + batch.bytes().len() as u64;
-            next = batch.header().next_offset();
+
+            let moves = closes_holes && (1..=self.damaged_bytes).contains(&(position - valid.end));
+            let target = if moves { valid.end } else { position };
+            write(files, &path, &*file, batch.bytes(), target)?;
+            valid = ValidEnd {
+                end: target + batch.bytes().len() as u64,
+                next_offset: batch.header().next_offset(),
+            };
             has_moved |= moves;
         }
+
         if has_moved {
-            file.truncate(end)?;
+            file.truncate(valid.end)?;
         }
         file.fdatasync()?;
         segment.set_size(file.len()?);
@@ -150,20 +188,22 @@ impl Mending {
     }
 }
 
-/// The position and the offset after the valid batches from `from` on that end before `limit`.
-fn valid_end(file: &dyn File, from: (u64, Offset), limit: u64) -> io::Result<(u64, Offset)> {
-    let mut scanner = Scanner::batches(file, from.0, limit, from.1);
-    let mut end = from;
-    let mut next = || -> Result<_, Bad> {
-        let Some(found) = scanner.next_header()? else { return Ok(None) };
-        scanner.batch(&found)?.check_crc()?;
-        Ok(Some((found.end(), found.header.next_offset())))
-    };
+/// Returns the end of the valid batches that follow `from` and end before the position `limit`.
+fn skip_valid_batches(file: &dyn File, from: ValidEnd, limit: u64) -> io::Result<ValidEnd> {
+    let mut scanner = Scanner::batches(file, from.end, limit, from.next_offset);
+    let mut valid = from;
     loop {
-        match next() {
-            Ok(Some(later)) => end = later,
+        match check_next_batch(&mut scanner) {
+            Ok(Some(later)) => valid = later,
             Err(Bad::Io(error)) => return Err(error),
-            Ok(None) | Err(_) => return Ok(end),
+            Ok(None) | Err(_) => return Ok(valid),
         }
     }
+}
+
+/// Checks the crc of the scanner's next batch, and returns its end; `None` if there is no batch.
+fn check_next_batch(scanner: &mut Scanner<'_>) -> Result<Option<ValidEnd>, Bad> {
+    let Some(located) = scanner.next_header()? else { return Ok(None) };
+    scanner.batch(&located)?.check_crc()?;
+    Ok(Some(ValidEnd { end: located.end(), next_offset: located.header.next_offset() }))
 }

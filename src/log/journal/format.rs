@@ -49,7 +49,8 @@ pub(super) struct Header {
 pub(super) struct Contents<'a> {
     /// The intact entries, in order.
     pub(super) entries: Vec<Entry<'a>>,
-    /// The number of those that precede a torn one. Nobody was told of the others.
+    /// The number of `entries` that precede a torn one, if there is one. The later entries were
+    /// never acknowledged.
     pub(super) before_tear: Option<usize>,
     /// The entries of which only the bytes are damaged.
     pub(super) damaged: Vec<Entry<'a>>,
@@ -59,9 +60,11 @@ pub(super) struct Contents<'a> {
     pub(super) end: usize,
 }
 
-/// Entries that share a checksum.
+/// Entries that share a checksum: one entry, or a whole frame of version 1.
 struct Piece<'a> {
+    /// The position of the piece's frame in the file.
     frame: usize,
+    /// The piece's length in bytes.
     len: usize,
     entries: Vec<Entry<'a>>,
     is_intact: bool,
@@ -74,24 +77,21 @@ impl Header {
 
     /// All bytes before the first entry.
     pub(super) fn encode(self) -> Vec<u8> {
-        let mut one = [MAGIC, &[self.version], &self.generation.to_be_bytes(), &self.salt].concat();
-        one.extend(checksum(&one).to_be_bytes());
-        [&one[..], &[0; SECOND_HEADER_AT - HEADER_BYTES], &one].concat()
+        let mut header =
+            [MAGIC, &[self.version], &self.generation.to_be_bytes(), &self.salt].concat();
+        header.extend(checksum(&header).to_be_bytes());
+        [&header[..], &[0; SECOND_HEADER_AT - HEADER_BYTES], &header].concat()
     }
 
     /// The newer of a file's intact headers. The error is a version that this release does not know.
     pub(super) fn decode(file: &[u8]) -> Result<Option<Self>, u8> {
-        let at = |position: usize| {
-            let (body, crc) = file.get(position..position + HEADER_BYTES)?.split_last_chunk()?;
-            let rest =
-                &mut body.strip_prefix(MAGIC).filter(|_| checksum(body).to_be_bytes() == *crc)?;
-            let ([version], generation) = (take(rest)?, u64::from_be_bytes(take(rest)?));
-            Some(Self { version, generation, salt: take(rest)? })
-        };
-        let header = match at(0) {
+        let header = match Self::decode_at(file, 0) {
             // Version 1 may have a record in the place of the second header.
             Some(first) if first.version == 1 => Some(first),
-            first => first.into_iter().chain(at(SECOND_HEADER_AT)).max_by_key(|it| it.generation),
+            first => first
+                .into_iter()
+                .chain(Self::decode_at(file, SECOND_HEADER_AT))
+                .max_by_key(|header| header.generation),
         };
         match header {
             Some(header) if !(1..=VERSION).contains(&header.version) => Err(header.version),
@@ -99,7 +99,21 @@ impl Header {
         }
     }
 
-    /// Completes encoded entries, which become the frame at `position`.
+    /// The header at `position` of a file, if it is intact.
+    fn decode_at(file: &[u8], position: usize) -> Option<Self> {
+        let (body, crc) = file.get(position..position + HEADER_BYTES)?.split_last_chunk()?;
+        let rest = &mut body.strip_prefix(MAGIC)?;
+        if checksum(body).to_be_bytes() != *crc {
+            return None;
+        }
+
+        let [version] = take(rest)?;
+        let generation = u64::from_be_bytes(take(rest)?);
+        Some(Self { version, generation, salt: take(rest)? })
+    }
+
+    /// Fills in the salt, the frame and the head's checksum of each of the encoded `entries`, which
+    /// become the frame at `position`.
     pub(super) fn seal(self, mut entries: &mut [u8], position: u64) {
         while let Some((head_len, len)) = lengths(entries) {
             let (head, rest) = entries.split_at_mut(head_len);
@@ -110,43 +124,58 @@ impl Header {
         }
     }
 
-    /// Finds the entries of a file, also those behind damage.
+    /// Finds the entries of a file, also those behind damage. A defect in the last frame is a tear
+    /// by a crash, and any earlier defect is damage.
     pub(super) fn read(self, file: &[u8]) -> Contents<'_> {
+        // After bytes that begin no piece, search on for the salt, byte by byte.
         let first = if self.version == 1 { HEADER_BYTES } else { ENTRIES_AT };
         let used = used_bytes(file);
-        let mut at = first;
+        let mut position = first;
         let mut pieces = Vec::new();
-        while at < used {
-            let piece = file[at..].strip_prefix(&self.salt).and_then(|rest| match self.version {
-                1 => frame_of_version_1(rest, at),
-                _ => entry_at(&file[at..]),
-            });
-            let len = piece.as_ref().map_or(1, |piece| piece.len);
-            pieces.extend(piece.map(|piece| (at, piece)));
-            at += len;
+        while position < used {
+            let Some(piece) = self.piece_at(file, position) else {
+                position += 1;
+                continue;
+            };
+            let len = piece.len;
+            pieces.push((position, piece));
+            position += len;
         }
+
         let last_frame = pieces.last().map_or(first, |(_, piece)| piece.frame);
-        let mut contents = Contents { end: at.min(file.len()), ..Contents::default() };
-        let mut expected = first;
-        for (at, piece) in pieces {
-            let defect = expected..if piece.is_intact { at } else { at + piece.len };
+        let mut contents = Contents { end: position.min(file.len()), ..Contents::default() };
+        let mut previous_end = first;
+        for (start, piece) in pieces {
+            // The bytes that were skipped before the piece, and the piece itself unless it is
+            // intact.
+            let defect = previous_end..if piece.is_intact { start } else { start + piece.len };
             contents.damaged_bytes += (defect.start..defect.end.min(last_frame)).len();
             if !defect.is_empty() && defect.end > last_frame {
                 contents.before_tear.get_or_insert(contents.entries.len());
             }
-            match piece.is_intact {
-                true => contents.entries.extend(piece.entries),
-                false if at < last_frame => contents.damaged.extend(piece.entries),
-                false => {}
+
+            if piece.is_intact {
+                contents.entries.extend(piece.entries);
+            } else if start < last_frame {
+                contents.damaged.extend(piece.entries);
             }
-            expected = at + piece.len;
+            previous_end = start + piece.len;
         }
         contents
+    }
+
+    /// The piece that begins at `position`, if this file's salt is there and its head is intact.
+    fn piece_at(self, file: &[u8], position: usize) -> Option<Piece<'_>> {
+        let after_salt = file[position..].strip_prefix(&self.salt)?;
+        match self.version {
+            1 => frame_of_version_1(after_salt, position),
+            _ => entry_at(&file[position..]),
+        }
     }
 }
 
 /// Takes a place: the name of a segment, a position in it, and a length.
-fn place<'a>(rest: &mut &'a [u8]) -> Option<(&'a str, u64, usize)> {
+fn take_place<'a>(rest: &mut &'a [u8]) -> Option<(&'a str, u64, usize)> {
     let len = u16::from_be_bytes(take(rest)?);
     let name = std::str::from_utf8(rest.split_off(..usize::from(len))?).ok()?;
     // No segment is that long, and a replay would write there.
@@ -157,20 +186,23 @@ fn place<'a>(rest: &mut &'a [u8]) -> Option<(&'a str, u64, usize)> {
 /// The lengths of the head, without its checksum, and of the bytes in the entry at the beginning of `bytes`.
 fn lengths(bytes: &[u8]) -> Option<(usize, usize)> {
     let rest = &mut bytes.get(PLACE_AT..)?;
-    let (.., len) = place(rest)?;
+    let (.., len) = take_place(rest)?;
     Some((bytes.len() - rest.len(), len))
 }
 
 /// The entry at the beginning of `bytes`; none unless its head is intact.
 fn entry_at(bytes: &[u8]) -> Option<Piece<'_>> {
     let (head, mut body) = bytes.split_at(lengths(bytes)?.0);
-    take(&mut body).filter(|crc| *crc == checksum(head).to_be_bytes())?;
+    if take(&mut body)? != checksum(head).to_be_bytes() {
+        return None;
+    }
+
     let rest = &mut &head[8..];
     let frame = u32::from_be_bytes(take(rest)?) as usize;
     let crc = u32::from_be_bytes(take(rest)?);
     let topic_id = Uuid::from_bytes(take(rest)?);
     let end_offset = Offset::from_be_bytes(take(rest)?);
-    let (name, position, len) = place(rest)?;
+    let (name, position, len) = take_place(rest)?;
     let entry = Entry { name, topic_id, position, end_offset, bytes: &body[..len.min(body.len())] };
     let is_intact = crc == checksum(entry.bytes);
     Some(Piece { frame, len: head.len() + 4 + len, entries: vec![entry], is_intact })
@@ -180,17 +212,18 @@ fn entry_at(bytes: &[u8]) -> Option<Piece<'_>> {
 fn frame_of_version_1(mut rest: &[u8], frame: usize) -> Option<Piece<'_>> {
     let len = u32::from_be_bytes(take(&mut rest)?) as usize;
     let crc = u32::from_be_bytes(take(&mut rest)?);
-    let rest = &mut rest.get(..len).filter(|entries| len > 0 && checksum(entries) == crc)?;
-    let next = || {
-        let (name, position, len) = place(rest)?;
-        Some(Entry { position, bytes: rest.split_off(..len)?, ..Entry::release(name) })
-    };
-    Some(Piece {
-        frame,
-        len: 16 + len,
-        entries: std::iter::from_fn(next).collect(),
-        is_intact: true,
-    })
+    let mut body = rest.get(..len)?;
+    if len == 0 || checksum(body) != crc {
+        return None;
+    }
+
+    let mut entries = Vec::new();
+    while let Some((name, position, bytes_len)) = take_place(&mut body)
+        && let Some(bytes) = body.split_off(..bytes_len)
+    {
+        entries.push(Entry { position, bytes, ..Entry::release(name) });
+    }
+    Some(Piece { frame, len: 16 + len, entries, is_intact: true })
 }
 
 /// The length of a file without the zeros at its end.
@@ -208,6 +241,7 @@ pub(super) struct Entry<'a> {
     pub(super) name: &'a str,
     /// Zero if it is not known.
     pub(super) topic_id: TopicId,
+    /// The position of `bytes` in the segment.
     pub(super) position: u64,
     /// The offset after the last record.
     pub(super) end_offset: Offset,
@@ -215,11 +249,12 @@ pub(super) struct Entry<'a> {
 }
 
 impl<'a> Entry<'a> {
+    /// The entry that voids all earlier entries of the segment `name`.
     pub(super) const fn release(name: &'a str) -> Self {
         Self { name, topic_id: Uuid::ZERO, position: 0, end_offset: 0, bytes: &[] }
     }
 
-    /// The room that it needs in a file.
+    /// The bytes that the entry takes in a file.
     pub(super) const fn room(&self) -> u64 {
         (FIXED_BYTES + self.name.len() + self.bytes.len()) as u64
     }
@@ -239,6 +274,7 @@ impl<'a> Entry<'a> {
     }
 }
 
+/// Takes the next `N` bytes from the front of `rest`.
 fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     rest.split_off(..N)?.try_into().ok()
 }

@@ -13,6 +13,7 @@ use vltava_runtime::faults;
 /// Zeros are written in small pieces. Large ones become large pages of the cache, which make each sync dearer.
 const ZEROS: &[u8] = &[0; 16 << 10];
 
+/// An open file of the journal.
 #[derive(Debug)]
 pub(super) struct Half {
     file: Arc<dyn File>,
@@ -24,6 +25,7 @@ pub(super) struct Half {
 }
 
 impl Half {
+    /// Creates an empty file of `size` bytes, and writes all its blocks.
     pub(super) fn create(
         files: &dyn Files,
         path: &Path,
@@ -32,18 +34,21 @@ impl Half {
     ) -> io::Result<Self> {
         let header = Header::new(generation, [0; 8]);
         let mut half = Self { file: files.create(path)?, header, end: 0, zeros_from: size };
-        half.erase(generation).map(|()| half)
+        half.erase(generation)?;
+        Ok(half)
     }
 
     /// Voids all entries at once by a new header, and then overwrites them.
     pub(super) fn erase(&mut self, generation: u64) -> io::Result<()> {
         let random = entropy();
-        self.header = Header::new(generation, std::array::from_fn(|at| random[at]));
+        self.header = Header::new(generation, std::array::from_fn(|index| random[index]));
         self.file.write_at(&self.header.encode(), 0)?;
         self.file.fdatasync()?;
+
         self.end = ENTRIES_AT as u64;
-        for at in (self.end..self.zeros_from).step_by(ZEROS.len()) {
-            self.file.write_at(&ZEROS[..ZEROS.len().min((self.zeros_from - at) as usize)], at)?;
+        for position in (self.end..self.zeros_from).step_by(ZEROS.len()) {
+            let len = ZEROS.len().min((self.zeros_from - position) as usize);
+            self.file.write_at(&ZEROS[..len], position)?;
         }
         self.file.fdatasync()?;
         self.zeros_from = self.end;

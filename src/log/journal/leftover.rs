@@ -49,16 +49,15 @@ pub(super) struct Leftover {
 }
 
 impl Leftover {
-    /// Reads the journal in the log directory `dir`. Unless that `is_marked`, the files may be unfinished.
+    /// Reads the journal in the log directory `dir`, and cuts the unused ends off its files.
+    ///
+    /// `is_marked` says whether `meta.properties` has the mark for a journal. Without the mark the
+    /// files may be unfinished, so a file without a header is no damage.
     pub(super) fn read(files: &dyn Files, dir: &Path, is_marked: bool) -> Result<Self, Error> {
         let folder = dir.join(FOLDER);
-        let read = |path: &Path| match files.read(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            read => read.map(Some).map_err(Error::io(path.display())),
-        };
         let mut halves = Vec::new();
         for path in HALVES.map(|name| folder.join(name)) {
-            let Some(bytes) = read(&path)? else { continue };
+            let Some(bytes) = read_if_there(files, &path)? else { continue };
             let header = Header::decode(&bytes).map_err(|version| {
                 let path = path.display();
                 Error::Config(format!(
@@ -68,33 +67,36 @@ impl Leftover {
             halves.push((header, path, bytes));
         }
         halves.sort_by_key(|(header, ..)| header.map(|header| header.generation));
+
         let mut leftover = Self::default();
         for (header, path, bytes) in halves {
-            let contents = header.map_or_else(
-                || {
+            let contents = match header {
+                Some(header) => header.read(&bytes),
+                None => {
                     let damaged_bytes = if is_marked { bytes.len().max(1) } else { 0 };
                     Contents { damaged_bytes, end: bytes.len(), ..Contents::default() }
-                },
-                |header| header.read(&bytes),
-            );
-            leftover.take_in(&contents);
+                }
+            };
+            leftover.add(&contents);
             // On a full disk the replay needs the room. It may work without, so an error is no reason to fail.
             let _ = files.open(&path).and_then(|file| file.truncate(contents.end as u64));
             leftover.halves.push((path, checksum(&bytes[..contents.end])));
         }
-        let released = read(&folder.join(RELEASED))?.unwrap_or_default();
+
+        let released = read_if_there(files, &folder.join(RELEASED))?.unwrap_or_default();
         leftover.released = String::from_utf8_lossy(&released).lines().map(str::to_owned).collect();
         leftover.segments.retain(|name, _| is_segment(name) && !leftover.released.contains(name));
         Ok(leftover)
     }
 
-    fn take_in(&mut self, contents: &Contents<'_>) {
+    /// Adds the entries of one file. A release drops the earlier entries of its segment.
+    fn add(&mut self, contents: &Contents<'_>) {
         self.damaged_bytes += contents.damaged_bytes as u64;
         for entry in &contents.damaged {
             let writes = self.segments.entry(entry.name.to_owned()).or_default();
             writes.damaged_end = Some((entry.topic_id, entry.end_offset));
         }
-        for (at, entry) in contents.entries.iter().enumerate() {
+        for (index, entry) in contents.entries.iter().enumerate() {
             if entry.bytes.is_empty() {
                 self.segments.remove(entry.name);
                 continue;
@@ -103,12 +105,20 @@ impl Leftover {
                 topic_id: entry.topic_id,
                 position: entry.position,
                 bytes: Bytes::copy_from_slice(entry.bytes),
-                is_after_tear: contents.before_tear.is_some_and(|before| at >= before),
+                is_after_tear: contents.before_tear.is_some_and(|before| index >= before),
             });
         }
     }
 }
 
+fn read_if_there(files: &dyn Files, path: &Path) -> Result<Option<Vec<u8>>, Error> {
+    match files.read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some).map_err(Error::io(path.display())),
+    }
+}
+
+/// Whether `name` is the path of a partition's segment within a log directory.
 fn is_segment(name: &str) -> bool {
     name.split_once('/').is_some_and(|(dir, file)| {
         matches!(names::directory(dir), Directory::Partition(_))

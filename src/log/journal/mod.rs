@@ -1,12 +1,17 @@
 //! The journal of a log directory: one sync makes the small batches of all its partitions durable.
 //!
-//! Records are written to their segments as always, and only those are read. Where `flush.messages=1` asks for a sync,
-//! the same bytes also go into the journal, which is synced in their place. After a crash `replay` writes them into the
-//! segments again (`leftover`, `filling`), before each log is opened. It is a write-ahead log that nobody else reads.
+//! Records are always written to their segments, and only those are read. Where `flush.messages=1`
+//! asks for a sync, the same bytes also go into the journal, which is synced in the segments'
+//! place. After a crash, `replay` writes them into the segments again (`leftover`, `filling`),
+//! before each log is opened. So it is a write-ahead log that only recovery reads.
 //!
-//! The folder `journal` has two files (`half`, `format`). Entries go to one of them, while the segments of the other
-//! are synced and it is erased. The folder appears with the first use, and goes at a clean stop. Meanwhile a mark in
-//! [`MetaProperties`] keeps Kafka and earlier releases from starting.
+//! The folder `journal` has two files (`half`, `format`). New entries go to the current one. A
+//! *renewal* switches to the other file, syncs the segments that the full one has entries for, and
+//! erases it. The folder appears with the first use, and is removed at a clean stop. Meanwhile a
+//! mark in [`MetaProperties`] keeps Kafka and earlier releases from starting.
+//!
+//! The entries of one segment in one file are a *run*. A *release* is an entry that voids all
+//! earlier entries of a segment.
 //!
 //! # What must stay true
 //!
@@ -54,17 +59,18 @@ pub const FOLDER: &str = "journal";
 const HALVES: [&str; 2] = ["0", "1"];
 /// The beginning of the names of journal files that could not be replayed completely.
 pub const KEPT: &str = "journal.kept.";
-/// More bytes than this are not written twice: their segment is synced.
+/// The largest entry. Larger writes are not written twice: their segment is synced instead.
 pub const ENTRY_BYTES_MAX: usize = 64 << 10;
 /// The journal takes at most this fraction of the free room.
 const FREE_SHARE: u64 = 32;
 
-/// After entries have met at one commit, so many commits wait for more.
+/// After a commit that served several entries, this many commits wait for more entries to gather.
 const GATHERING_COMMITS: u8 = 8;
 
 /// The most segments that are synced at once.
 const SYNCS_MAX: usize = 16;
 
+/// Runs by the paths of their segments.
 type Runs = BTreeMap<PathBuf, Arc<Run>>;
 
 /// The journal of one log directory. Its locks are taken in the order of its fields.
@@ -85,21 +91,26 @@ pub struct Journal {
     has_job: [AtomicBool; 2],
 }
 
+/// The journal's bookkeeping in memory.
 #[derive(Default)]
 struct State {
     /// The size of each file; 0 while there are none.
     size: u64,
+    /// The generation of the current file. It grows with each switch between the two files.
     generation: u64,
     /// The bytes of the current file that are taken, or reserved for releases.
     used: u64,
+    /// The runs of the current file.
     runs: Runs,
     /// The runs of the other file; none if that is erased.
     older: Option<Runs>,
-    /// The entries of the next frame, and the offsets that they make durable.
+    /// The encoded entries of the next frame.
     entries: Vec<u8>,
+    /// The offsets that those entries make durable.
     ends: Vec<(Arc<Run>, Offset)>,
-    /// The number of entries that were ever added, and of those that are durable.
+    /// The number of entries that were ever added.
     added: u64,
+    /// The number of entries that are durable.
     committed: u64,
     /// The tasks that wait, by the number of their entry.
     waiting: BTreeMap<u64, Waker>,
@@ -107,6 +118,7 @@ struct State {
     gathering: u8,
     /// Whether the last commit has failed.
     is_failing: bool,
+    /// Whether a log has found the current file missing or three quarters full.
     wants_renewal: bool,
     /// Whether the last renewal has failed. The next checkpoint tries again.
     is_paused: bool,
@@ -121,8 +133,12 @@ impl State {
 
     /// The runs of the file `path`, or of the files in that directory; older ones first.
     fn under(&self, path: &Path) -> Vec<Arc<Run>> {
-        let each = self.older.iter().chain([&self.runs]).flat_map(|runs| under(runs, path));
-        each.map(|(_, run)| run.clone()).collect()
+        self.older
+            .iter()
+            .chain([&self.runs])
+            .flat_map(|runs| under(runs, path))
+            .map(|(_, run)| run.clone())
+            .collect()
     }
 
     /// Checks, in debug builds, what must hold whenever the state is unlocked.
@@ -135,17 +151,21 @@ impl State {
         debug_assert!(self.ends.is_empty() || !self.entries.is_empty(), "records lack their entry");
         debug_assert!(self.used <= self.size || self.size == 0, "the entries do not fit the file");
         let first = self.waiting.keys().next();
-        debug_assert!(first.is_none_or(|it| *it > self.committed), "a durable entry is waited for");
+        debug_assert!(
+            first.is_none_or(|number| *number > self.committed),
+            "a durable entry is waited for"
+        );
     }
 }
 
 /// The values for the file `path`, or for the files in that directory.
 fn under<'a, T>(
-    all: &'a BTreeMap<PathBuf, T>,
+    by_path: &'a BTreeMap<PathBuf, T>,
     path: &'a Path,
 ) -> impl Iterator<Item = (&'a PathBuf, &'a T)> {
-    let later = all.range::<Path, _>((Bound::Included(path), Bound::Unbounded));
-    later.take_while(move |(known, _)| known.starts_with(path))
+    by_path
+        .range::<Path, _>((Bound::Included(path), Bound::Unbounded))
+        .take_while(move |(key, _)| key.starts_with(path))
 }
 
 /// Calls `sync` for all segments, several at once: the file system then serves many with one flush of the disk. Returns
@@ -164,6 +184,7 @@ fn in_parallel<T: Sync>(
             }
         }
     };
+
     // A simulation must stay in its thread.
     let threads = if files.is_disk() { segments.len().min(SYNCS_MAX) } else { 1 };
     std::thread::scope(|scope| {
@@ -186,8 +207,16 @@ impl Journal {
     /// The journal of the log directory `dir`, with what the last process has left. Logs do not use it yet.
     pub(crate) fn open(files: Arc<dyn Files>, dir: &Path, was_clean: bool) -> Result<Self, Error> {
         let replay = Replay::read(files.clone(), dir, was_clean)?;
-        let (bytes_max, other, current, state, has_job) = Default::default();
-        Ok(Self { files, dir: dir.to_owned(), bytes_max, replay, other, current, state, has_job })
+        Ok(Self {
+            files,
+            dir: dir.to_owned(),
+            bytes_max: AtomicU64::new(0),
+            replay,
+            other: Mutex::default(),
+            current: Mutex::default(),
+            state: Mutex::default(),
+            has_job: Default::default(),
+        })
     }
 
     /// Lets logs use the journal, unless `bytes_max` is 0.
@@ -204,17 +233,22 @@ impl Journal {
         &self.replay
     }
 
-    /// Adds the bytes of a segment before `end` to its run, or to a new one.
+    /// Adds an entry with `bytes`, which end at `end` in their segment. It continues `last_run` if
+    /// that is in the current file. Otherwise `new_run` is called with the file's generation.
+    ///
+    /// Returns the run, and the ticket that waits for the commit. `None` if the journal is full,
+    /// failing or closed: the log must then sync its own files.
     fn add(
         self: &Arc<Self>,
-        known: Option<&Arc<Run>>,
-        new: impl FnOnce(u64) -> Run,
+        last_run: Option<&Arc<Run>>,
+        new_run: impl FnOnce(u64) -> Run,
         bytes: &[u8],
         end: End,
     ) -> Option<(Arc<Run>, Ticket)> {
         let mut state = self.state.lock();
-        let known = known.filter(|run| run.generation == state.generation);
-        let run = known.cloned().unwrap_or_else(|| Arc::new(new(state.generation)));
+        let last_run = last_run.filter(|run| run.generation == state.generation);
+        let run = last_run.cloned().unwrap_or_else(|| Arc::new(new_run(state.generation)));
+
         let entry = Entry {
             name: &run.name,
             topic_id: run.topic_id,
@@ -222,13 +256,16 @@ impl Journal {
             end_offset: end.offset,
             bytes,
         };
-        let used =
-            state.used + entry.room() + known.map_or(Entry::release(&run.name).room(), |_| 0);
+        // A new run reserves the room for its release, so that a release never fails for lack of
+        // it.
+        let release_room = if last_run.is_some() { 0 } else { Entry::release(&run.name).room() };
+        let used = state.used + entry.room() + release_room;
         state.wants_renewal |= used > state.size / 4 * 3;
         if used > state.size || state.is_failing || state.is_closed {
             return None;
         }
-        if known.is_none() {
+
+        if last_run.is_none() {
             state.runs.insert(run.path.clone(), run.clone());
         }
         state.used = used;
@@ -239,45 +276,61 @@ impl Journal {
         Some((run, Ticket { journal: self.clone(), number: state.added }))
     }
 
-    /// Work that is due, and that nobody does yet. The caller must have it run on a thread that may wait for the disk.
+    /// Claims a commit or a renewal that is due and has no job yet. The caller must run the job on
+    /// a thread that may block on the disk.
     fn next_job(self: &Arc<Self>) -> Option<Job> {
         let state = self.state.lock();
         let due = [
             (Work::Commit, !state.entries.is_empty() && !state.is_failing),
             (Work::Renew, state.wants_renewal && !state.is_paused),
         ];
-        let claim = |work: Work| !self.has_job[work as usize].swap(true, Ordering::SeqCst);
-        let (work, _) = due.into_iter().find(|(work, is_due)| *is_due && claim(*work))?;
-        Some(Job { journal: self.clone(), work: Some(work) })
+        for (work, is_due) in due {
+            if is_due && !self.has_job[work as usize].swap(true, Ordering::SeqCst) {
+                return Some(Job { journal: self.clone(), work: Some(work) });
+            }
+        }
+        None
     }
 
-    /// Writes the waiting entries as one frame, syncs it, and wakes those who wait.
+    /// Writes the pending entries to `half` as one frame, syncs it, and wakes the tasks that wait
+    /// for them. After an error the entries stay pending, and all tasks are woken to sync their own
+    /// files.
     fn commit(&self, half: &mut Option<Half>) -> io::Result<()> {
         let mut state = self.state.lock();
-        let Some(half) = half.as_mut().filter(|_| !state.entries.is_empty()) else { return Ok(()) };
+        let Some(half) = half else { return Ok(()) };
+        if state.entries.is_empty() {
+            return Ok(());
+        }
         let mut entries = std::mem::take(&mut state.entries);
         let added = state.added;
         let ends = std::mem::take(&mut state.ends);
         drop(state);
+
         let written = half.append(&mut entries);
+
         let mut state = self.state.lock();
         state.is_failing = written.is_err();
-        let mut later = BTreeMap::new();
+        let mut still_waiting = BTreeMap::new();
         if written.is_ok() {
-            ends.iter().for_each(|(run, end)| run.durable.store(*end, Ordering::Release));
+            for (run, end) in &ends {
+                run.durable.store(*end, Ordering::Release);
+            }
             let is_shared = state.added - state.committed > 1;
             state.gathering =
                 if is_shared { GATHERING_COMMITS } else { state.gathering.saturating_sub(1) };
             state.committed = added;
-            later = state.waiting.split_off(&(added + 1));
+            still_waiting = state.waiting.split_off(&(added + 1));
         } else {
             entries.append(&mut state.entries);
             state.entries = entries;
         }
-        let woken = std::mem::replace(&mut state.waiting, later);
+
+        let woken = std::mem::replace(&mut state.waiting, still_waiting);
         state.assert_invariants();
         drop(state);
-        woken.into_values().for_each(Waker::wake);
+        for waker in woken.into_values() {
+            waker.wake();
+        }
         written
     }
 
@@ -287,13 +340,16 @@ impl Journal {
         self.release_own(path)
     }
 
-    /// Like [`Journal::release`], for the entries of this process.
+    /// Like [`Journal::release`], but only for the entries that this process has added.
     pub(crate) fn release_own(&self, path: &Path) -> io::Result<()> {
         let runs = self.state.lock().under(path);
         if runs.is_empty() {
             return Ok(());
         }
-        runs.iter().try_for_each(|run| run.settle())?;
+        for run in &runs {
+            run.settle()?;
+        }
+
         let mut state = self.state.lock();
         for run in state.under(path) {
             if !run.is_released.swap(true, Ordering::AcqRel) {
@@ -302,19 +358,26 @@ impl Journal {
         }
         drop(state);
         self.commit(&mut self.current.lock())?;
+
         let State { runs: newer, older, .. } = &mut *self.state.lock();
-        for known in older.iter_mut().chain([newer]) {
-            runs.iter().for_each(|run| drop(known.remove(&run.path)));
+        for generation in older.iter_mut().chain([newer]) {
+            for run in &runs {
+                generation.remove(&run.path);
+            }
         }
         Ok(())
     }
 
-    /// Syncs the segments of all entries so far, and erases the entries. Waits for the disk.
+    /// Syncs the segments of all entries so far, and erases the entries. If the journal has no
+    /// files yet, finishes the replay and creates them. Blocks on the disk.
     pub fn renew(&self) -> io::Result<()> {
         let mut other = self.other.lock();
         let renewed = match &mut *other {
             Some(other) => {
-                self.erase(other).and_then(|()| self.turn(other)).and_then(|()| self.erase(other))
+                // The first erasure only has work if the last renewal has failed after its switch.
+                self.erase(other)
+                    .and_then(|()| self.switch_files(other))
+                    .and_then(|()| self.erase(other))
             }
             None => {
                 self.replay.finish().and_then(|()| self.create()).map(|created| *other = created)
@@ -338,18 +401,23 @@ impl Journal {
             return Ok(None);
         }
         drop(state);
+
         let files = &*self.files;
         let folder = self.dir.join(FOLDER);
         let share = files.volume(&self.dir).map_or(u64::MAX, |volume| volume.free / FREE_SHARE);
         let size = self.size_max().min(share) / 2;
-        if size < (self.size_max().min(ENTRY_BYTES_MAX as u64) / 2).max(ENTRIES_AT as u64) {
+        let size_min = (self.size_max().min(ENTRY_BYTES_MAX as u64) / 2).max(ENTRIES_AT as u64);
+        if size < size_min {
             return Err(io::ErrorKind::StorageFull.into());
         }
+
         files.create_dir(&folder)?;
         let first = Half::create(files, &folder.join(HALVES[0]), size, 0)?;
         let second = Half::create(files, &folder.join(HALVES[1]), size, 1)?;
-        files.fsync_dir(&folder).and_then(|()| files.fsync_dir(&self.dir))?;
+        files.fsync_dir(&folder)?;
+        files.fsync_dir(&self.dir)?;
         MetaProperties::mark_journal(files, &self.dir, true)?;
+
         *self.current.lock() = Some(first);
         let mut state = self.state.lock();
         state.size = size;
@@ -358,21 +426,25 @@ impl Journal {
         Ok(Some(second))
     }
 
-    /// Goes on in the other file, unless the current one is unused.
-    fn turn(&self, other: &mut Half) -> io::Result<()> {
+    /// Commits the pending entries, and makes `other` the current file, unless the current one is
+    /// unused.
+    fn switch_files(&self, other: &mut Half) -> io::Result<()> {
         let mut current = self.current.lock();
-        // No entry may come between the last commit of a file and the turn. Logs sync their own files for that moment.
+        // No entry may come between the last commit of a file and the switch. With a size of 0
+        // nothing fits, so logs sync their own files for that moment.
         let size = std::mem::take(&mut self.state.lock().size);
         let committed = self.commit(&mut current);
         let mut state = self.state.lock();
         state.size = size;
         state.wants_renewal = false;
         committed?;
+
         if let Some(current) = current.as_mut()
             && state.used > ENTRIES_AT as u64
         {
             std::mem::swap(current, other);
             let runs = std::mem::take(&mut state.runs);
+            // The older runs may still be released, so the new file reserves the room for that.
             let releases: u64 = runs.values().map(|run| Entry::release(&run.name).room()).sum();
             state.older = Some(runs);
             state.used = ENTRIES_AT as u64 + releases;
@@ -382,12 +454,13 @@ impl Journal {
         Ok(())
     }
 
+    /// Syncs the segments that `other` has entries for, and then erases it, unless it is erased.
     fn erase(&self, other: &mut Half) -> io::Result<()> {
         let state = self.state.lock();
-        let (Some(runs), generation) = (state.older.clone(), state.generation) else {
-            return Ok(());
-        };
+        let Some(runs) = state.older.clone() else { return Ok(()) };
+        let generation = state.generation;
         drop(state);
+
         in_parallel(&*self.files, &Vec::from_iter(runs.values()), |run| run.settle())?;
         other.erase(generation + 1)?;
         self.state.lock().older = None;
@@ -401,6 +474,7 @@ impl Journal {
         // NFS and FUSE keep a removed file under another name while it is open.
         self.other.lock().take();
         self.current.lock().take();
+
         let files = &*self.files;
         let folder = self.dir.join(FOLDER);
         if files.list(&folder).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
@@ -412,6 +486,7 @@ impl Journal {
     }
 }
 
+/// The kind of a [`Job`].
 #[derive(Clone, Copy, Debug)]
 enum Work {
     Commit,
@@ -422,17 +497,23 @@ enum Work {
 #[derive(Debug)]
 pub struct Job {
     journal: Arc<Journal>,
+    /// What is to be done; none once a commit job has given up its claim.
     work: Option<Work>,
 }
 
 impl Job {
-    /// Does the work. Commits go on while entries wait, so each serves all that came during the one before.
-    /// `gather` is called between them while several logs write at once, and may wait. A lone writer never waits.
+    /// Does the work. A commit job goes on as long as entries are pending, so each commit serves
+    /// all entries that came during the one before.
+    ///
+    /// `gather` is called between two commits while several logs write at once, and may wait for
+    /// more entries. A lone writer never waits.
     pub fn run(mut self, mut gather: impl FnMut()) {
         let journal = &self.journal;
         if matches!(self.work, Some(Work::Renew)) {
-            return journal.renew_or_warn();
+            journal.renew_or_warn();
+            return;
         }
+
         while self.work.is_some() {
             if let Err(error) = journal.commit(&mut journal.current.lock()) {
                 tracing::warn!(path = %journal.dir.display(), %error, "cannot write the journal; logs sync their own files until it works");
@@ -458,7 +539,8 @@ impl Drop for Job {
     }
 }
 
-/// The wait for an entry. True once it is durable; false if the log must sync its own files after all.
+/// Waits for the commit of an entry. Yields `true` once the entry is durable, or `false` if the log
+/// must sync its own files after all.
 #[derive(Debug)]
 pub struct Ticket {
     journal: Arc<Journal>,

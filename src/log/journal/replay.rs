@@ -43,6 +43,7 @@ pub struct Replay {
     dir: PathBuf,
     /// Whether no other program can have used the directory since the journal was written.
     is_trusted: bool,
+    /// The size of the damage in the old files, or [`MISSING`].
     damaged_bytes: u64,
     /// The old files; none when they are gone.
     old: Mutex<Option<OldFiles>>,
@@ -52,6 +53,7 @@ pub struct Replay {
     losses: Mutex<BTreeSet<PathBuf>>,
 }
 
+/// The journal files of the last process. See [`Leftover`] for the fields.
 #[derive(Debug)]
 struct OldFiles {
     halves: Vec<(PathBuf, u32)>,
@@ -59,7 +61,8 @@ struct OldFiles {
 }
 
 impl Replay {
-    /// Reads the journal of the log directory `dir`, if it has one. `was_clean`: the last stop was clean.
+    /// Reads the journal of the log directory `dir`, if it has one. `was_clean` says whether the
+    /// last stop was clean.
     pub(crate) fn read(files: Arc<dyn Files>, dir: &Path, was_clean: bool) -> Result<Self, Error> {
         let mark = MetaProperties::has_journal(&*files, dir)?;
         let is_marked = mark == Some(true);
@@ -68,19 +71,24 @@ impl Replay {
         if is_marked && halves.len() < HALVES.len() {
             damaged_bytes = MISSING;
         }
+
         let entries = files.list(dir).map_err(Error::io(dir.display()))?;
-        let is_there = is_marked || entries.iter().any(|entry| entry.name == FOLDER);
+        let has_journal = is_marked || entries.iter().any(|entry| entry.name == FOLDER);
         let kept = entries.iter().filter(|entry| entry.name.starts_with(KEPT));
-        let pending = |(name, writes)| (dir.join(name), Arc::new(Mutex::new(Some(writes))));
+        let segments = segments
+            .into_iter()
+            .map(|(name, writes)| (dir.join(name), Arc::new(Mutex::new(Some(writes)))))
+            .collect();
         let replay = Self {
             losses: Mutex::new(kept.map(|entry| dir.join(&entry.name)).collect()),
-            segments: Mutex::new(segments.into_iter().map(pending).collect()),
-            old: Mutex::new(is_there.then_some(OldFiles { halves, released })),
+            segments: Mutex::new(segments),
+            old: Mutex::new(has_journal.then_some(OldFiles { halves, released })),
             is_trusted: mark.unwrap_or(!was_clean),
             dir: dir.to_owned(),
             damaged_bytes,
             files,
         };
+
         if damaged_bytes > 0 {
             replay.note_loss(&dir.join(FOLDER), "it is damaged or missing");
         }
@@ -101,6 +109,7 @@ impl Replay {
         }
     }
 
+    /// Logs that records may be lost at `path`, and has the journal's files kept.
     fn note_loss(&self, path: &Path, why: &str) {
         tracing::error!(path = %path.display(), why, "the journal could not be replayed completely, and is kept; see docs/recovery.md");
         self.losses.lock().insert(self.dir.join(FOLDER));
@@ -116,6 +125,7 @@ impl Replay {
         !self.under(dir).is_empty()
     }
 
+    /// The segments with entries: the one at `path`, or those in that directory.
     fn under(&self, path: &Path) -> Vec<(PathBuf, Pending)> {
         let segments = self.segments.lock();
         under(&segments, path).map(|(path, pending)| (path.clone(), pending.clone())).collect()
@@ -127,20 +137,25 @@ impl Replay {
         dir: &Path,
         open: impl FnOnce(Mending) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let own = self.under(dir);
+        let segments = self.under(dir);
         let mut mending = Mending { damaged_bytes: self.damaged_bytes, ..Mending::default() };
-        for (path, pending) in &own {
+        for (path, pending) in &segments {
             if self.needs_recovery() {
                 let name = path.file_name().unwrap_or_default().to_string_lossy();
-                mending
-                    .segments
-                    .extend(names::offset(&name, names::LOG).zip(pending.lock().clone()));
+                let base_offset = names::offset(&name, names::LOG);
+                let writes = pending.lock().clone();
+                if let (Some(base_offset), Some(writes)) = (base_offset, writes) {
+                    mending.segments.insert(base_offset, writes);
+                }
             } else {
                 self.fill(path, pending).map_err(Error::io(path.display()))?;
             }
         }
+
         let opened = open(mending)?;
-        own.iter().for_each(|(_, pending)| *pending.lock() = None);
+        for (_, pending) in &segments {
+            *pending.lock() = None;
+        }
         Ok(opened)
     }
 
@@ -152,7 +167,7 @@ impl Replay {
             return Err(io::Error::other(format!("{} must be opened first", path.display())));
         }
         if !fill(&*self.files, path, &writes.intact, self.is_trusted)? {
-            self.give_up(
+            self.keep_lost_batches(
                 path,
                 writes,
                 "a segment was changed or removed after its journal was written",
@@ -163,7 +178,7 @@ impl Replay {
     }
 
     /// Keeps batches that are not in their segment, as a file that `dump-log` reads.
-    fn give_up(&self, path: &Path, writes: &Writes, why: &str) {
+    fn keep_lost_batches(&self, path: &Path, writes: &Writes, why: &str) {
         self.note_loss(path, why);
         let batches = Vec::from_iter(writes.intact.iter().map(|write| &write.bytes[..])).concat();
         let kept = self.dir.join(format!("{KEPT}{:08x}.log", checksum(&batches)));
@@ -174,39 +189,50 @@ impl Replay {
         }
     }
 
-    /// Replays the segment `path`, or those in that directory, and durably voids their entries.
+    /// Replays the segment `path`, or those in that directory, and durably voids their entries by
+    /// listing them in the file [`RELEASED`].
     pub(super) fn release(&self, path: &Path) -> io::Result<()> {
-        let own = self.under(path);
-        if own.is_empty() {
+        let released_segments = self.under(path);
+        if released_segments.is_empty() {
             return Ok(());
         }
-        for (path, pending) in &own {
+        for (path, pending) in &released_segments {
             match self.fill(path, pending) {
                 // A topic must be deletable, above all on a full disk.
                 Err(error) if self.needs_recovery() || is_disk_full(&error) => {
                     if let Some(writes) = pending.lock().take() {
-                        self.give_up(path, &writes, "a log was removed before its replay");
+                        self.keep_lost_batches(
+                            path,
+                            &writes,
+                            "a log was removed before its replay",
+                        );
                     }
                 }
                 filled => filled?,
             }
         }
+
         let mut old = self.old.lock();
         let Some(OldFiles { released, .. }) = &mut *old else { return Ok(()) };
-        let names = own.iter().filter_map(|(path, _)| path.strip_prefix(&self.dir).ok());
+        let names =
+            released_segments.iter().filter_map(|(path, _)| path.strip_prefix(&self.dir).ok());
         released.extend(names.map(|name| name.display().to_string()));
         let text = Vec::from_iter(released.iter().map(String::as_str)).join("\n");
         let file = self.dir.join(FOLDER).join(RELEASED);
         replace(&*self.files, &file, text.as_bytes(), Durability::All)?;
+
         let mut segments = self.segments.lock();
-        own.iter().for_each(|(path, _)| drop(segments.remove(path)));
+        for (path, _) in &released_segments {
+            segments.remove(path);
+        }
         Ok(())
     }
 
     /// Replays the logs that nobody has opened, and removes the old files, or keeps them after a loss.
     pub(super) fn finish(&self) -> io::Result<()> {
-        let left = self.under(&self.dir);
-        in_parallel(&*self.files, &left, |(path, pending)| self.fill(path, pending))?;
+        let remaining = self.under(&self.dir);
+        in_parallel(&*self.files, &remaining, |(path, pending)| self.fill(path, pending))?;
+
         let mut old = self.old.lock();
         let Some(OldFiles { halves, .. }) = &mut *old else { return Ok(()) };
         let files = &*self.files;
@@ -217,6 +243,7 @@ impl Replay {
             replace(files, &note, b"A file of the journal was missing.\n", Durability::All)?;
             self.losses.lock().insert(note);
         }
+
         MetaProperties::mark_journal(files, &self.dir, false)?;
         // The older file goes first: its entries must not outlive their releases.
         while let Some((path, crc)) = halves.first() {
@@ -230,9 +257,10 @@ impl Replay {
             halves.remove(0);
             files.fsync_dir(&folder)?;
         }
+
         remove_folder(files, &folder)?;
         files.fsync_dir(&self.dir)?;
-        tracing::info!(path = %self.dir.display(), segments = left.len(), "replayed the journal");
+        tracing::info!(path = %self.dir.display(), segments = remaining.len(), "replayed the journal");
         *old = None;
         self.segments.lock().clear();
         self.losses.lock().remove(&folder);

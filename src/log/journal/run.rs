@@ -42,7 +42,8 @@ pub(crate) struct Run {
 impl Run {
     /// Syncs the segment, so that the entries are no longer needed. None may be added from now on.
     pub(super) fn settle(&self) -> io::Result<()> {
-        let (mut is_settled, end) = (self.is_settled.lock(), self.end.lock().offset);
+        let mut is_settled = self.is_settled.lock();
+        let end = self.end.lock().offset;
         if !*is_settled && self.view.recovery_point() < end {
             self.sync(end)?;
         }
@@ -50,6 +51,10 @@ impl Run {
         Ok(())
     }
 
+    /// Syncs the segment, and raises the log's recovery point to the offset `end`.
+    ///
+    /// If a sync of the log has failed since the run began, the run's records are written again
+    /// first, and the recovery point stays: the log's other files may still be unsynced.
     fn sync(&self, end: Offset) -> io::Result<()> {
         let place = self.segment.place();
         let file = match place.files.open(&self.path) {
@@ -57,6 +62,7 @@ impl Run {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             opened => opened.and_then(|_| self.segment.file())?,
         };
+
         let _running = place.sync_failures.running.lock();
         let has_failed = place.sync_failures.count() != self.failures;
         if has_failed {
@@ -76,7 +82,8 @@ impl Run {
 impl Log {
     /// Whether the log's syncs may go through the journal.
     pub(crate) fn uses_journal(&self) -> bool {
-        self.settings.syncs_each() && self.journal.as_ref().is_some_and(|it| it.size_max() > 0)
+        self.settings.syncs_each()
+            && self.journal.as_ref().is_some_and(|journal| journal.size_max() > 0)
     }
 
     /// The journal's next job: see [`super::Journal::next_job`]. Due after each call of [`Log::journal`].
@@ -84,6 +91,7 @@ impl Log {
         self.journal.as_ref()?.next_job()
     }
 
+    /// The log's last run, unless it was released.
     fn live_run(&self) -> Option<&Arc<Run>> {
         self.run.as_ref().filter(|run| !run.is_released.load(Ordering::Acquire))
     }
@@ -97,13 +105,20 @@ impl Log {
     /// Adds all records that are not durable to the journal. None if the log's own files must be synced instead: for
     /// large batches, if more than the active segment has changed, or if the journal has no room.
     pub fn journal(&mut self) -> Option<Ticket> {
-        let is_plain = !self.is_failed() && !self.needs_rewriting() && self.gap.is_none();
-        let journal = self.journal.as_ref().filter(|_| self.uses_journal() && is_plain)?;
+        let is_healthy = !self.is_failed() && !self.needs_rewriting() && self.gap.is_none();
+        let journal = self.journal.as_ref()?;
+        if !self.uses_journal() || !is_healthy {
+            return None;
+        }
+
+        // The entry begins where the last one has ended, or else at the recovery point.
         let segment = &self.active.segment;
-        let synced = self.recovery_point();
+        let recovery_point = self.recovery_point();
         let from = match self.live_run().map(|run| *run.end.lock()) {
-            Some(end) if end.offset >= synced && end.segment == segment.base_offset() => end,
-            _ => self.view.recent_end(synced)?,
+            Some(end) if end.offset >= recovery_point && end.segment == segment.base_offset() => {
+                end
+            }
+            _ => self.view.recent_end(recovery_point)?,
         };
         let to = End {
             offset: self.log_end_offset(),
@@ -117,17 +132,23 @@ impl Log {
         {
             return None;
         }
-        let bytes = segment.recent(from.position..to.position).or_else(|| {
-            let mut bytes = vec![0; len];
-            read_exact_at(&*segment.file().ok()?, &mut bytes, from.position).ok().map(|()| bytes)
-        })?;
-        let known = self.live_run().filter(|run| Arc::ptr_eq(&run.segment, segment));
+
+        let bytes = match segment.recent(from.position..to.position) {
+            Some(bytes) => bytes,
+            None => {
+                let mut bytes = vec![0; len];
+                read_exact_at(&*segment.file().ok()?, &mut bytes, from.position).ok()?;
+                bytes
+            }
+        };
+        let last_run = self.live_run().filter(|run| Arc::ptr_eq(&run.segment, segment));
         let (run, ticket) =
-            journal.add(known, |generation| self.new_run(generation, from), &bytes, to)?;
+            journal.add(last_run, |generation| self.new_run(generation, from), &bytes, to)?;
         self.run = Some(run);
         Some(ticket)
     }
 
+    /// A run of the active segment that begins at `from`, in the journal file of `generation`.
     fn new_run(&self, generation: u64, from: End) -> Run {
         let file = names::file(from.segment, names::LOG);
         Run {
@@ -148,7 +169,9 @@ impl Log {
 
     /// Voids the log's entries in the journal, before records are cut. An error leaves the log as it is.
     pub(crate) fn leave_journal(&mut self) -> io::Result<()> {
-        self.journal.as_ref().map_or(Ok(()), |journal| journal.release(&self.dir()))?;
+        if let Some(journal) = &self.journal {
+            journal.release(&self.dir())?;
+        }
         self.run = None;
         Ok(())
     }

@@ -6,7 +6,7 @@ use vltava_protocol::types::Millis;
 /// The bounds for the folders of one log directory.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// The time; none while nothing may expire.
+    /// The current time; none while nothing may expire.
     pub now: Option<Millis>,
     /// `log.aside.retention.ms`.
     pub retention_ms: Millis,
@@ -18,61 +18,76 @@ pub struct Bounds {
     pub is_full: bool,
     /// `undo.window.ms`.
     pub window_ms: Millis,
-    /// The room that deleted records must give up.
+    /// The bytes that the folders for undo must free on the disk.
     pub lacking_bytes: u64,
 }
 
 /// The part of a folder that must go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Share {
-    /// The folder.
+    /// The whole folder.
     All,
-    /// Its oldest segments, with at least so many bytes.
+    /// The folder's oldest segments, with at least this many bytes.
     Oldest(u64),
 }
 
 impl Bounds {
-    /// The folders that must go now. Deleted records make room, the oldest first. Records that may have been committed
-    /// give way only to a full disk, only beyond their reserve, and one folder at a time, when nothing else is left.
-    pub fn exceeded<'a>(&self, all: &'a [Kept]) -> Vec<(&'a Kept, Share)> {
-        let is_older = |one: &Kept, limit_ms: Millis| {
-            limit_ms >= 0 && self.now.is_some_and(|now| now.saturating_sub(one.since) > limit_ms)
-        };
-        let is_due = |one: &&Kept| match one.kind {
-            Kind::Aside => is_older(one, self.retention_ms),
-            Kind::Tail => {
-                self.is_short
-                    || self.is_full
-                    || is_older(one, KEPT_MS)
-                    || is_older(one, self.retention_ms)
-            }
-            Kind::Undo => {
-                is_older(one, one.whole.as_ref().map_or(0, |it| it.delay_ms).max(self.window_ms))
-            }
-            Kind::Mirror => is_older(one, KEPT_MS),
-            Kind::Damaged | Kind::Stray => false,
-        };
-        let (due, mut others): (Vec<_>, Vec<_>) = all.iter().partition(is_due);
-        others.retain(|one| one.kind == Kind::Undo && one.bytes > 0);
+    /// Returns those of `folders` that must go now, each with the part that must go.
+    ///
+    /// Folders that have expired go first. If the disk needs more room, the folders for undo give
+    /// it, the oldest first. Records that may have been committed give way only to a full disk,
+    /// only beyond their reserve, and one folder at a time, when nothing else is left.
+    pub fn exceeded<'a>(&self, folders: &'a [Kept]) -> Vec<(&'a Kept, Share)> {
+        let (expired, mut undoable): (Vec<_>, Vec<_>) =
+            folders.iter().partition(|folder| self.has_expired(folder));
+        let mut freed: u64 = expired.iter().map(|folder| folder.bytes).sum();
+        let mut due = Vec::from_iter(expired.into_iter().map(|folder| (folder, Share::All)));
+
+        undoable.retain(|folder| folder.kind == Kind::Undo && folder.bytes > 0);
         // Without its note a folder can only go as a whole, so it goes last.
-        others.retain(|one| !one.is_unreadable || self.is_full);
-        others.sort_by_key(|one| (one.is_unreadable, one.since));
-        let mut freed: u64 = due.iter().map(|one| one.bytes).sum();
-        let mut due = Vec::from_iter(due.into_iter().map(|one| (one, Share::All)));
-        for oldest in others {
+        undoable.retain(|folder| !folder.is_unreadable || self.is_full);
+        undoable.sort_by_key(|folder| (folder.is_unreadable, folder.since));
+        for oldest in undoable {
             if freed < self.lacking_bytes {
                 due.push((oldest, Share::Oldest(oldest.bytes.min(self.lacking_bytes - freed))));
                 freed += oldest.bytes;
             }
         }
-        let aside = || all.iter().filter(|one| one.kind == Kind::Aside);
+
+        let aside = folders.iter().filter(|folder| folder.kind == Kind::Aside);
         if due.is_empty()
             && self.is_full
-            && aside().map(|one| one.bytes).sum::<u64>() > self.reserved_bytes
+            && aside.clone().map(|folder| folder.bytes).sum::<u64>() > self.reserved_bytes
+            && let Some(largest) = aside.max_by_key(|folder| folder.bytes)
         {
-            due.extend(aside().max_by_key(|one| one.bytes).map(|one| (one, Share::All)));
+            due.push((largest, Share::All));
         }
         due
+    }
+
+    /// Whether a folder must go as a whole: by its age, or, for an uncommitted tail, as soon as the
+    /// disk is short of room.
+    fn has_expired(&self, folder: &Kept) -> bool {
+        match folder.kind {
+            Kind::Aside => self.is_older(folder, self.retention_ms),
+            Kind::Tail => {
+                self.is_short
+                    || self.is_full
+                    || self.is_older(folder, KEPT_MS)
+                    || self.is_older(folder, self.retention_ms)
+            }
+            Kind::Undo => {
+                let delay_ms = folder.whole.as_ref().map_or(0, |whole| whole.delay_ms);
+                self.is_older(folder, delay_ms.max(self.window_ms))
+            }
+            Kind::Mirror => self.is_older(folder, KEPT_MS),
+            Kind::Damaged | Kind::Stray => false,
+        }
+    }
+
+    /// Whether a folder is older than `limit_ms`. A negative limit is never reached.
+    fn is_older(&self, folder: &Kept, limit_ms: Millis) -> bool {
+        limit_ms >= 0 && self.now.is_some_and(|now| now.saturating_sub(folder.since) > limit_ms)
     }
 }
 

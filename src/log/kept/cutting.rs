@@ -13,6 +13,7 @@ use crate::{Log, names};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset};
 
+/// The bytes that are copied at a time.
 const CHUNK: u64 = 1 << 20;
 
 /// A run of whole batches within one segment.
@@ -25,36 +26,39 @@ struct Piece {
 }
 
 impl Piece {
-    /// The piece of `segment` that covers `offsets`. The segment ends at `next`.
-    fn of(segment: &Arc<Segment>, next: Offset, offsets: &Range<Offset>) -> Result<Self, Error> {
+    /// Finds the batches of `segment` that cover `offsets`. The segment ends at the offset `next`.
+    fn find(segment: &Arc<Segment>, next: Offset, offsets: &Range<Offset>) -> Result<Self, Error> {
         let mut first_offset = segment.base_offset();
         let size = segment.size();
         let mut bytes = 0..size;
         if offsets.start > first_offset {
-            let found = segment.locate(offsets.start, size)?;
-            bytes.start = found.map_or(size, |found| found.position);
-            first_offset = found.map_or(first_offset, |found| found.header.base_offset);
+            let located = segment.locate(offsets.start, size)?;
+            bytes.start = located.map_or(size, |located| located.position);
+            first_offset = located.map_or(first_offset, |located| located.header.base_offset);
         }
         if offsets.end < next
-            && let Some(found) = segment.locate(offsets.end, size)?
+            && let Some(located) = segment.locate(offsets.end, size)?
         {
-            let is_split = found.header.base_offset < offsets.end;
-            bytes.end = if is_split { found.end() } else { found.position };
+            let is_split = located.header.base_offset < offsets.end;
+            bytes.end = if is_split { located.end() } else { located.position };
         }
         Ok(Self { segment: segment.clone(), first_offset, bytes, may_link: false })
     }
 
+    /// Links or copies the batches into a file in `folder`, and returns that file for its sync.
     fn store(&self, files: &dyn Files, folder: &Path) -> io::Result<Arc<dyn File>> {
         let path = folder.join(names::file(self.first_offset, names::LOG));
         if self.may_link && files.link(&self.segment.path(names::LOG), &path).is_ok() {
             return self.segment.file();
         }
+
         let size = self.bytes.end - self.bytes.start;
         // Check free space before copying: a failed copy would fill the disk for all other partitions.
         if files.volume(folder).is_some_and(|volume| volume.free < size + size / 4) {
             let text = format!("the disk has no room for {size} bytes");
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
         }
+
         let from = self.segment.file()?;
         let to = files.create(&path)?;
         let mut buffer = Vec::new();
@@ -82,10 +86,16 @@ impl Log {
         if pieces.is_empty() {
             return Ok(None);
         }
-        let made = folder::make(&self.place, kind, now, |folder, sync| {
-            pieces.iter().try_for_each(|piece| sync(&*piece.store(&*self.place.files, folder)?))
-        });
-        made.map(Some).map_err(Error::io(self.dir().display()))
+
+        let path = folder::make(&self.place, kind, now, |folder, sync| {
+            for piece in &pieces {
+                let file = piece.store(&*self.place.files, folder)?;
+                sync(&*file)?;
+            }
+            Ok(())
+        })
+        .map_err(Error::io(self.dir().display()))?;
+        Ok(Some(path))
     }
 
     /// Removes a folder of [`Log::keep_outside`], because the cut has not happened.
@@ -93,29 +103,37 @@ impl Log {
         folder::remove_folder(&*self.place.files, folder)
     }
 
+    /// Finds the batches before `head` and from `tail` on, segment by segment.
     fn pieces(&self, head: Offset, tail: Offset, kind: Kind) -> Result<Vec<Piece>, Error> {
         let start = self.log_start_offset();
         let end = self.log_end_offset();
-        let parts =
+        let ranges =
             if head >= tail { [start..end, 0..0] } else { [start..head, tail.max(start)..end] };
-        // A truncation empties the segment in place in which it begins. A mirror begins a new log instead, and so
+        // Only a file that leaves the log whole may be linked. A truncation cuts the segment in
+        // which it begins in place. A mirror that loses everything begins a new log instead, and so
         // does a caller that keeps all records as the head.
         let all_leave = (kind == Kind::Mirror && tail <= start) || head == Offset::MAX;
+
         let segments = self.view.segments();
         let mut pieces = Vec::new();
-        for (at, segment) in segments.iter().enumerate() {
+        for (index, segment) in segments.iter().enumerate() {
             let base = segment.base_offset();
-            let next = segments.get(at + 1).map(|it| it.base_offset());
-            let leaves = all_leave || base > tail.max(start) || next.is_some_and(|it| it <= head);
+            let next = segments.get(index + 1).map(|next| next.base_offset());
+            let leaves =
+                all_leave || base > tail.max(start) || next.is_some_and(|next| next <= head);
             let next = next.unwrap_or(end);
-            for offsets in parts.iter().filter(|it| it.start.max(base) < it.end.min(next)) {
-                let piece = match Piece::of(segment, next, offsets) {
+
+            for offsets in ranges.iter().filter(|range| range.start.max(base) < range.end.min(next))
+            {
+                let piece = match Piece::find(segment, next, offsets) {
                     // Damage hides the position, so the whole segment is kept.
-                    Err(Error::Corrupt(_)) => Piece::of(segment, next, &(base..next))?,
+                    Err(Error::Corrupt(_)) => Piece::find(segment, next, &(base..next))?,
                     piece => piece?,
                 };
                 let may_link = leaves && piece.bytes == (0..segment.size());
-                pieces.extend((!piece.bytes.is_empty()).then_some(Piece { may_link, ..piece }));
+                if !piece.bytes.is_empty() {
+                    pieces.push(Piece { may_link, ..piece });
+                }
             }
         }
         Ok(pieces)

@@ -12,9 +12,12 @@ use vltava_protocol::types::Millis;
 /// The name of a folder that is being filled. It has only copies, so the next opening of the log removes it.
 pub(crate) const UNFINISHED: &str = "cut.tmp";
 
-/// Makes a folder in the directory of `place`, into which `fill` writes segments, and syncs each with the function
-/// that it gets. The folder is durable unless it is a [`Kind::Tail`]: no producer was promised that, and a failover
-/// would wait for it.
+/// Makes a folder in the directory of `place`, with a copy of the log's data keys, and returns its
+/// path. `fill` writes the segments into the folder that it gets, and syncs each with the function
+/// that it gets.
+///
+/// The folder is durable unless it is a [`Kind::Tail`]: no producer was promised that, and a
+/// failover would wait for it.
 pub(super) fn make(
     place: &Place,
     kind: Kind,
@@ -27,6 +30,7 @@ pub(super) fn make(
     let folder = kind.free_folder(files, &dir, now);
     let syncs = kind != Kind::Tail;
     let sync_dir = |dir: &Path| if syncs { files.fsync_dir(dir) } else { Ok(()) };
+
     let make = || {
         remove_folder(files, &unfinished)?;
         files.create_dir(&unfinished)?;
@@ -35,13 +39,18 @@ pub(super) fn make(
             let durability = if syncs { Durability::All } else { Durability::None };
             copy_keys(files, &dir, &unfinished, durability)?;
         }
+
         sync_dir(&unfinished)?;
         files.rename(&unfinished, &folder)?;
         sync_dir(&dir)?;
         dir.parent().map_or(Ok(()), sync_dir)
     };
+
     // The log still has all the records, and partial copies would fill the disk.
-    make().inspect_err(|_| drop(remove_folder(files, &unfinished)))?;
+    if let Err(error) = make() {
+        let _ = remove_folder(files, &unfinished);
+        return Err(error);
+    }
     Ok(folder)
 }
 

@@ -1,6 +1,8 @@
-//! The list of the folders in which a node keeps records outside of its logs, and the way back for a stray.
+//! The list of the folders in which a node keeps records outside of its logs. A stray can also
+//! become its partition's log again.
 //!
-//! The disks are the truth: strays are listed at the start, and a partition's folders when its log is opened or cut.
+//! The list only mirrors the disks: strays are listed at the start, and a partition's folders when
+//! its log is opened or cut.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,18 +20,21 @@ use vltava_protocol::types::{LeaderEpoch, TopicId, TopicPartition, Uuid};
 /// The folders of each partition, under the name that a stray of it would have.
 pub(crate) type KeptList = BTreeMap<String, Vec<Kept>>;
 
-fn key(at: &TopicPartition) -> String {
-    names::stray(at, Uuid::ZERO)
+fn key(partition: &TopicPartition) -> String {
+    names::stray(partition, Uuid::ZERO)
 }
 
 /// The size of the segments in `dir`, and with `depth` 1 in its folders too.
 fn size(files: &dyn Files, dir: &Path, depth: u8) -> u64 {
-    let each = files.list(dir).unwrap_or_default().into_iter().map(|entry| match entry.is_dir {
-        true if depth > 0 => size(files, &dir.join(entry.name), depth - 1),
-        false if entry.name.ends_with(names::LOG) => files.len(&dir.join(entry.name)).unwrap_or(0),
-        _ => 0,
-    });
-    each.sum()
+    let mut total = 0;
+    for entry in files.list(dir).unwrap_or_default() {
+        if entry.is_dir && depth > 0 {
+            total += size(files, &dir.join(entry.name), depth - 1);
+        } else if !entry.is_dir && entry.name.ends_with(names::LOG) {
+            total += files.len(&dir.join(entry.name)).unwrap_or(0);
+        }
+    }
+    total
 }
 
 impl LogManager {
@@ -38,35 +43,39 @@ impl LogManager {
         self.kept.lock().values().flatten().cloned().collect()
     }
 
+    /// Adds a folder to the list, in place of an earlier entry for its path.
     pub(crate) fn list_kept(&self, kept: Kept) {
         let mut list = self.kept.lock();
-        let known = list.entry(key(&kept.partition)).or_default();
-        let is_reported = |one: &Kept| one.is_unreadable && one.path == kept.path;
-        if kept.is_unreadable && !known.iter().any(is_reported) {
+        let folders = list.entry(key(&kept.partition)).or_default();
+        if kept.is_unreadable
+            && !folders.iter().any(|listed| listed.is_unreadable && listed.path == kept.path)
+        {
             tracing::warn!(folder = %kept.path.display(), "a note for undo is damaged or of a later release: its folder is kept, but cannot be restored");
         }
-        known.retain(|one| one.path != kept.path);
-        known.push(kept);
+        folders.retain(|listed| listed.path != kept.path);
+        folders.push(kept);
     }
 
-    pub(crate) fn unlist_kept(&self, at: &TopicPartition, is_gone: impl Fn(&Kept) -> bool) {
-        let (mut list, key) = (self.kept.lock(), key(at));
-        if let Some(known) = list.get_mut(&key) {
-            known.retain(|one| !is_gone(one));
-            if known.is_empty() {
+    /// Removes the folders of a partition for which `is_gone` is true from the list.
+    pub(crate) fn unlist_kept(&self, partition: &TopicPartition, is_gone: impl Fn(&Kept) -> bool) {
+        let mut list = self.kept.lock();
+        let key = key(partition);
+        if let Some(folders) = list.get_mut(&key) {
+            folders.retain(|folder| !is_gone(folder));
+            if folders.is_empty() {
                 list.remove(&key);
             }
         }
     }
 
     /// Adds the folders in a partition's directory to the list.
-    pub fn note_folders(&self, log_dir: usize, at: &TopicPartition) {
-        let Some(dir) = self.partition_path(log_dir, at) else { return };
-        for entry in self.files().list(&dir).unwrap_or_default().into_iter().filter(|it| it.is_dir)
+    pub fn note_folders(&self, log_dir: usize, partition: &TopicPartition) {
+        let Some(dir) = self.partition_path(log_dir, partition) else { return };
+        for entry in
+            self.files().list(&dir).unwrap_or_default().into_iter().filter(|entry| entry.is_dir)
         {
             let Some((kind, since)) = Kind::of_folder(&entry.name) else { continue };
             let path = dir.join(entry.name);
-            let partition = at.clone();
             let bytes = size(&**self.files(), &path, 0);
             let is_unreadable =
                 kind == Kind::Undo && undo::read_note(&**self.files(), &path).is_err();
@@ -74,7 +83,7 @@ impl LogManager {
                 kind,
                 log_dir,
                 path,
-                partition,
+                partition: partition.clone(),
                 topic_id: None,
                 since,
                 bytes,
@@ -89,10 +98,9 @@ impl LogManager {
         let name = path.file_name().map(|name| names::directory(&name.to_string_lossy()));
         let Some(Directory::Stray(partition)) = name else { return };
         let topic_id = partition_metadata::read(&**self.files(), &path).ok().flatten();
-        let kind = Kind::Stray;
         let bytes = size(&**self.files(), &path, 1);
         self.list_kept(Kept {
-            kind,
+            kind: Kind::Stray,
             log_dir,
             path,
             partition,
@@ -106,37 +114,42 @@ impl LogManager {
 
     /// Moves the folders of a partition's directory into a stray before the replica leaves that disk: no other replica
     /// has their records. Those that were never committed, or were deleted, go with the log.
-    pub fn spare_folders(&self, log_dir: usize, at: &TopicPartition) -> io::Result<()> {
+    pub fn spare_folders(&self, log_dir: usize, partition: &TopicPartition) -> io::Result<()> {
         let files = self.files();
-        let dir = self.path_of(log_dir, at)?;
+        let dir = self.path_of(log_dir, partition)?;
         let mut folders = match files.list(&dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             entries => entries?,
         };
-        self.leave_notes(log_dir, at);
-        let goes =
-            |name: &str| [Kind::Tail, Kind::Undo].iter().any(|kind| name.starts_with(kind.name()));
-        folders.retain(|entry| entry.is_dir && !goes(&entry.name));
+        self.leave_notes(log_dir, partition);
+
+        let goes_with_log =
+            |name: &str| name.starts_with(Kind::Tail.name()) || name.starts_with(Kind::Undo.name());
+        folders.retain(|entry| entry.is_dir && !goes_with_log(&entry.name));
         if folders.is_empty() {
             return Ok(());
         }
-        let stray = dir.with_file_name(names::stray(at, Uuid::random()));
+
+        let stray = dir.with_file_name(names::stray(partition, Uuid::random()));
         files.create_dir(&stray)?;
         files.fsync_dir(self.dirs()[log_dir].path())?;
         for folder in folders {
             files.rename(&dir.join(&folder.name), &stray.join(&folder.name))?;
         }
-        tracing::warn!(partition = %at, path = %stray.display(), "records that were truncated from this replica are kept in this directory");
+
+        tracing::warn!(partition = %partition, path = %stray.display(), "records that were truncated from this replica are kept in this directory");
         self.note_stray(log_dir, stray.clone());
         files.fsync_dir(&stray)
     }
 
     /// Whether a folder still exists. One that an operator has removed or renamed leaves the list.
     pub fn confirm_kept(&self, kept: &Kept) -> bool {
-        let is_gone =
-            self.files().list(&kept.path).is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
+        let is_gone = self
+            .files()
+            .list(&kept.path)
+            .is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
         if is_gone {
-            self.unlist_kept(&kept.partition, |one| one.path == kept.path);
+            self.unlist_kept(&kept.partition, |listed| listed.path == kept.path);
             self.note_folders(kept.log_dir, &kept.partition);
         }
         !is_gone
@@ -146,87 +159,95 @@ impl LogManager {
     pub fn remove_kept(&self, kept: &Kept) -> io::Result<()> {
         match kept.kind {
             Kind::Undo => {
-                undo::miss_folder(&**self.files(), &kept.path);
+                undo::note_folder_missing(&**self.files(), &kept.path);
                 self.erase(kept.log_dir, &kept.path)?;
             }
             _ => remove_folder(&**self.files(), &kept.path)?,
         }
-        self.unlist_kept(&kept.partition, |one| one.path == kept.path);
+        self.unlist_kept(&kept.partition, |listed| listed.path == kept.path);
         Ok(())
     }
 
     /// Removes a folder that may have a note, unless it is being restored.
     pub fn erase(&self, log_dir: usize, folder: &Path) -> io::Result<()> {
-        let _alone = self.dirs()[log_dir].undoing.lock();
+        let _undoing = self.dirs()[log_dir].undoing.lock();
         undo::remove(&**self.files(), folder)
     }
 
-    /// The kept log of a deleted topic.
-    pub fn whole_of(&self, at: &TopicPartition, topic_id: TopicId) -> Option<Kept> {
-        let is_it = |one: &&Kept| one.whole.as_ref().is_some_and(|it| it.topic_id == topic_id);
+    /// Finds the kept log of a deleted topic's partition, in a log directory that works.
+    pub fn whole_of(&self, partition: &TopicPartition, topic_id: TopicId) -> Option<Kept> {
         let list = self.kept.lock();
-        list.get(&key(at))?.iter().filter(is_it).find(|one| self.is_working(one.log_dir)).cloned()
+        list.get(&key(partition))?
+            .iter()
+            .filter(|folder| folder.whole.as_ref().is_some_and(|whole| whole.topic_id == topic_id))
+            .find(|folder| self.is_working(folder.log_dir))
+            .cloned()
     }
 
+    /// The size of the segments in `dir`, and in its folders down to `depth`.
     pub(crate) fn size_of(&self, dir: &Path, depth: u8) -> u64 {
         size(&**self.files(), dir, depth)
     }
 
     /// The path of a partition in a log directory, whether it exists or not.
-    pub fn path_of(&self, log_dir: usize, at: &TopicPartition) -> io::Result<PathBuf> {
-        self.partition_path(log_dir, at).ok_or_else(|| io::ErrorKind::NotFound.into())
+    pub fn path_of(&self, log_dir: usize, partition: &TopicPartition) -> io::Result<PathBuf> {
+        self.partition_path(log_dir, partition).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
     /// The checkpointed offsets of a log.
-    pub fn offsets_at_rest(&self, log_dir: usize, at: &TopicPartition) -> LogOffsets {
-        let known = self.dirs()[log_dir].checkpointed.lock().known(at);
-        let recovery_point = known.recovery_point;
-        let high_watermark = known.high_watermark;
+    pub fn offsets_at_rest(&self, log_dir: usize, partition: &TopicPartition) -> LogOffsets {
+        let checkpointed = self.dirs()[log_dir].checkpointed.lock().get(partition);
         LogOffsets {
-            recovery_point,
-            high_watermark,
-            log_start_offset: Some(known.log_start_offset),
+            recovery_point: checkpointed.recovery_point,
+            high_watermark: checkpointed.high_watermark,
+            log_start_offset: Some(checkpointed.log_start_offset),
         }
     }
 
-    /// Has a log checked like one that was not closed: the last clean stop says nothing about it.
-    pub(crate) fn doubt(&self, log_dir: usize, at: &TopicPartition) {
-        self.dirs()[log_dir].checkpointed.lock().opened(at);
+    /// Makes the next opening check a log as after a crash: the last clean stop says nothing about
+    /// it.
+    pub(crate) fn mark_unclean(&self, log_dir: usize, partition: &TopicPartition) {
+        self.dirs()[log_dir].checkpointed.lock().opened(partition);
     }
 
-    /// Gives a folder of a log directory the name of a partition.
+    /// Makes a folder of a log directory the log of `partition`, durably. The checkpointed offsets
+    /// of an earlier log of that name are removed first.
     pub(crate) fn install(
         &self,
         log_dir: usize,
         folder: &Path,
-        at: &TopicPartition,
+        partition: &TopicPartition,
     ) -> Result<(), Error> {
         let dir = &self.dirs()[log_dir];
-        self.forget(log_dir, at);
-        self.write_off(dir, at)?;
-        self.doubt(log_dir, at);
+        self.forget(log_dir, partition);
+        self.purge_from_checkpoints(dir, partition)?;
+        self.mark_unclean(log_dir, partition);
         self.files()
-            .rename(folder, &self.path_of(log_dir, at)?)
+            .rename(folder, &self.path_of(log_dir, partition)?)
             .map_err(Error::io(folder.display()))?;
         Ok(self.files().fsync_dir(&dir.path)?)
     }
 
     /// The best stray of a partition, by last leader epoch and size. Uses the disk only if there is one.
-    pub fn stray_of(&self, at: &TopicPartition, topic_id: TopicId) -> Option<Kept> {
+    pub fn stray_of(&self, partition: &TopicPartition, topic_id: TopicId) -> Option<Kept> {
         if vltava_runtime::faults::is_planted("disaster-stray-ignored") {
             return None;
         }
-        let all = self.kept.lock().get(&key(at))?.clone();
-        let is_usable = |at: usize| self.is_working(at) && !self.devices()[at].is_stuck();
-        let own =
-            all.into_iter().filter(|one| one.topic_id == Some(topic_id) && is_usable(one.log_dir));
-        own.filter(|one| self.confirm_kept(one))
-            .max_by_key(|one| (one.bytes > 0, self.last_epoch_in(&one.path), one.bytes))
+
+        let folders = self.kept.lock().get(&key(partition))?.clone();
+        folders
+            .into_iter()
+            .filter(|stray| stray.topic_id == Some(topic_id))
+            .filter(|stray| {
+                self.is_working(stray.log_dir) && !self.devices()[stray.log_dir].is_stuck()
+            })
+            .filter(|stray| self.confirm_kept(stray))
+            .max_by_key(|stray| (stray.bytes > 0, self.last_epoch_in(&stray.path), stray.bytes))
     }
 
     /// The last leader epoch that a log has stored, without opening it.
-    pub fn stored_epoch(&self, log_dir: usize, at: &TopicPartition) -> Option<LeaderEpoch> {
-        self.last_epoch_in(&self.partition_path(log_dir, at)?)
+    pub fn stored_epoch(&self, log_dir: usize, partition: &TopicPartition) -> Option<LeaderEpoch> {
+        self.last_epoch_in(&self.partition_path(log_dir, partition)?)
     }
 
     fn last_epoch_in(&self, dir: &Path) -> Option<LeaderEpoch> {
@@ -234,30 +255,36 @@ impl LogManager {
     }
 
     /// Makes a stray the log of its partition again. False if a log with that name has ever had a record.
-    pub fn take_back(&self, stray: &Kept, at: &TopicPartition) -> Result<bool, Error> {
+    pub fn take_back(&self, stray: &Kept, partition: &TopicPartition) -> Result<bool, Error> {
         let dir = &self.dirs()[stray.log_dir];
-        let path = dir.path.join(names::partition(at));
+        let path = dir.path.join(names::partition(partition));
         match self.files().list(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             entries => {
-                let is_later =
-                    |name: &str| names::offset(name, names::LOG).is_some_and(|it| it > 0);
-                let has_more = entries?.iter().any(|entry| entry.is_dir || is_later(&entry.name));
-                if has_more || self.has_records(stray.log_dir, at)? {
+                // A folder or a segment above offset 0 shows that the log has had records.
+                let has_history = entries?.iter().any(|entry| {
+                    entry.is_dir
+                        || names::offset(&entry.name, names::LOG).is_some_and(|base| base > 0)
+                });
+                if has_history || self.has_records(stray.log_dir, partition)? {
                     return Ok(false);
                 }
-                self.set_aside(stray.log_dir, at, |at| names::deleted(at, Uuid::random()))?;
+                self.set_aside(stray.log_dir, partition, |partition| {
+                    names::deleted(partition, Uuid::random())
+                })?;
             }
         }
-        self.install(stray.log_dir, &stray.path, at)?;
-        self.unlist_kept(at, |one| one.path == stray.path);
-        tracing::warn!(partition = %at, path = %stray.path.display(), "the metadata assigns a stray to this node again: it is taken back");
+
+        self.install(stray.log_dir, &stray.path, partition)?;
+        self.unlist_kept(partition, |listed| listed.path == stray.path);
+        tracing::warn!(partition = %partition, path = %stray.path.display(), "the metadata assigns a stray to this node again: it is taken back");
         Ok(true)
     }
 
-    /// Whether a log has no checkpointed high watermark, although no crash explains that: it was put there.
-    pub fn is_unlisted(&self, log_dir: usize, at: &TopicPartition) -> bool {
+    /// Whether a log has no checkpointed high watermark although the last stop was clean, which
+    /// means that somebody has put it there since.
+    pub fn is_unlisted(&self, log_dir: usize, partition: &TopicPartition) -> bool {
         self.dirs().get(log_dir).is_some_and(|dir| dir.clean_shutdown)
-            && self.high_watermark_at_rest(log_dir, at).is_none()
+            && self.high_watermark_at_rest(log_dir, partition).is_none()
     }
 }

@@ -27,6 +27,7 @@ mod rescue;
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 pub use bounds::{Bounds, Share};
 pub(crate) use folder::{UNFINISHED, remove_folder};
@@ -37,8 +38,9 @@ use crate::abandoned::is_same_batch;
 use crate::files::Files;
 use crate::names;
 use crate::salvage::intact_batches;
+use crate::segment::Segment;
 use crate::view::PartitionView;
-use vltava_protocol::types::{Millis, TopicId, TopicPartition};
+use vltava_protocol::types::{Millis, Offset, TopicId, TopicPartition};
 use vltava_protocol::undo::Whole;
 use vltava_protocol::wire::records::BatchHeader;
 
@@ -82,11 +84,12 @@ impl Kind {
 
     /// The kind and the time in the name of a folder in a partition's directory.
     pub fn of_folder(name: &str) -> Option<(Self, Millis)> {
-        let (kind, time) = name.split_once('.')?;
-        Some((Self::ALL.into_iter().find(|one| one.name() == kind)?, time.parse().ok()?))
+        let (prefix, time) = name.split_once('.')?;
+        let kind = Self::ALL.into_iter().find(|kind| kind.name() == prefix)?;
+        Some((kind, time.parse().ok()?))
     }
 
-    /// A path in `dir` for a new folder.
+    /// Returns an unused path in `dir` for a new folder of this kind, with the time `now` or later.
     pub(crate) fn free_folder(self, files: &dyn Files, dir: &Path, now: Millis) -> PathBuf {
         let mut folders = (now..).map(|time| dir.join(format!("{}.{time}", self.name())));
         folders.find(|folder| files.list(folder).is_err()).expect("the range has no end")
@@ -96,11 +99,11 @@ impl Kind {
 /// One folder with records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kept {
-    /// The reason.
+    /// Why the records are kept.
     pub kind: Kind,
     /// The index of its log directory.
     pub log_dir: usize,
-    /// The folder.
+    /// The folder's path.
     pub path: PathBuf,
     /// The partition. In a stray, a long name of a topic is shortened.
     pub partition: TopicPartition,
@@ -117,7 +120,8 @@ pub struct Kept {
 }
 
 impl Kept {
-    /// Whether the log has committed every intact batch of this folder. Reads the whole folder.
+    /// Whether `log` has every intact batch of this folder again, and has committed it. Reads the
+    /// whole folder.
     pub fn is_back_in(
         &self,
         files: &dyn Files,
@@ -127,28 +131,38 @@ impl Kept {
         let segments = log.segments();
         let epochs = log.epochs();
         let committed = log.high_watermark();
-        let has = |kept: &BatchHeader| {
+        let log_has = |kept: &BatchHeader| {
             let offset = kept.last_offset();
-            let epoch = kept.partition_leader_epoch;
-            let after = segments.partition_point(|one| one.base_offset() <= offset);
-            let found =
-                segments[..after].last().and_then(|it| it.locate(offset, it.size()).ok()?);
-            let is_same = match found.filter(|found| found.header.base_offset <= offset) {
-                Some(found) => is_same_batch(&found.header, kept, is_compacted),
-                None => is_compacted && epochs.epoch_for_offset(offset) == Some(epoch),
+            let is_same = match find_batch(&segments, offset) {
+                Some(header) => is_same_batch(&header, kept, is_compacted),
+                // Compaction may have removed the batch. It was there if the same leader wrote its
+                // offset.
+                None => {
+                    is_compacted
+                        && epochs.epoch_for_offset(offset) == Some(kept.partition_leader_epoch)
+                }
             };
             // The segments before the start are about to go.
             is_same && (log.log_start_offset()..committed).contains(&offset)
         };
+
         let mut has_all = true;
         for entry in files.list(&self.path)? {
             if has_all && entry.name.ends_with(names::LOG) {
                 let file = files.open(&self.path.join(&entry.name))?;
                 intact_batches(&*file, BATCH_BYTES_MAX, |batch| {
-                    has_all = has_all && has(batch.header())
+                    has_all = has_all && log_has(batch.header());
                 })?;
             }
         }
         Ok(has_all)
     }
+}
+
+/// The header of the batch that contains `offset`; none if there is none, or if it cannot be read.
+fn find_batch(segments: &[Arc<Segment>], offset: Offset) -> Option<BatchHeader> {
+    let after = segments.partition_point(|segment| segment.base_offset() <= offset);
+    let segment = segments[..after].last()?;
+    let header = segment.locate(offset, segment.size()).ok()??.header;
+    (header.base_offset <= offset).then_some(header)
 }

@@ -26,17 +26,22 @@ pub(crate) fn rescue(
     let files = &*place.files;
     let dir = place.dir();
     let source = files.open(&damaged.path(names::LOG))?;
-    let mut first = None;
+
+    let mut first_offset = None;
     intact_batches(&*source, BATCH_BYTES_MAX, |batch| {
-        first = first.or(Some(batch.header().base_offset).filter(|base| *base >= offset));
+        let base_offset = batch.header().base_offset;
+        if first_offset.is_none() && base_offset >= offset {
+            first_offset = Some(base_offset);
+        }
     })?;
     let later: Vec<_> = later.iter().filter(|segment| segment.size() > 0).collect();
-    if first.is_none() && later.is_empty() {
+    if first_offset.is_none() && later.is_empty() {
         return Ok(None);
     }
+
     let folder = folder::make(place, kind, now, |folder, sync| {
-        let Some(first) = first else { return Ok(()) };
-        let copy = files.create(&folder.join(names::file(first, names::LOG)))?;
+        let Some(first_offset) = first_offset else { return Ok(()) };
+        let copy = files.create(&folder.join(names::file(first_offset, names::LOG)))?;
         let mut written = Ok(());
         let mut len = 0;
         intact_batches(&*source, BATCH_BYTES_MAX, |batch| {
@@ -47,7 +52,9 @@ pub(crate) fn rescue(
         })?;
         written.and_then(|()| sync(&*copy))
     })?;
-    // Only now, because an unfinished folder is removed.
+
+    // The later segments move only once the folder has its name, because an unfinished folder is
+    // removed with its content.
     for segment in later {
         segment.close_file();
         let name = names::file(segment.base_offset(), names::LOG);

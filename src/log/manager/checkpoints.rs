@@ -11,13 +11,15 @@ impl LogManager {
     /// Writes all checkpoint files of all log directories: see [`LogManager::write_checkpoint`].
     pub fn write_checkpoints(&self) {
         for name in FILES {
-            (0..self.dirs.len()).for_each(|log_dir| self.write_checkpoint(log_dir, name));
+            for log_dir in 0..self.dirs.len() {
+                self.write_checkpoint(log_dir, name);
+            }
         }
     }
 
     /// Writes a checkpoint file if it has changed. Any error but a resource shortage takes the log directory offline.
     pub fn write_checkpoint(&self, log_dir: usize, name: &'static str) {
-        let Some(dir) = self.dirs.get(log_dir).filter(|dir| !dir.is_offline()) else { return };
+        let Some(dir) = self.working_dir(log_dir) else { return };
         match self.write_checkpoint_of(dir, name) {
             Ok(()) => {}
             // A resource shortage is harmless: the old checkpoint file stays, and the write is soon retried.
@@ -30,8 +32,8 @@ impl LogManager {
 
     /// Makes the noted log start offsets durable. Callers that come together share one write.
     pub fn store_starts(&self, log_dir: usize) -> Result<(), Error> {
-        let dir = self.dirs.get(log_dir);
-        dir.map_or(Ok(()), |dir| self.write_checkpoint_of(dir, checkpoint::LOG_START_OFFSETS))
+        let Some(dir) = self.dirs.get(log_dir) else { return Ok(()) };
+        self.write_checkpoint_of(dir, checkpoint::LOG_START_OFFSETS)
     }
 
     /// Writes a checkpoint file. The lock on the offsets is not held during the write.
@@ -49,10 +51,17 @@ impl LogManager {
 
     /// Rewrites the checkpoint files without a deleted log, before another log gets its name. One write covers all logs
     /// deleted so far.
-    pub(crate) fn write_off(&self, dir: &LogDir, at: &TopicPartition) -> Result<(), Error> {
-        if !dir.checkpointed.lock().has_trace(at) {
+    pub(crate) fn purge_from_checkpoints(
+        &self,
+        dir: &LogDir,
+        partition: &TopicPartition,
+    ) -> Result<(), Error> {
+        if !dir.checkpointed.lock().has_trace(partition) {
             return Ok(());
         }
-        FILES.into_iter().try_for_each(|name| self.write_checkpoint_of(dir, name))
+        for name in FILES {
+            self.write_checkpoint_of(dir, name)?;
+        }
+        Ok(())
     }
 }

@@ -34,7 +34,6 @@ use crate::cache::{Cache, Limits};
 use crate::encryption::MasterKeys;
 use crate::files::watched::{Failures, WatchedFiles};
 use crate::files::{Durability, Files, remove_if_there, replace};
-use crate::journal::Journal;
 use crate::kept::KeptList;
 use crate::log_dir::{self, CLEAN_SHUTDOWN, LogDir};
 use crate::names::{self, Directory};
@@ -65,25 +64,30 @@ pub struct LogManager {
     failures: Arc<Failures>,
     /// The incarnation id of this process.
     incarnation: Uuid,
+    /// The folders with records that are kept outside of the logs.
     pub(crate) kept: parking_lot::Mutex<KeptList>,
 }
 
 impl LogManager {
-    /// Opens the log directories `paths`, and creates missing ones. A directory that fails is offline. Errors: `Config`
-    /// if another process uses one, or all have failed; `Corrupt` for invalid properties; `Io` for a full disk or a
-    /// lack of descriptors.
+    /// Opens the log directories `paths`, and creates missing ones. A directory that fails with an
+    /// I/O error is offline.
+    ///
+    /// # Errors
+    /// `Config` if another process uses a directory, or if all have failed; `Corrupt` for invalid
+    /// properties; `Io` for a full disk or a lack of file descriptors.
     pub fn open(files: Arc<dyn Files>, paths: &[PathBuf], limits: Limits) -> Result<Self, Error> {
         let failures = Failures::new(paths, &files);
         let files: Arc<dyn Files> = Arc::new(WatchedFiles::new(files, failures.clone()));
+
         let mut dirs = Vec::with_capacity(paths.len());
-        for (at, path) in paths.iter().enumerate() {
-            match log_dir::open(&files, path, (at, &failures)) {
+        for (index, path) in paths.iter().enumerate() {
+            match log_dir::open(&files, path, index, &failures) {
                 Ok(dir) => dirs.push(dir),
                 // A resource shortage fails the start, rather than starting without the directory's partitions.
                 Err(error) if error.is_shortage() => return Err(error),
                 Err(Error::Io(error)) => {
-                    failures.fail(at, &error);
-                    dirs.push(log_dir::offline(path, (at, &failures)));
+                    failures.fail(index, &error);
+                    dirs.push(log_dir::offline(path, index, &failures));
                 }
                 Err(error) => return Err(error),
             }
@@ -91,13 +95,21 @@ impl LogManager {
         if dirs.iter().all(LogDir::is_offline) {
             return Err(Error::Config("none of the log directories (log.dirs) can be used".into()));
         }
-        let journal = |dir: &LogDir| dir.journal.as_ref().map(Arc::downgrade).unwrap_or_default();
-        failures.journals.get_or_init(|| dirs.iter().map(journal).collect());
-        let cache = Cache::new(limits);
-        let master_keys = MasterKeys::default();
-        let incarnation = Uuid::random();
-        let kept = Default::default();
-        Ok(Self { files, cache, master_keys, dirs, failures, incarnation, kept })
+
+        failures.journals.get_or_init(|| {
+            dirs.iter()
+                .map(|dir| dir.journal.as_ref().map(Arc::downgrade).unwrap_or_default())
+                .collect()
+        });
+        Ok(Self {
+            files,
+            cache: Cache::new(limits),
+            master_keys: MasterKeys::default(),
+            dirs,
+            failures,
+            incarnation: Uuid::random(),
+            kept: Default::default(),
+        })
     }
 
     /// Sets the master keys for encrypted topics.
@@ -107,7 +119,9 @@ impl LogManager {
 
     /// Gives each log directory a journal of up to `bytes_max` bytes, unless that is 0.
     pub fn with_journals(self, bytes_max: u64) -> Self {
-        self.dirs.iter().filter_map(LogDir::journal).for_each(|journal| journal.allow(bytes_max));
+        for journal in self.dirs.iter().filter_map(LogDir::journal) {
+            journal.allow(bytes_max);
+        }
         self
     }
 
@@ -130,13 +144,15 @@ impl LogManager {
         self.store_directory_ids();
         for dir in self.dirs.iter().filter(|dir| dir.clean_shutdown && !dir.is_offline()) {
             let removed = failed_sync::clear(&*self.files, &dir.path)
-                .and_then(|()| remove_if_there(&*self.files, &dir.path.join(CLEAN_SHUTDOWN)));
-            if let Err(error) = removed.and_then(|()| self.files.fsync_dir(&dir.path)) {
+                .and_then(|()| remove_if_there(&*self.files, &dir.path.join(CLEAN_SHUTDOWN)))
+                .and_then(|()| self.files.fsync_dir(&dir.path));
+            if let Err(error) = removed {
                 dir.set_offline(&error);
             }
         }
     }
 
+    /// Writes the ids of all log directories into each of them, if the node has several.
     fn store_directory_ids(&self) {
         let Some(ids) = self.present_ids().filter(|ids| ids.len() > 1) else { return };
         for dir in self.dirs.iter().filter(|dir| dir.earlier_ids != ids && !dir.is_offline()) {
@@ -162,14 +178,19 @@ impl LogManager {
         self.dirs.get(log_dir).is_some_and(|dir| !dir.is_offline())
     }
 
+    /// The log directory with this index, unless it has failed.
+    fn working_dir(&self, log_dir: usize) -> Option<&LogDir> {
+        self.dirs.get(log_dir).filter(|dir| !dir.is_offline())
+    }
+
     /// Whether the log directory with this index takes no records for lack of room. Never waits for the disk.
     pub fn is_full(&self, log_dir: usize) -> bool {
         self.dirs.get(log_dir).is_some_and(|dir| !dir.is_offline() && dir.room().was_full())
     }
 
-    /// Registers `told` as the callback for a failed log directory; it runs on the thread that notices.
-    pub fn on_failure(&self, told: impl Fn() + Send + Sync + 'static) {
-        self.failures.on_failure(told);
+    /// Registers the `callback` for a failed log directory. It runs on the thread that notices.
+    pub fn on_failure(&self, callback: impl Fn() + Send + Sync + 'static) {
+        self.failures.on_failure(callback);
     }
 
     /// The file system, which takes a log directory offline if its device breaks.
@@ -194,52 +215,67 @@ impl LogManager {
     /// The directories in all log directories that are not offline. Opens no file. Leaves out the logs that this
     /// process is creating: they have the names of deleted ones until they are complete.
     pub fn discover(&self) -> Result<Vec<Discovered>, Error> {
-        let each = (0..self.dirs.len()).map(|log_dir| self.discover_in(log_dir));
-        Ok(each.collect::<Result<Vec<_>, _>>()?.concat())
+        let mut discovered = Vec::new();
+        for log_dir in 0..self.dirs.len() {
+            discovered.extend(self.discover_in(log_dir)?);
+        }
+        Ok(discovered)
     }
 
-    /// Like `discover`, for one log directory.
+    /// Like [`LogManager::discover`], for one log directory. If that cannot be listed, it goes
+    /// offline.
     pub fn discover_in(&self, log_dir: usize) -> Result<Vec<Discovered>, Error> {
-        let mut found = Vec::new();
-        let Some(dir) = self.dirs.get(log_dir).filter(|dir| !dir.is_offline()) else {
-            return Ok(found);
-        };
+        let Some(dir) = self.working_dir(log_dir) else { return Ok(Vec::new()) };
         let entries = match self.files.list(&dir.path) {
             Ok(entries) => entries,
             Err(error) if is_shortage(&error) => return Err(error.into()),
             Err(error) => {
                 dir.set_offline(&error);
-                return Ok(found);
+                return Ok(Vec::new());
             }
         };
+
+        let mut discovered = Vec::new();
         for entry in entries.into_iter().filter(|entry| entry.is_dir) {
             let kind = names::directory(&entry.name);
-            let is_being_made = matches!(&kind, Directory::Deleted(at)
-                if entry.name == names::deleted(at, self.incarnation));
+            let is_being_made = matches!(&kind, Directory::Deleted(partition)
+                if entry.name == names::deleted(partition, self.incarnation));
             if kind != Directory::Other && !is_being_made {
-                found.push(Discovered { log_dir, path: dir.path.join(entry.name), kind });
+                discovered.push(Discovered { log_dir, path: dir.path.join(entry.name), kind });
             }
         }
-        Ok(found)
+        Ok(discovered)
     }
 
-    /// The log directory for a new partition: the working, uncordoned one with the fewest partitions. If all
-    /// directories are cordoned, the first working one, because the partition was assigned to this node.
+    /// Picks the log directory for a new partition: the working, uncordoned one with the fewest
+    /// partitions, and one whose disk hangs only as the last choice. `partitions` has the count for
+    /// each directory.
+    ///
+    /// If all directories are cordoned, picks the first working one, because the partition was
+    /// assigned to this node.
     pub fn pick_dir(
         &self,
         partitions: &[usize],
         is_cordoned: impl Fn(&Path) -> bool,
     ) -> Option<usize> {
-        let usable = || (0..self.dirs.len()).filter(|at| !self.dirs[*at].is_offline());
-        let open = usable().filter(|at| !is_cordoned(&self.dirs[*at].path));
-        let count = |at: &usize| partitions.get(*at).copied().unwrap_or(0);
-        let emptiest = open.min_by_key(|at| (self.dirs[*at].device().is_stuck(), count(at)));
-        emptiest.or_else(|| usable().next())
+        let mut working = (0..self.dirs.len()).filter(|&index| !self.dirs[index].is_offline());
+        let emptiest = working
+            .clone()
+            .filter(|&index| !is_cordoned(&self.dirs[index].path))
+            .min_by_key(|&index| {
+                let count = partitions.get(index).copied().unwrap_or(0);
+                (self.dirs[index].device().is_stuck(), count)
+            });
+        emptiest.or_else(|| working.next())
     }
 
     /// The path of a partition in a log directory, whether it exists or not.
-    pub(crate) fn partition_path(&self, log_dir: usize, at: &TopicPartition) -> Option<PathBuf> {
-        Some(self.dirs.get(log_dir)?.path.join(names::partition(at)))
+    pub(crate) fn partition_path(
+        &self,
+        log_dir: usize,
+        partition: &TopicPartition,
+    ) -> Option<PathBuf> {
+        Some(self.dirs.get(log_dir)?.path.join(names::partition(partition)))
     }
 
     /// The index of the log directory that is configured as `path`.
@@ -254,25 +290,33 @@ impl LogManager {
 
     /// The ids of all log directories, including unopened ones whose ids the working directories have recorded.
     pub fn directory_ids(&self) -> Option<BTreeSet<Uuid>> {
-        let fits = |ids: &&BTreeSet<Uuid>| {
-            let mut present = (0..self.dirs.len()).filter_map(|at| self.directory_id(at));
-            ids.len() == self.dirs.len() && present.all(|id| ids.contains(&id))
-        };
-        self.present_ids()
-            .or_else(|| self.dirs.iter().map(|dir| &dir.earlier_ids).find(fits).cloned())
+        self.present_ids().or_else(|| {
+            self.dirs.iter().map(|dir| &dir.earlier_ids).find(|ids| self.matches_dirs(ids)).cloned()
+        })
+    }
+
+    /// Whether `ids` has one id for each log directory, among them all ids that could be read.
+    fn matches_dirs(&self, ids: &BTreeSet<Uuid>) -> bool {
+        let mut present = (0..self.dirs.len()).filter_map(|index| self.directory_id(index));
+        ids.len() == self.dirs.len() && present.all(|id| ids.contains(&id))
     }
 
     /// The ids of all log directories, if each one's own id could be read.
     fn present_ids(&self) -> Option<BTreeSet<Uuid>> {
-        (0..self.dirs.len()).map(|at| self.directory_id(at)).collect()
+        (0..self.dirs.len()).map(|index| self.directory_id(index)).collect()
     }
 
     /// Sets a log's offsets for the next checkpoint. `offsets` is called under the lock, so that stale values cannot
     /// overwrite those of a concurrent truncation.
-    pub fn note(&self, log_dir: usize, at: &TopicPartition, offsets: impl FnOnce() -> LogOffsets) {
+    pub fn note(
+        &self,
+        log_dir: usize,
+        partition: &TopicPartition,
+        offsets: impl FnOnce() -> LogOffsets,
+    ) {
         if let Some(dir) = self.dirs.get(log_dir) {
             let mut checkpointed = dir.checkpointed.lock();
-            checkpointed.note(at, offsets());
+            checkpointed.note(partition, offsets());
         }
     }
 
@@ -280,11 +324,11 @@ impl LogManager {
     pub fn note_start(
         &self,
         log_dir: usize,
-        at: &TopicPartition,
+        partition: &TopicPartition,
         offsets: LogOffsets,
     ) -> Result<(), Error> {
         let Some(dir) = self.dirs.get(log_dir) else { return Ok(()) };
-        dir.checkpointed.lock().note(at, offsets);
+        dir.checkpointed.lock().note(partition, offsets);
         self.write_checkpoint_of(dir, checkpoint::LOG_START_OFFSETS)
     }
 
@@ -294,32 +338,38 @@ impl LogManager {
     pub fn truncated(
         &self,
         log_dir: usize,
-        at: &TopicPartition,
+        partition: &TopicPartition,
         offsets: LogOffsets,
     ) -> Result<(), Error> {
         let Some(dir) = self.dirs.get(log_dir) else { return Ok(()) };
         let mut checkpointed = dir.checkpointed.lock();
-        let known = checkpointed.known(at);
+        let before = checkpointed.get(partition);
         let start = offsets.log_start_offset.unwrap_or(0);
-        if offsets.recovery_point < known.recovery_point || start < known.log_start_offset {
-            checkpointed.note(at, offsets);
+        if offsets.recovery_point < before.recovery_point || start < before.log_start_offset {
+            checkpointed.note(partition, offsets);
         }
+
         // Only synced records are compacted. Records appended after the truncation are dirty: otherwise a tombstone
         // among them would expire before the older values of its key are removed, and those would reappear.
-        checkpointed.limit_cleaned(at, offsets.recovery_point);
-        let lowered = [
+        checkpointed.limit_cleaned(partition, offsets.recovery_point);
+
+        let files = [
             checkpoint::RECOVERY_POINTS,
             checkpoint::CLEANER_OFFSETS,
             checkpoint::LOG_START_OFFSETS,
         ]
-        .map(|name| (name, checkpointed.overstates(name, at)));
+        .map(|name| (name, checkpointed.overstates(name, partition)));
         drop(checkpointed);
-        let mut lowered = lowered.into_iter().filter(|(_, is_lowered)| *is_lowered);
-        lowered.try_for_each(|(name, _)| self.write_checkpoint_of(dir, name)).inspect_err(|error| {
-            if !error.is_shortage() {
-                dir.set_offline(error);
+
+        for (name, is_too_high) in files {
+            if is_too_high && let Err(error) = self.write_checkpoint_of(dir, name) {
+                if !error.is_shortage() {
+                    dir.set_offline(&error);
+                }
+                return Err(error);
             }
-        })
+        }
+        Ok(())
     }
 
     /// Like [`LogManager::truncated`], for a truncation that may have removed committed records. The next start must
@@ -327,51 +377,55 @@ impl LogManager {
     pub fn cut(
         &self,
         log_dir: usize,
-        at: &TopicPartition,
+        partition: &TopicPartition,
         offsets: LogOffsets,
     ) -> Result<(), Error> {
-        self.truncated(log_dir, at, offsets)?;
+        self.truncated(log_dir, partition, offsets)?;
         let Some(dir) = self.dirs.get(log_dir) else { return Ok(()) };
         let mut checkpointed = dir.checkpointed.lock();
-        if offsets.high_watermark < checkpointed.known(at).high_watermark {
-            checkpointed.note(at, offsets);
+        if offsets.high_watermark < checkpointed.get(partition).high_watermark {
+            checkpointed.note(partition, offsets);
         }
-        let is_lowered = checkpointed.overstates(checkpoint::HIGH_WATERMARKS, at);
+        let is_lowered = checkpointed.overstates(checkpoint::HIGH_WATERMARKS, partition);
         drop(checkpointed);
         if is_lowered { self.write_checkpoint_of(dir, checkpoint::HIGH_WATERMARKS) } else { Ok(()) }
     }
 
     /// Sets a log's offsets, and marks it as closed.
-    pub fn closed(&self, log_dir: usize, at: &TopicPartition, offsets: LogOffsets) {
+    pub fn closed(&self, log_dir: usize, partition: &TopicPartition, offsets: LogOffsets) {
         if let Some(dir) = self.dirs.get(log_dir) {
             let mut checkpointed = dir.checkpointed.lock();
-            checkpointed.note(at, offsets);
-            checkpointed.closed(at);
+            checkpointed.note(partition, offsets);
+            checkpointed.closed(partition);
         }
     }
 
     /// Removes the checkpoint entries of a log that has left the log directory.
-    pub fn forget(&self, log_dir: usize, at: &TopicPartition) {
+    pub fn forget(&self, log_dir: usize, partition: &TopicPartition) {
         if let Some(dir) = self.dirs.get(log_dir) {
-            dir.checkpointed.lock().forget(at);
-            let path = dir.path.join(names::partition(at));
-            self.unlist_kept(at, |kept| kept.path.starts_with(&path));
+            dir.checkpointed.lock().forget(partition);
+            let path = dir.path.join(names::partition(partition));
+            self.unlist_kept(partition, |kept| kept.path.starts_with(&path));
         }
     }
 
     /// All records below this offset are compacted, as far as is known.
-    pub fn cleaned(&self, log_dir: usize, at: &TopicPartition) -> Option<Offset> {
-        self.dirs.get(log_dir)?.checkpointed.lock().cleaned(at)
+    pub fn cleaned(&self, log_dir: usize, partition: &TopicPartition) -> Option<Offset> {
+        self.dirs.get(log_dir)?.checkpointed.lock().cleaned(partition)
     }
 
     /// The high watermark of a log that is not open: exact after a clean stop, otherwise that of the last checkpoint.
-    pub fn high_watermark_at_rest(&self, log_dir: usize, at: &TopicPartition) -> Option<Offset> {
-        self.dirs.get(log_dir)?.checkpointed.lock().high_watermark(at)
+    pub fn high_watermark_at_rest(
+        &self,
+        log_dir: usize,
+        partition: &TopicPartition,
+    ) -> Option<Offset> {
+        self.dirs.get(log_dir)?.checkpointed.lock().high_watermark(partition)
     }
 
     /// Whether the previous process's checkpoints show records of a partition whose directory is missing.
-    pub fn has_vanished(&self, at: &TopicPartition) -> bool {
-        self.dirs.iter().any(|dir| dir.checkpointed.lock().vanished.contains(at))
+    pub fn has_vanished(&self, partition: &TopicPartition) -> bool {
+        self.dirs.iter().any(|dir| dir.checkpointed.lock().vanished.contains(partition))
     }
 
     /// The end of a topic's log that is not open, if all its records are committed and that is certain. Reads one small
@@ -379,55 +433,58 @@ impl LogManager {
     pub fn end_without_opening(
         &self,
         log_dir: usize,
-        at: &TopicPartition,
+        partition: &TopicPartition,
         id: TopicId,
     ) -> Option<Offset> {
-        let dir = self.dirs.get(log_dir).filter(|dir| !dir.is_offline())?;
-        let end = dir.checkpointed.lock().end_without_opening(at, dir.clean_shutdown)?;
+        let dir = self.working_dir(log_dir)?;
+        let end = dir.checkpointed.lock().end_without_opening(partition, dir.clean_shutdown)?;
         // The directory may belong to a deleted topic of the same name.
-        let found = partition_metadata::read(&*self.files, &self.partition_path(log_dir, at)?);
-        found.is_ok_and(|found| found == Some(id)).then_some(end)
+        let stored_id =
+            partition_metadata::read(&*self.files, &self.partition_path(log_dir, partition)?)
+                .ok()?;
+        (stored_id == Some(id)).then_some(end)
     }
 
     /// Whether a partition's directory belongs to another topic than `id`, of the same name. Reads one small file,
     /// unless the log directory has failed.
-    pub fn is_of_another(&self, log_dir: usize, at: &TopicPartition, id: TopicId) -> bool {
-        let Some(dir) = self.dirs.get(log_dir).filter(|dir| !dir.is_offline()) else {
-            return false;
-        };
-        let found = partition_metadata::read(&*self.files, &dir.path.join(names::partition(at)));
-        found.is_ok_and(|found| found.is_some_and(|found| found != id))
+    pub fn is_of_another(&self, log_dir: usize, partition: &TopicPartition, id: TopicId) -> bool {
+        let Some(dir) = self.working_dir(log_dir) else { return false };
+        let stored_id =
+            partition_metadata::read(&*self.files, &dir.path.join(names::partition(partition)));
+        matches!(stored_id, Ok(Some(stored_id)) if stored_id != id)
     }
 
     /// Records for the next checkpoint that the log is compacted below `offset`.
-    pub fn note_cleaned(&self, log_dir: usize, at: &TopicPartition, offset: Offset) {
+    pub fn note_cleaned(&self, log_dir: usize, partition: &TopicPartition, offset: Offset) {
         if let Some(dir) = self.dirs.get(log_dir) {
-            dir.checkpointed.lock().note_cleaned(at, offset);
+            dir.checkpointed.lock().note_cleaned(partition, offset);
         }
     }
 
     /// Whether a log that is not open has closed segments that are not compacted. Only reads names.
-    pub fn may_be_dirty(&self, log_dir: usize, at: &TopicPartition) -> bool {
-        let Some(path) = self.partition_path(log_dir, at) else { return false };
+    pub fn may_be_dirty(&self, log_dir: usize, partition: &TopicPartition) -> bool {
+        let Some(path) = self.partition_path(log_dir, partition) else { return false };
         let Ok(entries) = self.files.list(&path) else { return false };
         let bases: BTreeSet<_> =
             entries.iter().filter_map(|entry| names::offset(&entry.name, names::LOG)).collect();
         let active = bases.last().copied().unwrap_or(0);
-        bases.len() > 1 && self.cleaned(log_dir, at).is_none_or(|end| end < active)
+        bases.len() > 1 && self.cleaned(log_dir, partition).is_none_or(|end| end < active)
     }
 
     /// Whether a partition's directory has records, or files that wait for their removal. Opens no file.
-    pub fn has_records(&self, log_dir: usize, at: &TopicPartition) -> io::Result<bool> {
-        let Some(path) = self.partition_path(log_dir, at) else { return Ok(false) };
-        if self.dirs[log_dir].journal().is_some_and(|it| it.replay().has_entries(&path)) {
+    pub fn has_records(&self, log_dir: usize, partition: &TopicPartition) -> io::Result<bool> {
+        let Some(path) = self.partition_path(log_dir, partition) else { return Ok(false) };
+        if self.dirs[log_dir].journal().is_some_and(|journal| journal.replay().has_entries(&path)) {
             return Ok(true);
         }
+
         for entry in self.files.list(&path)? {
-            let waits = entry.name.ends_with(names::DELETED) && entry.name != names::REMOVALS;
-            if waits
-                || (entry.name.ends_with(names::LOG)
-                    && self.files.len(&path.join(&entry.name))? > 0)
-            {
+            let awaits_removal =
+                entry.name.ends_with(names::DELETED) && entry.name != names::REMOVALS;
+            if awaits_removal {
+                return Ok(true);
+            }
+            if entry.name.ends_with(names::LOG) && self.files.len(&path.join(&entry.name))? > 0 {
                 return Ok(true);
             }
         }
@@ -435,19 +492,23 @@ impl LogManager {
     }
 
     /// The length of a log that is not open, in bytes of records. Opens no file.
-    pub fn size_at_rest(&self, log_dir: usize, at: &TopicPartition) -> io::Result<u64> {
-        let Some(path) = self.partition_path(log_dir, at) else { return Ok(0) };
+    pub fn size_at_rest(&self, log_dir: usize, partition: &TopicPartition) -> io::Result<u64> {
+        let Some(path) = self.partition_path(log_dir, partition) else { return Ok(0) };
         let entries = match self.files.list(&path) {
             // The partition is new, and its directory does not exist yet.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
             entries => entries?,
         };
-        let mut logs = entries.iter().filter(|entry| entry.name.ends_with(names::LOG));
-        logs.try_fold(0, |sum, entry| match self.files.len(&path.join(&entry.name)) {
-            Ok(size) => Ok(sum + size),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(sum),
-            Err(error) => Err(error),
-        })
+
+        let mut total = 0;
+        for entry in entries.iter().filter(|entry| entry.name.ends_with(names::LOG)) {
+            match self.files.len(&path.join(&entry.name)) {
+                Ok(size) => total += size,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(total)
     }
 
     /// Removes files from the disk. One that cannot be removed stays until its log is opened again.
@@ -459,24 +520,24 @@ impl LogManager {
         }
     }
 
-    /// Renames the directory of a partition whose log is not open. `named` makes the new name. Gives the new path.
+    /// Durably renames the directory of a partition whose log is not open, to the name that
+    /// `new_name` makes. Returns the new path.
     pub fn set_aside(
         &self,
         log_dir: usize,
-        at: &TopicPartition,
-        named: impl FnOnce(&TopicPartition) -> String,
+        partition: &TopicPartition,
+        new_name: impl FnOnce(&TopicPartition) -> String,
     ) -> Result<PathBuf, Error> {
         let path = self
-            .partition_path(log_dir, at)
+            .partition_path(log_dir, partition)
             .ok_or_else(|| Error::Io(io::ErrorKind::NotFound.into()))?;
-        self.check_own_name(log_dir, at)?;
-        let target = path.with_file_name(named(at));
-        let renamed = self.files.rename(&path, &target);
-        let synced = renamed.and_then(|()| match target.parent() {
-            Some(parent) => self.files.fsync_dir(parent),
-            None => Ok(()),
-        });
-        synced.map_err(Error::io(path.display()))?;
+        self.check_own_name(log_dir, partition)?;
+
+        let target = path.with_file_name(new_name(partition));
+        self.files.rename(&path, &target).map_err(Error::io(path.display()))?;
+        if let Some(parent) = target.parent() {
+            self.files.fsync_dir(parent).map_err(Error::io(path.display()))?;
+        }
         self.note_stray(log_dir, target.clone());
         Ok(target)
     }
@@ -485,12 +546,19 @@ impl LogManager {
     /// that should have been checked after an earlier crash. The checkpoints must be there too: the next process finds
     /// the ends of the logs by them. No log is opened after this.
     pub fn clean_shutdown(&self, broker_epoch: i64) {
-        let dirs = self.dirs.iter().enumerate().filter(|(_, dir)| !dir.is_offline());
-        let clean: Vec<_> =
-            dirs.filter(|(at, dir)| self.is_clean(*at, dir)).map(|(_, dir)| dir).collect();
+        let mut clean = Vec::new();
+        for (index, dir) in self.dirs.iter().enumerate() {
+            if !dir.is_offline() && self.close_dir(index, dir) {
+                clean.push(dir);
+            }
+        }
         self.write_checkpoints();
-        let has_checkpoints = |dir: &&LogDir| dir.checkpointed.lock().is_written();
-        for dir in clean.into_iter().filter(|dir| !dir.is_offline()).filter(has_checkpoints) {
+
+        for dir in clean {
+            if dir.is_offline() || !dir.checkpointed.lock().is_written() {
+                continue;
+            }
+
             let text = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
             if let Err(error) = replace(
                 &*self.files,
@@ -503,14 +571,18 @@ impl LogManager {
         }
     }
 
-    /// Whether the next start need not check any log of the directory.
-    fn is_clean(&self, log_dir: usize, dir: &LogDir) -> bool {
+    /// Stops the opening of logs in a directory, and empties its journal. Returns whether the stop
+    /// is clean, so that the next start need not check any of its logs.
+    fn close_dir(&self, log_dir: usize, dir: &LogDir) -> bool {
         let path = dir.path.display();
-        dir.checkpointed.lock().over = true;
-        if let Some(Err(error)) = dir.journal().map(Journal::close) {
+        dir.checkpointed.lock().is_stopping = true;
+        if let Some(journal) = dir.journal()
+            && let Err(error) = journal.close()
+        {
             tracing::warn!(%path, %error, "cannot empty the journal: the next start replays it");
             return false;
         }
+
         let opened = {
             let checkpointed = dir.checkpointed.lock();
             if let Some((logs, first)) = checkpointed.unclosed() {
@@ -519,15 +591,19 @@ impl LogManager {
             }
             checkpointed.used()
         };
+
         // Logs that were not opened are as the last process has left them.
         if dir.clean_shutdown {
             return true;
         }
+
         let Ok(entries) = self.files.list(&dir.path) else { return false };
         let unchecked = entries.iter().find(|entry| match names::directory(&entry.name) {
             // The metadata log does not count here, because it is checked at every start.
-            Directory::Partition(at) if at.topic != METADATA_TOPIC && !opened.contains(&at) => {
-                self.has_records(log_dir, &at).unwrap_or(true)
+            Directory::Partition(partition)
+                if partition.topic != METADATA_TOPIC && !opened.contains(&partition) =>
+            {
+                self.has_records(log_dir, &partition).unwrap_or(true)
             }
             _ => false,
         });

@@ -8,7 +8,7 @@ use super::LogManager;
 use crate::files::Entry;
 use crate::journal::Mending;
 use crate::log_dir::LOCK;
-use crate::open::or_later;
+use crate::open::ignore_shortage;
 use crate::settings::LogSettings;
 use crate::view::PartitionView;
 use crate::{Log, OpenOptions, Owner, names};
@@ -19,7 +19,8 @@ use vltava_protocol::types::{Millis, REMOTE_LOG_TOPIC, TopicPartition};
 const ALWAYS_SYNCED: [&str; 2] = [REMOTE_LOG_TOPIC, "_schemas"];
 
 impl LogManager {
-    /// Opens a partition's log in a log directory, or creates it, with the offsets of the checkpoints. Until the log is
+    /// Opens a partition's log in a log directory, or creates it, with the offsets of the
+    /// checkpoints and after the replay of its entries in the journal. Until the log is
     /// [closed](Self::closed), the directory's stop is not clean.
     pub fn open_log(
         &self,
@@ -29,33 +30,40 @@ impl LogManager {
         owner: Owner,
         now: Millis,
     ) -> Result<Log, Error> {
-        let at = view.topic_partition().clone();
-        let dir = self.dirs.get(log_dir).filter(|dir| !dir.is_offline());
-        let (dir, journal) = dir.and_then(|dir| Some((dir, dir.journal()?))).ok_or_else(|| {
-            Error::Io(io::Error::other(format!("the log directory of {at} is offline")))
-        })?;
-        // Recovery would change the directory, and another partition may have it open.
-        if let Some(id) = owner.topic_id.filter(|id| self.is_of_another(log_dir, &at, *id)) {
-            let text = format!("the directory of {at} belongs to another topic than {id}");
+        let partition = view.topic_partition().clone();
+        let (dir, journal) = self
+            .working_dir(log_dir)
+            .and_then(|dir| Some((dir, dir.journal()?)))
+            .ok_or_else(|| {
+                Error::Io(io::Error::other(format!("the log directory of {partition} is offline")))
+            })?;
+        // Check the topic id first: recovery would change the directory, and another partition may
+        // have it open.
+        if let Some(id) = owner.topic_id
+            && self.is_of_another(log_dir, &partition, id)
+        {
+            let text = format!("the directory of {partition} belongs to another topic than {id}");
             return Err(ApiError::new(ErrorCode::InconsistentTopicId, text).into());
         }
-        self.write_off(dir, &at)?;
+
+        self.purge_from_checkpoints(dir, &partition)?;
         let mut checkpointed = dir.checkpointed.lock();
-        if checkpointed.over {
+        if checkpointed.is_stopping {
             return Err(Error::Io(io::Error::other(format!(
-                "cannot open {at}: the node is shutting down"
+                "cannot open {partition}: the node is shutting down"
             ))));
         }
-        let known = checkpointed.known(&at);
-        checkpointed.opened(&at);
+        let checkpoint = checkpointed.get(&partition);
+        checkpointed.opened(&partition);
         drop(checkpointed);
+
         let options = OpenOptions {
-            clean_shutdown: dir.clean_shutdown && !known.used,
-            reopened: known.used || dir.had_failed_sync,
-            recovery_point: known.recovery_point,
-            log_start_offset: known.log_start_offset,
-            cleaned: self.cleaned(log_dir, &at).unwrap_or(0),
-            high_watermark: known.high_watermark,
+            clean_shutdown: dir.clean_shutdown && !checkpoint.used,
+            reopened: checkpoint.used || dir.had_failed_sync,
+            recovery_point: checkpoint.recovery_point,
+            log_start_offset: checkpoint.log_start_offset,
+            cleaned: self.cleaned(log_dir, &partition).unwrap_or(0),
+            high_watermark: checkpoint.high_watermark,
             owner,
             incarnation: self.incarnation,
             cache: self.cache.clone(),
@@ -63,7 +71,8 @@ impl LogManager {
             mending: Mending::default(),
             now,
         };
-        let path = dir.path.join(names::partition(&at));
+
+        let path = dir.path.join(names::partition(&partition));
         // A log that has failed may have left entries, and the recovery may cut their records.
         journal.release_own(&path)?;
         let mut log = journal.replay().opening(&path, |mending| {
@@ -71,13 +80,16 @@ impl LogManager {
             let mut log = Log::open_for(view, self.files.clone(), &path, settings, &options)?;
             let may_have_lost = !options.clean_shutdown && !journal.replay().losses().is_empty();
             if may_have_lost && owner.is_alone && log.settings().syncs_each() {
-                or_later(skip_lost(&mut log, &options))?;
+                ignore_shortage(skip_lost(&mut log, &options))?;
             }
             Ok(log)
         })?;
-        log.journal = dir.journal.clone().filter(|_| !ALWAYS_SYNCED.contains(&&*at.topic));
+        if !ALWAYS_SYNCED.contains(&&*partition.topic) {
+            log.journal = dir.journal.clone();
+        }
+
         // The log may end before its checkpointed recovery point, if a truncation was not checkpointed.
-        or_later(self.truncated(log_dir, &at, log.offsets()))?;
+        ignore_shortage(self.truncated(log_dir, &partition, log.offsets()))?;
         Ok(log)
     }
 
@@ -90,9 +102,9 @@ impl LogManager {
         settings: Arc<LogSettings>,
         options: OpenOptions,
     ) -> Result<Log, Error> {
-        let dir = self.dirs.get(log_dir).filter(|dir| !dir.is_offline());
-        let offline = || Error::Io(io::Error::other(format!("the directory of {name} is offline")));
-        let dir = dir.ok_or_else(offline)?;
+        let dir = self.working_dir(log_dir).ok_or_else(|| {
+            Error::Io(io::Error::other(format!("the directory of {name} is offline")))
+        })?;
         let options = OpenOptions {
             incarnation: self.incarnation,
             cache: self.cache.clone(),
@@ -105,28 +117,38 @@ impl LogManager {
 
     /// The files that stand for records which a journal may have lost. Never waits for a disk.
     pub fn journal_losses(&self) -> Vec<PathBuf> {
-        let journals = self.dirs.iter().filter_map(|dir| dir.journal());
-        journals.flat_map(|journal| journal.replay().losses()).collect()
+        self.dirs
+            .iter()
+            .filter_map(|dir| dir.journal())
+            .flat_map(|journal| journal.replay().losses())
+            .collect()
     }
 
     /// Whether a damaged journal waits for the opening of this log. Never waits for the disk.
-    pub fn awaits_opening(&self, log_dir: usize, at: &TopicPartition) -> bool {
-        let replay = self.dirs.get(log_dir).and_then(|dir| dir.journal()).map(|it| it.replay());
-        let path = self.partition_path(log_dir, at);
-        replay.zip(path).is_some_and(|(it, path)| it.needs_recovery() && it.has_entries(&path))
+    pub fn awaits_opening(&self, log_dir: usize, partition: &TopicPartition) -> bool {
+        let Some(journal) = self.dirs.get(log_dir).and_then(|dir| dir.journal()) else {
+            return false;
+        };
+        let Some(path) = self.partition_path(log_dir, partition) else { return false };
+        journal.replay().needs_recovery() && journal.replay().has_entries(&path)
     }
 
     /// Fails if another partition's directory has this partition's name too, on a volume that ignores case.
-    pub fn check_own_name(&self, log_dir: usize, at: &TopicPartition) -> Result<(), Error> {
+    pub fn check_own_name(&self, log_dir: usize, partition: &TopicPartition) -> Result<(), Error> {
         let Some(dir) = self.dirs.get(log_dir) else { return Ok(()) };
+        // Only a volume that ignores case finds the lock file under its name in capitals.
         if self.files.len(&dir.path.join(LOCK.to_uppercase())).is_err() {
             return Ok(());
         }
-        let own = names::partition(at);
+
+        let own_name = names::partition(partition);
         let entries = self.files.list(&dir.path).map_err(Error::io(dir.path.display()))?;
-        match entries.iter().find(|it| it.name != own && it.name.eq_ignore_ascii_case(&own)) {
+        match entries
+            .iter()
+            .find(|entry| entry.name != own_name && entry.name.eq_ignore_ascii_case(&own_name))
+        {
             Some(Entry { name, .. }) => Err(Error::Config(format!(
-                "{} ignores case, so {own} cannot be stored beside {name}",
+                "{} ignores case, so {own_name} cannot be stored beside {name}",
                 dir.path.display()
             ))),
             None => Ok(()),

@@ -112,13 +112,13 @@ impl ProducerEntry {
         if header.producer_epoch != self.epoch {
             return None;
         }
-        let first = if header.is_transactional() { self.txn_first_offset? } else { Offset::MIN };
-        let same = |batch: &&AppendedBatch| {
+
+        let earliest = if header.is_transactional() { self.txn_first_offset? } else { Offset::MIN };
+        self.batches().iter().copied().find(|batch| {
             batch.first_sequence() == header.base_sequence
                 && batch.last_sequence == header.last_sequence()
-                && batch.first_offset() >= first
-        };
-        self.batches().iter().find(same).copied()
+                && batch.first_offset() >= earliest
+        })
     }
 
     /// Sets the producer's epoch. A new epoch restarts the sequence numbers, so the old batches are forgotten.
@@ -131,11 +131,12 @@ impl ProducerEntry {
 
     /// Forgets the batches before `offset`. False if the last batch was forgotten and no transaction is open.
     pub(super) fn keep_from(&mut self, offset: Offset) -> bool {
-        let gone = self.batches().iter().take_while(|batch| batch.last_offset < offset).count();
-        self.batches.rotate_left(gone);
-        self.count -= gone as u8;
+        let forgotten =
+            self.batches().iter().take_while(|batch| batch.last_offset < offset).count();
+        self.batches.rotate_left(forgotten);
+        self.count -= forgotten as u8;
         self.may_lack_batches = false;
-        gone == 0 || self.count > 0 || self.txn_first_offset.is_some()
+        forgotten == 0 || self.count > 0 || self.txn_first_offset.is_some()
     }
 
     /// Adds a batch of the present epoch.
@@ -153,14 +154,20 @@ impl ProducerEntry {
         if earlier.epoch == self.epoch {
             let later = std::mem::replace(&mut self.batches, earlier.batches);
             let count = std::mem::replace(&mut self.count, earlier.count);
-            later[..usize::from(count)].iter().for_each(|batch| self.remember(*batch));
+            for batch in &later[..usize::from(count)] {
+                self.remember(*batch);
+            }
         }
     }
 
     /// The oldest known batch, if `header` may repeat one before it that a snapshot has left out.
     pub(super) fn first_after(&self, header: &BatchHeader) -> Option<AppendedBatch> {
         let has_room = usize::from(self.count) < BATCHES_MAX;
-        let first = self.batches().first().filter(|_| self.may_lack_batches && has_room)?;
+        if !self.may_lack_batches || !has_room {
+            return None;
+        }
+
+        let first = self.batches().first()?;
         let is_earlier = (0..first.first_sequence()).contains(&header.base_sequence);
         (header.producer_epoch == self.epoch && is_earlier).then_some(*first)
     }
@@ -176,9 +183,12 @@ impl ProducerEntry {
             && header.base_sequence > self.last_sequence().saturating_add(1)
     }
 
-    /// Adds a batch of records with the offsets in `header`. Errors, which do not occur for batches that are read from
-    /// the log: `INVALID_PRODUCER_EPOCH`, `OUT_OF_ORDER_SEQUENCE_NUMBER`, `INVALID_TXN_STATE`. An error changes
-    /// nothing. With `may_skip`, the batch need not continue the last one.
+    /// Adds a batch of records with the offsets in `header`. With `may_skip`, its sequence number
+    /// need not continue the last batch.
+    ///
+    /// # Errors
+    /// `INVALID_PRODUCER_EPOCH`, `OUT_OF_ORDER_SEQUENCE_NUMBER` or `INVALID_TXN_STATE`, but never
+    /// for a replicated batch. An error changes nothing.
     pub(super) fn append(
         &mut self,
         header: &BatchHeader,
@@ -195,6 +205,7 @@ impl ProducerEntry {
                 self.check_sequence(header)?;
             }
         }
+
         match self.txn_first_offset {
             Some(_) if !header.is_transactional() && origin != Origin::Replication => {
                 return Err(refusal(
@@ -206,6 +217,7 @@ impl ProducerEntry {
             None if header.is_transactional() => self.txn_first_offset = Some(header.base_offset),
             _ => {}
         }
+
         self.set_epoch(header.producer_epoch);
         self.may_leave_gap = false;
         // The producer counts anew, so its next batches would pass for retries of the earlier ones.
@@ -235,21 +247,26 @@ impl ProducerEntry {
         if origin != Origin::Replication {
             self.check_epoch(header, transaction_version)?;
             if self.coordinator_epoch > coordinator_epoch {
-                let known = self.coordinator_epoch;
-                let how = format!("coordinator epoch {coordinator_epoch} is older than {known}");
+                let how = format!(
+                    "coordinator epoch {coordinator_epoch} is older than {}",
+                    self.coordinator_epoch
+                );
                 return Err(refusal(ErrorCode::TransactionCoordinatorFenced, header, &how));
             }
         }
+
         self.set_epoch(header.producer_epoch);
         self.coordinator_epoch = coordinator_epoch;
         self.last_timestamp = header.max_timestamp;
         Ok(self.txn_first_offset.take())
     }
 
+    /// Checks that the producer is not fenced. From transaction version 2 on, the marker of an open
+    /// transaction must have a higher epoch than the transaction.
     fn check_epoch(&self, header: &BatchHeader, transaction_version: i16) -> Result<(), ApiError> {
         // Without an open transaction, the marker is a retry.
-        let above = i16::from(transaction_version >= 2 && self.txn_first_offset.is_some());
-        if header.producer_epoch < self.epoch.saturating_add(above) {
+        let needs_bump = transaction_version >= 2 && self.txn_first_offset.is_some();
+        if header.producer_epoch < self.epoch.saturating_add(i16::from(needs_bump)) {
             let how = format!(
                 "epoch {} is older than the last seen epoch {}",
                 header.producer_epoch, self.epoch
@@ -282,6 +299,7 @@ impl ProducerEntry {
         if self.epoch == NO_PRODUCER_EPOCH {
             return Ok(());
         }
+
         let last =
             if header.producer_epoch == self.epoch { self.last_sequence() } else { NO_SEQUENCE };
         let next = header.base_sequence;

@@ -108,8 +108,10 @@ pub(crate) fn end_marker(
     now: Millis,
 ) -> bytes::Bytes {
     let Marker { coordinator_epoch, aborted } = marker;
-    let batch = BatchBuilder::new().producer(producer_id, epoch, NO_SEQUENCE);
-    let mut batch = batch.transactional(true).control(true);
+    let mut batch = BatchBuilder::new()
+        .producer(producer_id, epoch, NO_SEQUENCE)
+        .transactional(true)
+        .control(true);
     let kind = if aborted { ControlType::Abort } else { ControlType::Commit };
     batch.append(now, Some(&kind.key()), Some(&EndTxnMarker { coordinator_epoch }.encode()));
     batch.build()
@@ -184,7 +186,8 @@ pub struct Producers {
     latest: Option<Offset>,
     /// The leader epoch of the last [`Producers::forget_before`].
     forgotten_in: Option<LeaderEpoch>,
-    /// The producers that it has forgotten. They only serve to recognize retries.
+    /// The producers that [`Producers::forget_before`] has removed. They only serve to recognize
+    /// retries.
     forgotten: BTreeMap<i64, ProducerEntry>,
     /// The pending transaction verifications. They are not in the snapshots, and are repeated after a restart.
     verifications: Verifications,
@@ -208,8 +211,13 @@ impl Producers {
         self.completed.truncate(self.completed_before);
     }
 
-    /// Stages a batch with a producer id. Errors: those of [`ProducerEntry::append`] and
-    /// [`ProducerEntry::end_transaction`], and `INVALID_TXN_STATE` for a transaction that may not begin.
+    /// Checks a batch with a producer id against its producer's state, and stages the new state,
+    /// unless the batch is a duplicate. The module's header has the rules.
+    ///
+    /// # Errors
+    /// Those of [`ProducerEntry::append`] and [`ProducerEntry::end_transaction`],
+    /// `UNKNOWN_PRODUCER_ID` if earlier batches may be missing, and `INVALID_TXN_STATE` for a
+    /// transaction that may not begin.
     pub fn stage(&mut self, candidate: &Candidate<'_>) -> Result<Staged, ApiError> {
         let header = candidate.header;
         if candidate.origin == Origin::Replication
@@ -218,10 +226,12 @@ impl Producers {
         {
             return Ok(Staged::Fresh);
         }
+
         let id = header.producer_id;
         let before = self.staged.get(&id).copied();
         let mut entry = before.or_else(|| self.entries.get(&id).copied()).unwrap_or_default();
-        // While the topic was deleted, the producer may have gone on in a namesake, or begun anew.
+        // The producer's last batch is from before the topic was deleted and restored. Meanwhile
+        // the producer may have written to another topic of this name, or begun anew.
         let was_away = entry.last_offset().is_some_and(|last| last < candidate.restored_end);
         if candidate.origin == Origin::Client
             && let Some(duplicate) = self.duplicate(&entry, header)
@@ -229,48 +239,14 @@ impl Producers {
         {
             return Ok(Staged::Duplicate(duplicate));
         }
+
         match candidate.marker {
-            Some(marker) => {
-                let epoch = marker.coordinator_epoch;
-                let version = candidate.transaction_version;
-                // A marker of a later epoch ends `was_away`, though the epoch's batches went to the namesake.
-                entry.may_leave_gap |= entry.epoch == NO_PRODUCER_EPOCH
-                    || was_away
-                    || (marker.aborted && entry.epoch == header.producer_epoch);
-                let first = entry.end_transaction(header, epoch, version, candidate.origin)?;
-                self.completed.extend(first.map(|first_offset| CompletedTxn {
-                    producer_id: id,
-                    first_offset,
-                    last_offset: header.last_offset(),
-                    aborted: marker.aborted,
-                }));
-            }
+            Some(marker) => self.apply_marker(&mut entry, candidate, marker, was_away)?,
             // The marker's record was compacted away, and its transaction with it.
             None if header.is_control() => return Ok(Staged::Fresh),
-            None => {
-                self.check_verification_guard(candidate, &entry)?;
-                let is_unknown = entry.epoch == NO_PRODUCER_EPOCH;
-                let may_skip = is_unknown || (was_away && !candidate.may_overtake);
-                match entry.append(header, candidate.origin, self.verifications.get(id), may_skip) {
-                    // The producer must retry in order, as one that the log does not know.
-                    Err(error) if was_away && error.code == ErrorCode::OutOfOrderSequenceNumber => {
-                        return Err(ErrorCode::UnknownProducerId.into());
-                    }
-                    Err(error)
-                        if error.code == ErrorCode::OutOfOrderSequenceNumber
-                            && entry.leaves_gap(candidate) =>
-                    {
-                        // Without a message the producer is told to retry, and with one to abort.
-                        let message = error.message.filter(|_| !candidate.may_overtake);
-                        return Err(ApiError { code: ErrorCode::UnknownProducerId, message });
-                    }
-                    appended => appended?,
-                }
-                if is_unknown && candidate.may_overtake && !self.is_first(header) {
-                    return Err(ErrorCode::UnknownProducerId.into());
-                }
-            }
+            None => self.apply_records(&mut entry, candidate, was_away)?,
         }
+
         if header.is_transactional() {
             self.verifications.settle(header);
         }
@@ -279,14 +255,86 @@ impl Producers {
         Ok(Staged::Fresh)
     }
 
+    /// Ends the transaction of `entry` with `marker`. `was_away` says that the producer has not
+    /// written here since the topic was restored.
+    fn apply_marker(
+        &mut self,
+        entry: &mut ProducerEntry,
+        candidate: &Candidate<'_>,
+        marker: Marker,
+        was_away: bool,
+    ) -> Result<(), ApiError> {
+        let header = candidate.header;
+        // A marker of a later epoch ends `was_away`, though the epoch's batches went to the other
+        // topic of this name. So the entry remembers that its sequence numbers may have a gap.
+        entry.may_leave_gap |= entry.epoch == NO_PRODUCER_EPOCH
+            || was_away
+            || (marker.aborted && entry.epoch == header.producer_epoch);
+
+        let first_offset = entry.end_transaction(
+            header,
+            marker.coordinator_epoch,
+            candidate.transaction_version,
+            candidate.origin,
+        )?;
+        if let Some(first_offset) = first_offset {
+            self.completed.push(CompletedTxn {
+                producer_id: header.producer_id,
+                first_offset,
+                last_offset: header.last_offset(),
+                aborted: marker.aborted,
+            });
+        }
+        Ok(())
+    }
+
+    /// Checks a batch of records, and adds it to `entry`. `was_away` is as for
+    /// [`Producers::apply_marker`].
+    fn apply_records(
+        &self,
+        entry: &mut ProducerEntry,
+        candidate: &Candidate<'_>,
+        was_away: bool,
+    ) -> Result<(), ApiError> {
+        let header = candidate.header;
+        self.check_verification_guard(candidate, entry)?;
+
+        let is_unknown = entry.epoch == NO_PRODUCER_EPOCH;
+        let may_skip = is_unknown || (was_away && !candidate.may_overtake);
+        let verification = self.verifications.get(header.producer_id);
+        if let Err(error) = entry.append(header, candidate.origin, verification, may_skip) {
+            let is_out_of_order = error.code == ErrorCode::OutOfOrderSequenceNumber;
+            if is_out_of_order && was_away {
+                // The producer must retry in order, as one that the log does not know.
+                return Err(ErrorCode::UnknownProducerId.into());
+            }
+            if is_out_of_order && entry.leaves_gap(candidate) {
+                // Without a message the producer is told to retry, and with one to abort.
+                let message = if candidate.may_overtake { None } else { error.message };
+                return Err(ApiError { code: ErrorCode::UnknownProducerId, message });
+            }
+            return Err(error);
+        }
+
+        // An unknown producer may begin anywhere, but not ahead of a refused batch that may return.
+        if is_unknown && candidate.may_overtake && !self.is_first(header) {
+            return Err(ErrorCode::UnknownProducerId.into());
+        }
+        Ok(())
+    }
+
     /// The earlier batch that `header` repeats. In a former mirror, two producers from before the link may have one id,
     /// so the sequence numbers alone prove nothing.
     fn duplicate(&self, entry: &ProducerEntry, header: &BatchHeader) -> Option<AppendedBatch> {
         if self.forgotten_in.is_none() {
             return entry.duplicate(header);
         }
+
         let has_moved = entry.epoch == NO_PRODUCER_EPOCH && header.base_sequence > 0;
-        let entry = self.forgotten.get(&header.producer_id).filter(|_| has_moved).unwrap_or(entry);
+        let entry = match self.forgotten.get(&header.producer_id) {
+            Some(forgotten) if has_moved => forgotten,
+            _ => entry,
+        };
         let is_stamped = header.timestamp_type() == TimestampType::LogAppendTime;
         entry.duplicate(header).filter(|earlier| is_stamped || earlier.may_have_records_of(header))
     }
@@ -305,9 +353,9 @@ impl Producers {
         entry: &ProducerEntry,
     ) -> Result<(), ApiError> {
         let header = candidate.header;
-        let ongoing = entry.txn_first_offset.is_some() && entry.epoch == header.producer_epoch;
+        let is_ongoing = entry.txn_first_offset.is_some() && entry.epoch == header.producer_epoch;
         if !header.is_transactional()
-            || ongoing
+            || is_ongoing
             || candidate.origin == Origin::Replication
             || header.producer_epoch < entry.epoch
             || self.verifications.accept(header.producer_id, candidate.verification_guard)
@@ -365,6 +413,8 @@ impl Producers {
         completed.into_iter().map(|txn| (txn, self.complete(&txn))).collect()
     }
 
+    /// Moves a transaction from the ongoing to the unreplicated ones, and returns the last stable
+    /// offset after its marker.
     fn complete(&mut self, txn: &CompletedTxn) -> Offset {
         self.ongoing.remove(&txn.first_offset);
         self.unreplicated.insert(txn.first_offset, txn.last_offset);
@@ -438,11 +488,9 @@ impl Producers {
 
     /// The first offset of a transaction without a committed marker.
     pub(crate) fn first_unstable_offset(&self) -> Option<Offset> {
-        let first = |map: Option<&Offset>| map.copied();
-        [first(self.ongoing.keys().next()), first(self.unreplicated.keys().next())]
-            .into_iter()
-            .flatten()
-            .min()
+        let first_ongoing = self.ongoing.keys().next();
+        let first_unreplicated = self.unreplicated.keys().next();
+        first_ongoing.into_iter().chain(first_unreplicated).min().copied()
     }
 
     /// The first offset of a transaction without a marker.
@@ -461,9 +509,10 @@ impl Producers {
     /// stay.
     pub(crate) fn expire(&mut self, now: Millis, expiration_ms: Millis) {
         let latest = self.entries.values().filter_map(ProducerEntry::last_offset).max();
-        let before = std::mem::replace(&mut self.latest, latest);
+        let latest_before = std::mem::replace(&mut self.latest, latest);
         self.entries.retain(|id, entry| {
-            let stays = !is_expired(entry, now, expiration_ms) || entry.last_offset() > before;
+            let stays =
+                !is_expired(entry, now, expiration_ms) || entry.last_offset() > latest_before;
             if !stays {
                 self.expired.insert(*id, (entry.epoch, entry.last_sequence()));
                 if self.expired.len() > EXPIRED_MAX {
@@ -479,15 +528,19 @@ impl Producers {
     /// Forgets the batches before `offset`, once per leader epoch. They were mirrored from another cluster. Their
     /// producers may have written more there, or may share an id with one that this cluster had before the link.
     pub(super) fn forget_before(&mut self, offset: Offset, leader_epoch: LeaderEpoch) {
-        if self.forgotten_in.replace(leader_epoch) != Some(leader_epoch) {
-            self.entries.retain(|id, entry| {
-                let before = *entry;
-                let stays = entry.keep_from(offset);
-                self.forgotten.extend((!stays).then_some((*id, before)));
-                stays
-            });
-            self.expired.clear();
+        if self.forgotten_in.replace(leader_epoch) == Some(leader_epoch) {
+            return;
         }
+
+        self.entries.retain(|id, entry| {
+            let before = *entry;
+            let stays = entry.keep_from(offset);
+            if !stays {
+                self.forgotten.insert(*id, before);
+            }
+            stays
+        });
+        self.expired.clear();
     }
 
     /// The producers by id, in no particular order.

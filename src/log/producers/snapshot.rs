@@ -22,14 +22,17 @@ const VERSION: i16 = 1;
 const ENTRIES_AT: usize = 6;
 const ENTRY_SIZE: usize = 46;
 
-/// Encodes these producers.
+/// Encodes the snapshot of these producers, which come with their ids.
 pub fn encode<'a>(producers: impl ExactSizeIterator<Item = (i64, &'a ProducerEntry)>) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(ENTRIES_AT + 4 + producers.len() * ENTRY_SIZE);
     bytes.extend(VERSION.to_be_bytes());
+    // The crc and the count are filled in at the end.
     bytes.extend([0; 8]);
+
     for (id, entry) in producers {
-        let none = AppendedBatch { last_sequence: -1, last_offset: -1, ..AppendedBatch::default() };
-        let (last, earlier) = entry.batches().split_last().unwrap_or((&none, &[]));
+        let no_batch =
+            AppendedBatch { last_sequence: -1, last_offset: -1, ..AppendedBatch::default() };
+        let (last, earlier) = entry.batches().split_last().unwrap_or((&no_batch, &[]));
         let earlier = if faults::is_planted("snapshot-has-one-batch") { &[] } else { earlier };
         // Kafka leaves out expired entries, so none may be younger than the last.
         let earlier =
@@ -45,6 +48,7 @@ pub fn encode<'a>(producers: impl ExactSizeIterator<Item = (i64, &'a ProducerEnt
             bytes.extend(entry.txn_first_offset.unwrap_or(-1).to_be_bytes());
         }
     }
+
     let count =
         i32::try_from(bytes.len() / ENTRY_SIZE).expect("there is no memory for more entries");
     bytes[ENTRIES_AT..ENTRIES_AT + 4].copy_from_slice(&count.to_be_bytes());
@@ -55,25 +59,28 @@ pub fn encode<'a>(producers: impl ExactSizeIterator<Item = (i64, &'a ProducerEnt
 
 /// Decodes a snapshot. Error: a description of the damage.
 pub fn decode(bytes: &[u8]) -> Result<Vec<(i64, ProducerEntry)>, String> {
-    let mut head = bytes;
-    let (Ok(version), Ok(crc)) = (head.try_get_i16(), head.try_get_u32()) else {
+    let mut rest = bytes;
+    let (Ok(version), Ok(crc)) = (rest.try_get_i16(), rest.try_get_u32()) else {
         return Err("cut short".into());
     };
     if version != VERSION {
         return Err(format!("version {version} is unknown"));
     }
-    if checksum(head) != crc {
+    if checksum(rest) != crc {
         return Err("the crc does not match".into());
     }
+
     let count =
-        head.try_get_i32().ok().and_then(|count| usize::try_from(count).ok()).ok_or("no count")?;
-    if head.len() != count.saturating_mul(ENTRY_SIZE) {
-        return Err(format!("{} bytes for {count} producers", head.len()));
+        rest.try_get_i32().ok().and_then(|count| usize::try_from(count).ok()).ok_or("no count")?;
+    if rest.len() != count.saturating_mul(ENTRY_SIZE) {
+        return Err(format!("{} bytes for {count} producers", rest.len()));
     }
+
     let mut producers: Vec<(i64, ProducerEntry)> = Vec::new();
-    for chunk in head.chunks_exact(ENTRY_SIZE) {
-        let (id, mut entry) = entry(chunk).map_err(|_| "cut short")?;
-        if let Some((_, earlier)) = producers.pop_if(|(known, _)| *known == id) {
+    for chunk in rest.chunks_exact(ENTRY_SIZE) {
+        let (id, mut entry) = decode_entry(chunk).map_err(|_| "cut short")?;
+        // The entries of one producer follow each other, the newest last.
+        if let Some((_, earlier)) = producers.pop_if(|(previous_id, _)| *previous_id == id) {
             entry.remember_earlier(&earlier);
         }
         producers.push((id, entry));
@@ -81,7 +88,8 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<(i64, ProducerEntry)>, String> {
     Ok(producers)
 }
 
-fn entry(mut fields: &[u8]) -> Result<(i64, ProducerEntry), TryGetError> {
+/// Decodes one entry: a producer's id, and its state with at most one batch.
+fn decode_entry(mut fields: &[u8]) -> Result<(i64, ProducerEntry), TryGetError> {
     let id = fields.try_get_i64()?;
     let mut entry = ProducerEntry::default();
     entry.epoch = fields.try_get_i16()?;
@@ -90,7 +98,8 @@ fn entry(mut fields: &[u8]) -> Result<(i64, ProducerEntry), TryGetError> {
     let offset_delta = fields.try_get_i32()?;
     entry.last_timestamp = fields.try_get_i64()?;
     entry.coordinator_epoch = fields.try_get_i32()?;
-    entry.txn_first_offset = Some(fields.try_get_i64()?).filter(|offset| *offset >= 0);
+    let txn_first_offset = fields.try_get_i64()?;
+    entry.txn_first_offset = (txn_first_offset >= 0).then_some(txn_first_offset);
     if last_offset >= 0 {
         entry.remember(AppendedBatch {
             last_sequence,

@@ -5,9 +5,8 @@
 //! marker. So a late answer for a transaction that has ended allows nothing.
 //!
 //! ```text
-//! first batch ──▶ ask: Guard(7) ──▶ coordinator: "add the partition" ──▶ append with Guard(7) ──▶ settled, Guard(7) is
-//! void
-//!                                        ╰── meanwhile a marker is written: Guard(7) is void, the append is refused
+//! first batch ──▶ ask: Guard(7) ──▶ coordinator agrees ──▶ append with Guard(7) ──▶ Guard(7) is void
+//!                                    ╰── a marker comes first: Guard(7) is void, the append is refused
 //! ```
 //!
 //! This corresponds to Kafka's `VerificationGuard` and `VerificationStateEntry`.
@@ -64,8 +63,9 @@ pub(super) struct Verification {
 impl Verification {
     /// Whether a batch with `sequence` may be appended. `is_new` says that no batch of the producer is known.
     pub(super) const fn admits(&self, sequence: i32, is_new: bool) -> bool {
-        let begins_amidst = self.supports_epoch_bump && is_new && sequence != 0;
-        !begins_amidst && sequence <= self.lowest_sequence
+        // In a new epoch the sequence numbers begin at 0.
+        let skips_first_batch = self.supports_epoch_bump && is_new && sequence != 0;
+        !skips_first_batch && sequence <= self.lowest_sequence
     }
 }
 
@@ -120,9 +120,9 @@ impl Verifications {
     /// producer's next transaction valid, if the epoch tells the two transactions apart.
     pub(super) fn settle(&mut self, header: &BatchHeader) {
         let Some(open) = self.open.get(&header.producer_id) else { return };
-        let is_of_next =
+        let is_for_next_transaction =
             open.supports_epoch_bump && header.is_control() && header.producer_epoch == open.epoch;
-        if !is_of_next {
+        if !is_for_next_transaction {
             self.open.remove(&header.producer_id);
         }
     }

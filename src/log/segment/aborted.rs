@@ -19,12 +19,15 @@ impl Segment {
         self.aborted.known()
     }
 
-    /// The transactions that were aborted in this segment, by the offsets of their markers. The first call may read the
-    /// whole segment; the writer goes on meanwhile.
+    /// The transactions that were aborted in this segment, by the offsets of their markers.
+    ///
+    /// The first call compares the index file with the batches, and so may read the whole segment.
+    /// The writer goes on meanwhile; if it truncates the segment, the comparison is repeated.
     pub(crate) fn aborted(self: &Arc<Self>) -> Result<Arc<Vec<AbortedTxn>>, Error> {
-        if let Some(known) = self.known_aborted() {
-            return Ok(known);
+        if let Some(entries) = self.known_aborted() {
+            return Ok(entries);
         }
+
         let _comparing = self.comparing.lock();
         self.load_aborted()?;
         loop {
@@ -32,14 +35,16 @@ impl Segment {
                 Ok(entries) => return Ok(entries),
                 Err(truncations) => truncations,
             };
+
             let mut evidence = self.find_aborted(false)?;
             if !self.aborted.agrees_with(&evidence) {
                 // Scan again with crc checks, so that damaged batches cannot override the index file.
                 evidence = self.find_aborted(true)?;
             }
+
             // The name of a removed segment's file may belong to its compacted successor.
             let _renaming = self.renaming.lock();
-            let path = (!self.is_deleted()).then(|| self.path(names::TXN_INDEX));
+            let path = if self.is_deleted() { None } else { Some(self.path(names::TXN_INDEX)) };
             self.aborted.correct(&*self.place.files, path.as_deref(), truncations, &evidence);
         }
     }
@@ -53,11 +58,12 @@ impl Segment {
     }
 
     /// Makes the next reader check the batches of this closed segment if it has no index file. Never waits.
-    pub(crate) fn suspect_no_file(&self) {
+    pub(crate) fn verify_missing_txn_index(&self) {
         self.aborted.suspect();
     }
 
-    /// Whether the segment may have aborted transactions that only [`Segment::suspect_no_file`] would bring to light.
+    /// Whether the segment may have aborted transactions that only
+    /// [`Segment::verify_missing_txn_index`] would bring to light.
     pub(crate) fn may_hide_aborted(&self) -> bool {
         !self.findings.has_transactions() && self.aborted.may_be_assumed()
     }
@@ -99,28 +105,38 @@ impl Segment {
     pub(crate) fn first_producers(&self) -> io::Result<Option<Producers>> {
         let log = self.path(names::LOG);
         let path = log.with_file_name(names::file(self.base_offset, names::SNAPSHOT));
-        let known = self.read_beside(&log, &path)?.and_then(|bytes| snapshot::decode(&bytes).ok());
-        let is_known = known.is_some() || self.base_offset == 0;
+        let entries =
+            self.read_beside(&log, &path)?.and_then(|bytes| snapshot::decode(&bytes).ok());
+        let Some(entries) = entries else {
+            // The log's very first segment needs no snapshot.
+            return Ok((self.base_offset == 0).then(Producers::default));
+        };
+
         let mut producers = Producers::default();
-        known.into_iter().flatten().for_each(|(id, entry)| producers.load(id, entry));
-        Ok(is_known.then_some(producers))
+        for (id, entry) in entries {
+            producers.load(id, entry);
+        }
+        Ok(Some(producers))
     }
 
-    /// The aborted transactions according to the batches before the first damaged one. Only with `checks` are their
-    /// crcs checked. An error of the disk is no evidence.
-    fn find_aborted(self: &Arc<Self>, checks: bool) -> io::Result<Evidence> {
+    /// Scans the batches up to the first damaged one, and returns the transactions that they abort.
+    /// Without `checks_crcs`, only headers and markers are read. An error of the disk is no
+    /// evidence, and fails the scan.
+    fn find_aborted(self: &Arc<Self>, checks_crcs: bool) -> io::Result<Evidence> {
         let producers = self.first_producers()?;
         let mut evidence = Evidence { knows_beginning: producers.is_some(), ..Evidence::default() };
         let mut producers = producers.unwrap_or_default();
+
         let file = self.file()?;
-        let mut scanner = if checks {
+        let mut scanner = if checks_crcs {
             Scanner::batches(&*file, 0, self.size(), self.base_offset)
         } else {
             Scanner::headers(&*file, 0, self.size(), self.base_offset)
         };
-        let mut before_last = 0;
+
+        let mut previous_end = 0;
         loop {
-            let (found, marker) = match next_batch(&mut scanner, checks) {
+            let (located, marker) = match next_batch(&mut scanner, checks_crcs) {
                 Ok(Some(next)) => next,
                 Ok(None) => {
                     // Treat all markers as committed, or transactions that have ended would count as open.
@@ -132,16 +148,17 @@ impl Segment {
                 Err(Bad::Io(error)) => return Err(error),
                 // No crc covers an offset, so the previous batch's offset may be the wrong one.
                 Err(Bad::Order(_)) => {
-                    evidence.entries.retain(|entry| entry.last_offset < before_last);
-                    return Ok(Evidence { until: before_last, ..evidence });
+                    evidence.entries.retain(|entry| entry.last_offset < previous_end);
+                    return Ok(Evidence { until: previous_end, ..evidence });
                 }
                 Err(_) => return Ok(evidence),
             };
-            before_last = std::mem::replace(&mut evidence.until, found.header.next_offset());
-            if found.header.has_producer_id()
-                && let Some((txn, stable)) = producers.replay(&found.header, marker)
+
+            previous_end = std::mem::replace(&mut evidence.until, located.header.next_offset());
+            if located.header.has_producer_id()
+                && let Some((txn, stable)) = producers.replay(&located.header, marker)
             {
-                evidence.entries.extend(AbortedTxn::of(&txn, stable));
+                evidence.entries.extend(AbortedTxn::from_completed(&txn, stable));
             }
         }
     }
@@ -155,13 +172,19 @@ impl Segment {
     /// Replaces the aborted transactions that ended at `offset` or later by `new`.
     pub(crate) fn replace_aborted(&self, offset: Offset, new: &[AbortedTxn]) -> io::Result<()> {
         self.load_aborted()?;
-        let from = (offset, offset <= self.base_offset);
-        self.aborted.replace_from(&*self.place.files, &self.path(names::TXN_INDEX), from, new)
+        let replaces_all = offset <= self.base_offset;
+        self.aborted.replace_from(
+            &*self.place.files,
+            &self.path(names::TXN_INDEX),
+            offset,
+            replaces_all,
+            new,
+        )
     }
 
     /// Makes the next sync include the index of aborted transactions.
-    pub(crate) fn doubt_aborted(&self) {
-        self.aborted.doubt();
+    pub(crate) fn mark_aborted_unsynced(&self) {
+        self.aborted.mark_unsynced();
     }
 
     pub(crate) fn sync_aborted(&self) -> io::Result<()> {
@@ -172,15 +195,15 @@ impl Segment {
 /// The next batch, and its marker if it is one.
 fn next_batch(
     scanner: &mut Scanner<'_>,
-    checks: bool,
+    checks_crcs: bool,
 ) -> Result<Option<(Found, Option<Marker>)>, Bad> {
-    let Some(found) = scanner.next_header()? else { return Ok(None) };
-    if !checks && !found.header.is_control() {
-        return Ok(Some((found, None)));
+    let Some(located) = scanner.next_header()? else { return Ok(None) };
+    if !checks_crcs && !located.header.is_control() {
+        return Ok(Some((located, None)));
     }
-    let batch = scanner.batch(&found)?;
-    if checks {
+    let batch = scanner.batch(&located)?;
+    if checks_crcs {
         batch.check_crc()?;
     }
-    Ok(Some((found, if found.header.is_control() { marker(&batch) } else { None })))
+    Ok(Some((located, if located.header.is_control() { marker(&batch) } else { None })))
 }

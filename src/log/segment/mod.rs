@@ -92,6 +92,7 @@ pub struct Newest {
     pub offset: Offset,
 }
 
+/// Gives the file a sized type, which `ArcSwapOption` needs.
 #[derive(Debug)]
 struct OpenFile(Arc<dyn File>);
 
@@ -101,8 +102,10 @@ struct OpenFile(Arc<dyn File>);
 pub struct Segment {
     place: Arc<Place>,
     base_offset: Offset,
+    /// Whether the files have been renamed to `.deleted`.
     deleted: AtomicBool,
     file: ArcSwapOption<OpenFile>,
+    /// Whether the file was used since the cache last looked: see [`crate::cache`].
     used: AtomicBool,
     size: AtomicU64,
     offsets: Index<OffsetEntry>,
@@ -112,8 +115,10 @@ pub struct Segment {
     comparing: Mutex<()>,
     /// The lowest first offset of the transactions that a scan of the batches found open at the segment's end.
     first_open: AtomicI64,
+    /// The newest timestamp; none until it is needed.
     newest: Mutex<Option<Newest>>,
     pub(super) findings: Findings,
+    /// A copy of the last small writes.
     recent: Mutex<Option<Box<recent::Recent>>>,
     /// The totals of the segment's references to shared objects; none until they are needed.
     referred: Mutex<Option<Box<referred::Referred>>>,
@@ -131,7 +136,7 @@ impl Segment {
             times: Index::empty(),
             aborted: TxnIndex::empty(),
             newest: Mutex::new(Some(Newest { timestamp: NO_TIMESTAMP, offset: base_offset })),
-            ..Self::resting(place, base_offset, 0)
+            ..Self::unloaded(place, base_offset, 0)
         });
         let path = segment.path(names::LOG);
         let file = place.files.create(&path).map_err(Error::io(path.display()))?;
@@ -144,7 +149,7 @@ impl Segment {
 
     /// An existing segment whose file has `size` bytes. No file is opened.
     pub(crate) fn existing(place: &Arc<Place>, base_offset: Offset, size: u64) -> Arc<Self> {
-        Arc::new(Self::resting(place, base_offset, size))
+        Arc::new(Self::unloaded(place, base_offset, size))
     }
 
     /// A segment that the cleaner has written, and checked.
@@ -156,12 +161,12 @@ impl Segment {
         aborted: Arc<Vec<AbortedTxn>>,
     ) -> Arc<Self> {
         let newest = Mutex::new(Some(newest));
-        let aborted = TxnIndex::of(aborted);
-        Arc::new(Self { newest, aborted, ..Self::resting(place, base_offset, size) })
+        let aborted = TxnIndex::from_entries(aborted);
+        Arc::new(Self { newest, aborted, ..Self::unloaded(place, base_offset, size) })
     }
 
     /// A segment with no open file and no loaded indexes.
-    fn resting(place: &Arc<Place>, base_offset: Offset, size: u64) -> Self {
+    fn unloaded(place: &Arc<Place>, base_offset: Offset, size: u64) -> Self {
         Self {
             place: place.clone(),
             base_offset,
@@ -169,8 +174,8 @@ impl Segment {
             file: ArcSwapOption::empty(),
             used: AtomicBool::new(false),
             size: AtomicU64::new(size),
-            offsets: Index::resting(),
-            times: Index::resting(),
+            offsets: Index::unloaded(),
+            times: Index::unloaded(),
             aborted: TxnIndex::default(),
             comparing: Mutex::default(),
             first_open: AtomicI64::new(Offset::MAX),
@@ -197,6 +202,7 @@ impl Segment {
         self.size.load(Ordering::Acquire)
     }
 
+    /// Publishes the length of the records. A shorter one drops what is cached about them.
     pub(crate) fn set_size(&self, size: u64) {
         let is_cut = size < self.size();
         self.size.store(size, Ordering::Release);
@@ -233,19 +239,23 @@ impl Segment {
         Ok(file)
     }
 
-    /// Opens the file by its present name. The cleaner may give the name to another file, but only after this segment
-    /// was marked as deleted: a file that was opened before the mark is the right one.
+    /// Opens the file of records by its present name, without keeping it open.
+    ///
+    /// The cleaner may give the name to another file, but only after this segment was marked as
+    /// deleted. So the file is the right one if neither the mark nor the path has changed
+    /// meanwhile.
     pub(crate) fn open_file(&self) -> io::Result<Arc<dyn File>> {
         loop {
-            let deleted = self.is_deleted();
+            let was_deleted = self.is_deleted();
             let path = self.path(names::LOG);
             let opened = self.place.files.open(&path);
-            if self.is_deleted() != deleted || self.path(names::LOG) != path {
+            if self.is_deleted() != was_deleted || self.path(names::LOG) != path {
                 continue;
             }
+
             match opened {
                 // The file or its directory may have been renamed since the path was read, such as to `.deleted`.
-                Err(error) if error.kind() == io::ErrorKind::NotFound && !deleted => {
+                Err(error) if error.kind() == io::ErrorKind::NotFound && !was_deleted => {
                     let _renaming = self.renaming.lock();
                     return self.place.files.open(&self.path(names::LOG));
                 }
@@ -280,32 +290,34 @@ impl Segment {
     }
 
     /// Frees the memory of index entries that are in the files.
-    pub(crate) fn rest(&self) {
-        self.offsets.rest();
-        self.times.rest();
+    pub(crate) fn unload_indexes(&self) {
+        self.offsets.unload();
+        self.times.unload();
     }
 
+    /// `offset` as the indexes store it: counted from the base offset, and clamped to 32 bits.
     fn relative(&self, offset: Offset) -> u32 {
         u32::try_from(offset.saturating_sub(self.base_offset).max(0)).unwrap_or(u32::MAX)
     }
 
-    fn ask_offsets<R>(
+    /// Calls `search` with the entries of the offset index.
+    fn search_offsets<R>(
         self: &Arc<Self>,
-        question: impl FnOnce(&[OffsetEntry]) -> R,
+        search: impl FnOnce(&[OffsetEntry]) -> R,
     ) -> io::Result<R> {
         let (answer, loaded) =
-            self.offsets.ask(&*self.place.files, || self.path(names::INDEX), question)?;
+            self.offsets.search(&*self.place.files, || self.path(names::INDEX), search)?;
         self.place.cache.loaded(self, loaded);
         Ok(answer)
     }
 
-    /// Calls the closure `question` with the entries of the time index.
-    pub(crate) fn ask_times<R>(
+    /// Calls `search` with the entries of the time index.
+    pub(crate) fn search_times<R>(
         self: &Arc<Self>,
-        question: impl FnOnce(&[TimeEntry]) -> R,
+        search: impl FnOnce(&[TimeEntry]) -> R,
     ) -> io::Result<R> {
         let (answer, loaded) =
-            self.times.ask(&*self.place.files, || self.path(names::TIME_INDEX), question)?;
+            self.times.search(&*self.place.files, || self.path(names::TIME_INDEX), search)?;
         self.place.cache.loaded(self, loaded);
         Ok(answer)
     }
@@ -313,10 +325,10 @@ impl Segment {
     /// The first batch that ends at `offset` or later, among the bytes up to `end`.
     pub fn locate(self: &Arc<Self>, offset: Offset, end: u64) -> Result<Option<Found>, Error> {
         let relative = self.relative(offset);
-        let hint = self.ask_offsets(|entries| index::floor_offset(entries, relative))?;
+        let hint = self.search_offsets(|entries| index::floor_offset(entries, relative))?;
         let file = self.file()?;
-        self.walk(&*file, hint, end, |found| {
-            (found.header.last_offset() >= offset).then_some(found)
+        self.walk(&*file, hint, end, |located| {
+            (located.header.last_offset() >= offset).then_some(located)
         })
     }
 
@@ -329,17 +341,19 @@ impl Segment {
     ) -> Result<Option<Found>, Error> {
         let position = u32::try_from(limit).unwrap_or(u32::MAX);
         let hint = self
-            .ask_offsets(|entries| index::floor_position(entries, position.saturating_sub(1)))?
+            .search_offsets(|entries| index::floor_position(entries, position.saturating_sub(1)))?
             .filter(|entry| u64::from(entry.position) > from);
         let mut last = None;
         let file = self.file()?;
+
         let (scanner, first) = self.scanner(&*file, hint, from, self.size());
-        self.walk_on(scanner, first, |found| {
-            if found.end() <= limit {
-                last = Some(found);
+        self.walk_on(scanner, first, |located| {
+            if located.end() <= limit {
+                last = Some(located);
             }
-            (found.end() >= limit).then_some(())
+            (located.end() >= limit).then_some(())
         })?;
+
         // The batch at an index entry may reach beyond `limit`. Then the wanted batch is before that entry.
         match (last, hint) {
             (None, Some(hint)) if first.is_some() => {
@@ -349,7 +363,8 @@ impl Segment {
         }
     }
 
-    /// Walks over the headers from `hint` to `end`, until `stop` gives a result.
+    /// Walks over the batch headers from the index entry `hint` to the position `end`, until `stop`
+    /// returns a result.
     fn walk<R>(
         &self,
         file: &dyn File,
@@ -361,36 +376,38 @@ impl Segment {
         self.walk_on(scanner, first, stop)
     }
 
-    /// A scanner that begins at `hint`, and the batch there; or one that begins at `otherwise`, if the index entry is
-    /// wrong.
+    /// Returns a scanner that has read the batch at the index entry `hint`, and that batch. If
+    /// there is no hint, or it is wrong, the scanner begins at the position `fallback`, and has
+    /// read nothing.
     fn scanner<'a>(
         &self,
         file: &'a dyn File,
         hint: Option<OffsetEntry>,
-        otherwise: u64,
+        fallback: u64,
         end: u64,
     ) -> (Scanner<'a>, Option<Found>) {
         if let Some(hint) = hint.filter(|hint| u64::from(hint.position) < end) {
             let mut scanner =
                 Scanner::headers(file, u64::from(hint.position), end, self.base_offset);
             let first = scanner.next_header().ok().flatten();
-            if first.is_some_and(|first| self.leads(hint, &first)) {
+            if first.is_some_and(|first| self.entry_matches(hint, &first)) {
                 return (scanner, first);
             }
             if !page_cache::has_missed() {
                 tracing::warn!(path = %self.path(names::INDEX).display(), position = hint.position, "an offset index entry does not match a batch; ignoring it");
             }
         }
-        (Scanner::headers(file, otherwise, end, self.base_offset), None)
+        (Scanner::headers(file, fallback, end, self.base_offset), None)
     }
 
     /// Whether an index entry matches the batch that it leads to: no batch before it has the entry's offset. The entry
     /// has the batch's last offset; in files of Kafka 4.0 and older it may have that of a later batch of the same
     /// write.
-    fn leads(&self, entry: OffsetEntry, found: &Found) -> bool {
-        self.relative(found.header.base_offset) <= entry.offset
+    fn entry_matches(&self, entry: OffsetEntry, located: &Found) -> bool {
+        self.relative(located.header.base_offset) <= entry.offset
     }
 
+    /// Calls `stop` with `first` and then with the batches of `scanner`, until it returns a result.
     fn walk_on<R>(
         &self,
         mut scanner: Scanner<'_>,
@@ -400,10 +417,10 @@ impl Segment {
         if let Some(answer) = first.and_then(&mut stop) {
             return Ok(Some(answer));
         }
-        while let Some(found) =
+        while let Some(located) =
             scanner.next_header().map_err(|bad| self.corrupt(scanner.position(), &bad))?
         {
-            if let Some(answer) = stop(found) {
+            if let Some(answer) = stop(located) {
                 return Ok(Some(answer));
             }
         }
@@ -412,8 +429,7 @@ impl Segment {
 
     /// Whether the segment begins with a record of format 0 or 1, which is unreadable but not damaged.
     pub fn is_old(self: &Arc<Self>) -> bool {
-        let file = self.file().ok();
-        file.is_some_and(|file| old_format::is_record(&*file, 0, self.size()).unwrap_or(false))
+        self.file().is_ok_and(|file| old_format::is_record(&*file, 0, self.size()).unwrap_or(false))
     }
 
     /// The error for a missing or damaged batch at `position`.
@@ -438,8 +454,8 @@ impl Segment {
         let hint = self.offsets.last(&*self.place.files, &self.path(names::INDEX))?;
         let mut next = self.base_offset;
         let file = self.file()?;
-        self.walk(&*file, hint, end, |found| {
-            next = found.header.next_offset();
+        self.walk(&*file, hint, end, |located| {
+            next = located.header.next_offset();
             None::<()>
         })?;
         Ok(next)

@@ -20,8 +20,8 @@ impl Segment {
             return Ok(newest);
         }
         let indexed = self.indexed_newest()?;
-        let found = if self.size() == 0 { None } else { self.newer_than(indexed.timestamp)? };
-        Ok(*self.newest.lock().get_or_insert(found.unwrap_or(indexed)))
+        let scanned = if self.size() == 0 { None } else { self.newer_than(indexed.timestamp)? };
+        Ok(*self.newest.lock().get_or_insert(scanned.unwrap_or(indexed)))
     }
 
     /// The last entry of the time index.
@@ -35,18 +35,20 @@ impl Segment {
         })
     }
 
-    /// The newest timestamp of all batches, if one of the last ones is newer than the time index's `indexed`.
+    /// Checks the time index, whose last timestamp is `indexed`, against the last batches. If one
+    /// of them is newer, scans the whole segment and returns its newest timestamp.
     fn newer_than(&self, indexed: Millis) -> Result<Option<Newest>, Error> {
         let hint = self.offsets.peek_last(&*self.place.files, &self.path(names::INDEX))?;
         // The file is not kept open: most segments are needed for nothing else.
         let file = self.open_file()?;
         // Ignore the timestamp 0, which never gets a time index entry.
-        let Some(late) = self.newest_from(&*file, hint, indexed.max(0))? else { return Ok(None) };
+        let Some(newer) = self.newest_from(&*file, hint, indexed.max(0))? else { return Ok(None) };
         tracing::warn!(path = %self.path(names::TIME_INDEX).display(), "the time index is incomplete: scanning the batches");
-        Ok(Some(self.newest_from(&*file, None, late.timestamp - 1)?.unwrap_or(late)))
+        Ok(Some(self.newest_from(&*file, None, newer.timestamp - 1)?.unwrap_or(newer)))
     }
 
-    /// The first of the newest batches from `hint` on, if it is valid and newer than `timestamp`.
+    /// Finds the first batch with the largest timestamp from the index entry `hint` on. Returns
+    /// `None` unless that batch is newer than `timestamp`, and has a correct crc.
     fn newest_from(
         &self,
         file: &dyn File,
@@ -54,10 +56,11 @@ impl Segment {
         timestamp: Millis,
     ) -> Result<Option<Newest>, Error> {
         let mut best: Option<Found> = None;
-        let walked = self.walk(file, hint, self.size(), |found| {
-            if found.header.max_timestamp > best.map_or(timestamp, |best| best.header.max_timestamp)
+        let walked = self.walk(file, hint, self.size(), |located| {
+            if located.header.max_timestamp
+                > best.map_or(timestamp, |best| best.header.max_timestamp)
             {
-                best = Some(found);
+                best = Some(located);
             }
             None::<()>
         });
@@ -66,14 +69,15 @@ impl Segment {
             return Err(error);
         }
         let Some(best) = best else { return Ok(None) };
+
         let mut scanner = Scanner::headers(file, best.position, best.end(), self.base_offset);
-        let is_sound = match scanner.batch(&best) {
+        let is_valid = match scanner.batch(&best) {
             Err(Bad::Io(error)) => return Err(error.into()),
             batch => batch.is_ok_and(|batch| batch.check_crc().is_ok()),
         };
         let timestamp = best.header.max_timestamp;
         let offset = best.header.last_offset();
-        Ok(is_sound.then_some(Newest { timestamp, offset }))
+        Ok(is_valid.then_some(Newest { timestamp, offset }))
     }
 
     /// The newest timestamp of the batches below `offset`, which end at byte `end`. The time index does not have it yet
@@ -85,18 +89,20 @@ impl Segment {
     ) -> Result<Newest, Error> {
         let mut newest = Newest { timestamp: NO_TIMESTAMP, offset: self.base_offset };
         let Some(last) = self.relative(offset).checked_sub(1) else { return Ok(newest) };
-        let hint = self.ask_offsets(|entries| index::floor_offset(entries, last))?;
-        let known = self.ask_times(|entries| {
+        let hint = self.search_offsets(|entries| index::floor_offset(entries, last))?;
+        let indexed = self.search_times(|entries| {
             let count = entries.partition_point(|entry| entry.offset <= last);
             entries[..count].last().copied()
         })?;
-        if let Some(TimeEntry { timestamp, offset }) = known {
+        if let Some(TimeEntry { timestamp, offset }) = indexed {
             newest = Newest { timestamp, offset: self.base_offset + Offset::from(offset) };
         }
+
+        // The batches after the last offset index entry may not be in the time index.
         let file = self.file()?;
-        self.walk(&*file, hint, end, |found| {
-            let timestamp = found.header.max_timestamp;
-            let offset = found.header.last_offset();
+        self.walk(&*file, hint, end, |located| {
+            let timestamp = located.header.max_timestamp;
+            let offset = located.header.last_offset();
             if timestamp > newest.timestamp {
                 newest = Newest { timestamp, offset };
             }

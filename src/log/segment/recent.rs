@@ -19,6 +19,14 @@ pub(super) struct Recent {
     end: u64,
 }
 
+impl Recent {
+    /// The index in `bytes` of a position in the file; none if the copy does not cover it.
+    fn index_of(&self, position: u64) -> Option<usize> {
+        let distance_from_end = usize::try_from(self.end.checked_sub(position)?).ok()?;
+        self.bytes.len().checked_sub(distance_from_end)
+    }
+}
+
 impl Segment {
     /// Keeps a copy of a write at `position`, if it is small.
     pub(crate) fn keep_recent(self: &Arc<Self>, position: u64, slices: &[IoSlice<'_>]) {
@@ -26,15 +34,21 @@ impl Segment {
         if len > RECENT_BYTES {
             return;
         }
+
         let mut kept = self.recent.lock();
         let is_new = kept.is_none();
-        let new = || Box::new(Recent { bytes: VecDeque::with_capacity(RECENT_BYTES), end: 0 });
-        let recent = kept.get_or_insert_with(new);
-        let stays = if recent.end == position { RECENT_BYTES - len } else { 0 };
-        recent.bytes.drain(..recent.bytes.len().saturating_sub(stays));
-        slices.iter().for_each(|slice| recent.bytes.extend(&**slice));
+        let recent = kept.get_or_insert_with(|| {
+            Box::new(Recent { bytes: VecDeque::with_capacity(RECENT_BYTES), end: 0 })
+        });
+        // The older bytes stay only if this write continues them.
+        let old_bytes_kept = if recent.end == position { RECENT_BYTES - len } else { 0 };
+        recent.bytes.drain(..recent.bytes.len().saturating_sub(old_bytes_kept));
+        for slice in slices {
+            recent.bytes.extend(&**slice);
+        }
         recent.end = position + len as u64;
         drop(kept);
+
         if is_new {
             self.place.cache.keeps_recent(self);
         }
@@ -43,14 +57,16 @@ impl Segment {
     /// The bytes of the file in `range`, if all are in memory.
     pub(crate) fn recent(&self, range: Range<u64>) -> Option<Vec<u8>> {
         let kept = self.recent.lock();
-        let Recent { bytes, end } = kept.as_deref()?;
-        let index = |at| bytes.len().checked_sub(usize::try_from(end.checked_sub(at)?).ok()?);
-        let from = index(range.start)?;
-        let to = index(range.end)?;
-        let (front, back) = bytes.as_slices();
-        let turn = front.len();
-        let behind = back.get(from.saturating_sub(turn)..to.saturating_sub(turn))?;
-        Some([front.get(from.min(turn)..to.min(turn))?, behind].concat())
+        let recent = kept.as_deref()?;
+        let from = recent.index_of(range.start)?;
+        let to = recent.index_of(range.end)?;
+
+        // The ring buffer has its bytes in two slices, and the range may span both.
+        let (front, back) = recent.bytes.as_slices();
+        let split = front.len();
+        let in_back = back.get(from.saturating_sub(split)..to.saturating_sub(split))?;
+        let in_front = front.get(from.min(split)..to.min(split))?;
+        Some([in_front, in_back].concat())
     }
 
     pub(crate) fn forget_recent(&self) {

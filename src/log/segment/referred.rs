@@ -16,6 +16,7 @@ pub(super) struct Referred {
     position: u64,
     /// The size of the batches counted so far, with references counted at their real size.
     bytes: u64,
+    /// The shared objects that the batches counted so far refer to.
     needs: Needs,
 }
 
@@ -24,18 +25,18 @@ impl Segment {
     /// for the disk.
     pub(crate) fn real_size(self: &Arc<Self>) -> u64 {
         let mut referred = self.referred.lock();
-        let sum = referred.get_or_insert_default();
+        let totals = referred.get_or_insert_default();
         // Errors are ignored here: readers report damaged batches.
-        drop(self.sum_up(sum));
-        sum.bytes + self.size().saturating_sub(sum.position)
+        let _ = self.sum_up(totals);
+        totals.bytes + self.size().saturating_sub(totals.position)
     }
 
     /// Adds the shared objects that the segment refers to. Waits for the disk. Errors: `Corrupt`, `Io`.
     pub fn add_needs(self: &Arc<Self>, needs: &mut Needs) -> Result<(), Error> {
         let mut referred = self.referred.lock();
-        let sum = referred.get_or_insert_default();
-        self.sum_up(sum)?;
-        needs.join(&sum.needs);
+        let totals = referred.get_or_insert_default();
+        self.sum_up(totals)?;
+        needs.join(&totals.needs);
         Ok(())
     }
 
@@ -44,30 +45,33 @@ impl Segment {
         Ok(self.place().files.fsync_dir(&self.place().dir())?)
     }
 
-    fn sum_up(self: &Arc<Self>, sum: &mut Referred) -> Result<(), Error> {
+    /// Adds the batches that `totals` does not count yet.
+    fn sum_up(self: &Arc<Self>, totals: &mut Referred) -> Result<(), Error> {
         let size = self.size();
-        if sum.position == size {
+        if totals.position == size {
             return Ok(());
         }
+
         let file = self.file()?;
         let mut buffer = Vec::new();
-        let mut scanner = Scanner::batches(&*file, sum.position, size, self.base_offset());
-        while let Some(found) =
-            scanner.next_header().map_err(|bad| self.corrupt(sum.position, &bad))?
+        let mut scanner = Scanner::batches(&*file, totals.position, size, self.base_offset());
+        while let Some(located) =
+            scanner.next_header().map_err(|bad| self.corrupt(totals.position, &bad))?
         {
-            let corrupt = |bad: Bad| self.corrupt(found.position, &bad);
-            let batch = scanner.batch(&found).map_err(corrupt)?;
+            let corrupt = |bad: Bad| self.corrupt(located.position, &bad);
+            let batch = scanner.batch(&located).map_err(corrupt)?;
             // A damaged reference may look like a batch with records.
             batch.check_crc().map_err(|bad| corrupt(bad.into()))?;
+
             let batch = self.place().plain(batch, &mut buffer)?;
             match Reference::of(&batch)? {
                 Some(reference) => {
-                    sum.bytes += u64::from(reference.size);
-                    sum.needs.add(reference.object);
+                    totals.bytes += u64::from(reference.size);
+                    totals.needs.add(reference.object);
                 }
-                None => sum.bytes += batch.bytes().len() as u64,
+                None => totals.bytes += batch.bytes().len() as u64,
             }
-            sum.position = found.end();
+            totals.position = located.end();
         }
         Ok(())
     }

@@ -10,13 +10,15 @@ use super::{Newest, Segment};
 use crate::files::File;
 use crate::index::{OffsetEntry, TimeEntry};
 use crate::names;
-use crate::open::or_later;
+use crate::open::ignore_shortage;
 use crate::scan::{Bad, Found, Scanner};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Offset;
 use vltava_protocol::wire::records::NO_TIMESTAMP;
 
 impl Segment {
+    /// Adds index entries for the batch at `position`, which ends with `last_offset`. `newest` is
+    /// the segment's newest timestamp up to that batch.
     pub(crate) fn index(
         &self,
         last_offset: Offset,
@@ -24,11 +26,12 @@ impl Segment {
         newest: Newest,
     ) -> io::Result<()> {
         let files = &*self.place.files;
-        if let Ok(position) = u32::try_from(position) {
+        // The first batch gets no entry: a search begins there anyway.
+        if let Ok(position) = u32::try_from(position)
+            && position > 0
+        {
             let entry = OffsetEntry { offset: self.relative(last_offset), position };
-            if position > 0 {
-                self.offsets.push(files, || self.path(names::INDEX), entry)?;
-            }
+            self.offsets.push(files, || self.path(names::INDEX), entry)?;
         }
         self.index_newest(newest)
     }
@@ -88,7 +91,7 @@ impl Segment {
 
     /// Syncs the index files. Entries that there was no room for are written first.
     pub(crate) fn sync_indexes(&self) -> Result<(), Error> {
-        or_later(self.store_indexes())?;
+        ignore_shortage(self.store_indexes())?;
         let files = &*self.place.files;
         for suffix in [names::INDEX, names::TIME_INDEX] {
             match files.open(&self.path(suffix)) {
@@ -120,7 +123,8 @@ impl Segment {
         self.set_newest(Newest { timestamp: NO_TIMESTAMP, offset: self.base_offset });
     }
 
-    /// The batch of the last correct index entry below `offset`. Later entries are removed.
+    /// Removes the index entries from `offset` on, and returns the batch of the last entry that is
+    /// left. `None` if no entry is left, or if it does not match its batch.
     pub(crate) fn trust_indexes_to(
         self: &Arc<Self>,
         offset: Offset,
@@ -133,25 +137,31 @@ impl Segment {
             Scanner::headers(&*file, u64::from(entry.position), self.size(), self.base_offset);
         match scanner.next_header() {
             Err(Bad::Io(error)) => Err(error.into()),
-            found => Ok(found.ok().flatten().filter(|found| self.leads(entry, found))),
+            Ok(Some(located)) if self.entry_matches(entry, &located) => Ok(Some(located)),
+            _ => Ok(None),
         }
     }
 
+    /// Cuts the offset index and the time index before `offset`, at a point that both agree on. The
+    /// aborted transactions stay.
     fn truncate_indexes_only(&self, offset: Offset) -> Result<(), Error> {
         let files = &*self.place.files;
         let relative = self.relative(offset);
         self.offsets
             .keep_while(files, &self.path(names::INDEX), |entry| entry.offset < relative)?;
-        let last =
+        let last_indexed =
             self.offsets.last(files, &self.path(names::INDEX))?.map_or(0, |entry| entry.offset);
-        self.times
-            .keep_while(files, &self.path(names::TIME_INDEX), |entry| entry.offset <= last)?;
+        self.times.keep_while(files, &self.path(names::TIME_INDEX), |entry| {
+            entry.offset <= last_indexed
+        })?;
+
         // Time entries are rarer than offset entries if timestamps do not grow. The offset entries after the last time
         // entry are removed too, so that the batches there are read again: otherwise the newest timestamp could be
         // lost, and the segment would seem older than it is.
-        let newest =
+        let last_timed =
             self.times.last(files, &self.path(names::TIME_INDEX))?.map_or(0, |entry| entry.offset);
-        self.offsets.keep_while(files, &self.path(names::INDEX), |entry| entry.offset <= newest)?;
+        self.offsets
+            .keep_while(files, &self.path(names::INDEX), |entry| entry.offset <= last_timed)?;
         *self.newest.lock() = None;
         Ok(())
     }
@@ -163,6 +173,7 @@ impl Segment {
         if self.is_deleted() {
             return Ok(renamed);
         }
+
         let dir = self.place.dir();
         for suffix in names::SEGMENT_SUFFIXES {
             let name = names::file(self.base_offset, suffix);

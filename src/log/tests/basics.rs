@@ -526,7 +526,8 @@ fn an_epoch_whose_batches_were_all_refused_is_not_that_of_the_last_record() {
 
 #[test]
 fn a_copy_of_a_compacted_log_keeps_the_starts_of_its_epochs() {
-    let (files, other) = (memory(), memory());
+    let files = memory();
+    let other = memory();
     let mut source = open(&files, small());
     let mut copy = open(&other, small());
     for (offset, epoch) in [(0_i64, 0_i32), (1, 1), (2, 1)] {

@@ -160,7 +160,8 @@ fn an_interrupted_replay_can_be_repeated() {
 
 #[test]
 fn earlier_releases_cannot_start_while_only_the_journal_has_a_record() {
-    let (files, top) = (memory(), Path::new("/logs"));
+    let files = memory();
+    let top = Path::new("/logs");
     let properties = format(&files);
     let stored = |files: &MemoryFiles| files.read(&top.join("meta.properties")).unwrap();
     let released = stored(&files);

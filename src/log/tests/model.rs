@@ -206,7 +206,7 @@ impl Model {
         process.manager.truncated(0, &self::at(), process.log.offsets())?;
         self.batches.retain(|batch| batch.0 < at);
         self.end = at;
-        self.epoch = self.epoch + 1;
+        self.epoch += 1;
         self.synced = self.synced.min(at);
         self.take_sequences(&process.log);
         Ok(())

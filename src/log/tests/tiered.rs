@@ -131,7 +131,8 @@ fn with_transactions(files: &MemoryFiles) -> Log {
 fn a_log_bootstrapped_from_a_remote_segment_keeps_its_producers_after_any_crash() {
     let source = with_transactions(&memory());
     let original = source.view().segments()[0].original(3, source.view().epochs(), 100).unwrap();
-    let (files, epochs) = (memory(), epochs::decode(&original.epochs).unwrap());
+    let files = memory();
+    let epochs = epochs::decode(&original.epochs).unwrap();
     let mut log = open(&files, tiered(-1));
     assert!(
         log.begin_from_copy(1, 3, epochs.clone(), b"damaged", NOW).is_err() && !log.is_failed()
@@ -153,7 +154,8 @@ fn a_log_bootstrapped_from_a_remote_segment_keeps_its_producers_after_any_crash(
 fn a_new_log_bootstrapped_from_a_remote_segment_survives_a_power_failure() {
     let source = with_transactions(&memory());
     let original = source.view().segments()[0].original(3, source.view().epochs(), 100).unwrap();
-    let (files, epochs) = (memory(), epochs::decode(&original.epochs).unwrap());
+    let files = memory();
+    let epochs = epochs::decode(&original.epochs).unwrap();
     open(&files, tiered(-1)).begin_from_copy(0, 3, epochs, &original.producers, NOW).unwrap();
     for seed in 0..20 {
         assert_eq!(open(&files.after_power_loss(seed), tiered(-1)).log_end_offset(), 3, "{seed}");

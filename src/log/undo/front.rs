@@ -1,4 +1,5 @@
-//! Finds the segments with the records that a log has lost at its front. It never joins two that were not neighbours.
+//! Finds the segments with the records that were deleted at the start of a log. It never joins two
+//! segments that were not neighbours.
 //!
 //! Each kept segment has an empty file `BASE.next.OFFSET`, which names the segment that followed it. So a hole shows,
 //! whatever has made it: a failed link, a replica that began again at its leader's start, or a time without undo.
@@ -8,82 +9,122 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use super::{Folder, bases, is_needed};
+use super::{Folder, base_offsets, is_needed};
 use crate::files::Files;
 use crate::names;
 use vltava_protocol::types::Offset;
 
 const NEXT: &str = ".next.";
 
+/// The name of the empty file which says that the segment at `next` followed the one at `base`.
 pub(super) fn successor_file(base: Offset, next: Offset) -> String {
     format!("{}{next}", names::file(base, NEXT))
 }
 
-/// The base offsets of the segments that followed those of a folder.
+/// For each segment of a folder, the base offset of the segment that followed it in the log.
 fn successors(files: &dyn Files, folder: &Path) -> io::Result<BTreeMap<Offset, Offset>> {
-    let pair = |name: &str| {
-        let (base, next) = name.split_once(NEXT)?;
-        base.parse().ok().zip(next.parse().ok())
-    };
-    Ok(files.list(folder)?.iter().filter_map(|entry| pair(&entry.name)).collect())
+    let entries = files.list(folder)?;
+    Ok(entries.iter().filter_map(|entry| parse_successor_file(&entry.name)).collect())
+}
+
+fn parse_successor_file(name: &str) -> Option<(Offset, Offset)> {
+    let (base, next) = name.split_once(NEXT)?;
+    Some((base.parse().ok()?, next.parse().ok()?))
 }
 
 /// Whether a release up to 0.3.0 has kept the last segment of a folder, so that a hole behind it would not show.
 pub(super) fn hides_holes(files: &dyn Files, folder: &Path) -> bool {
-    let last = bases(files, folder).ok().and_then(|mut all| all.pop());
-    last.is_some_and(|last| successors(files, folder).is_ok_and(|all| !all.contains_key(&last)))
+    let Some(last) =
+        base_offsets(files, folder).ok().and_then(|mut base_offsets| base_offsets.pop())
+    else {
+        return false;
+    };
+    successors(files, folder).is_ok_and(|successors| !successors.contains_key(&last))
 }
 
-/// The records that a log has lost at its front by one act.
+/// The records that one act has deleted at the start of a log.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Front {
-    /// The offsets of those that can return.
+    /// The offsets of the records that can be restored.
     pub offsets: Range<Offset>,
-    /// The offset after the last of all.
+    /// The offset after the last deleted record, whether it can be restored or not.
     pub taken_to: Offset,
-    /// The directory of each segment that their return needs, by base offset.
+    /// The directory of each segment that the restore needs, by base offset.
     pub(super) segments: BTreeMap<Offset, PathBuf>,
 }
 
 impl Front {
-    /// The records of the first of `folders`, which are the latest ones of the log in `dir` that begins at `start`.
+    /// Finds the records that the act of the first of `folders` has deleted. The other `folders`
+    /// are all later ones of the log in `dir`, whose log start offset is `start`.
     pub fn of(
         files: &dyn Files,
         dir: &Path,
         folders: &[Folder],
         start: Offset,
     ) -> io::Result<Self> {
-        let own = bases(files, dir)?;
+        let log_bases = base_offsets(files, dir)?;
         let Some(note) = folders.first().and_then(|first| first.note.as_ref()) else {
             return Ok(Self::default());
         };
+
         let kept_from = folders.iter().filter_map(Folder::kept_from).max();
         let mut segments = BTreeMap::new();
         let mut followed_by = BTreeMap::new();
         for Folder { path, .. } in folders {
             // A later folder may have what compaction has made of an earlier one's segments.
             let last = segments.keys().next_back().copied();
-            let later = bases(files, path)?.into_iter().filter(|base| Some(*base) > last);
+            let later = base_offsets(files, path)?.into_iter().filter(|base| Some(*base) > last);
             segments.extend(later.map(|base| (base, path.clone())));
-            let pairs = successors(files, path)?.into_iter();
-            followed_by.extend(pairs.filter(|(base, _)| segments.get(base) == Some(path)));
+            for (base, next) in successors(files, path)? {
+                if segments.get(&base) == Some(path) {
+                    followed_by.insert(base, next);
+                }
+            }
         }
         segments.retain(|base, _| Some(*base) >= kept_from);
-        let last = segments.keys().next_back().copied().or(kept_from.map(|from| from - 1));
-        let mut own = own.into_iter().filter(|base| Some(*base) > last).peekable();
-        let reached = last.and(own.peek().copied()).map_or(start, |next| next.max(start));
+
+        // The log's own segments continue the kept ones. The deletion has reached the first of
+        // them, or the log start if that is higher.
+        let last_kept = segments.keys().next_back().copied().or(kept_from.map(|from| from - 1));
+        let mut in_log = log_bases.into_iter().filter(|base| Some(*base) > last_kept).peekable();
+        let reached = match in_log.peek() {
+            Some(&next) if last_kept.is_some() => next.max(start),
+            _ => start,
+        };
         let taken_to = note.end.min(reached);
-        segments.extend(own.map(|base| (base, dir.to_owned())));
-        let neighbours = segments.keys().zip(segments.keys().skip(1));
-        let holes =
-            neighbours.filter_map(|(base, next)| followed_by.get(base).filter(|it| *it < next));
-        let (before, within): (Vec<Offset>, Vec<_>) = holes.partition(|hole| **hole <= note.start);
-        let hole = within.first().map_or(Offset::MAX, |first| *first);
-        segments.retain(|base, _| Some(base) >= before.last() && *base < hole);
-        let end = taken_to.min(hole);
-        let needed = |(base, dir): &(Offset, PathBuf)| is_needed(files, dir, *base, end);
-        let segments: BTreeMap<_, _> = segments.into_iter().take_while(needed).collect();
+        segments.extend(in_log.map(|base| (base, dir.to_owned())));
+
+        // A restored log must have no gap. Keep only the unbroken run of segments in which the
+        // deleted range starts.
+        let holes = find_holes(&segments, &followed_by);
+        let hole_before = holes.iter().copied().rfind(|&hole| hole <= note.start);
+        let hole_after = holes.iter().copied().find(|&hole| hole > note.start);
+        let unbroken = hole_before.unwrap_or(Offset::MIN)..hole_after.unwrap_or(Offset::MAX);
+        segments.retain(|base, _| unbroken.contains(base));
+        let end = taken_to.min(unbroken.end);
+
+        let segments: BTreeMap<_, _> = segments
+            .into_iter()
+            .take_while(|(base, dir)| is_needed(files, dir, *base, end))
+            .collect();
         let first = segments.keys().next().map_or(end, |base| note.start.max(*base).min(end));
         Ok(Self { offsets: first..end, taken_to, segments })
     }
+}
+
+/// Returns the offset at which each gap between `segments` starts. `followed_by` has the base
+/// offset of the segment that originally came after each one.
+fn find_holes(
+    segments: &BTreeMap<Offset, PathBuf>,
+    followed_by: &BTreeMap<Offset, Offset>,
+) -> Vec<Offset> {
+    let mut holes = Vec::new();
+    for (base, actual_next) in segments.keys().zip(segments.keys().skip(1)) {
+        if let Some(expected_next) = followed_by.get(base)
+            && expected_next < actual_next
+        {
+            holes.push(*expected_next);
+        }
+    }
+    holes
 }

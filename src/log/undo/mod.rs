@@ -1,18 +1,23 @@
 //! Keeps deleted records for `vltava undo`. Each kept folder has a [`Note`], the file `undo`.
 //!
 //! ```text
-//! orders-0/undo.1767225600000/     segments that the log has given up since a destructive act
+//! orders-0/undo.1767225600000/     segments that the log has deleted since a destructive change
 //! orders-0.<uuid>-delete/          the whole log of a deleted topic
 //! orders-1.<uuid>-delete/          or the note of an `undo.TIME` whose replica has left this disk
 //! ```
 //!
-//! A segment is hard-linked when the log gives it up, so keeping copies nothing, and a kept file is never written. It
-//! goes into the newest folder. So the records of one act are in its folder, in the later ones, and in the log: see
-//! [`Front`]. A folder without a note is being made or removed, and counts for nothing. A note that cannot be
-//! decoded is never written again, and its folder stays.
+//! An *act* is one destructive change: a DeleteRecords request, a lowered retention, a switch to
+//! compaction, or the deletion of a topic. Each act gets a folder.
 //!
-//! `whole` keeps the logs of deleted topics, and makes a log from either kind of folder. `room` gives records up.
-//! `missing` leaves a sign wherever notes go early, so that a part of an act never passes for all.
+//! A segment is hard-linked when the log deletes it, so keeping copies nothing, and a kept file is
+//! never written. The segment goes into the newest folder. So the records of one act are in its
+//! folder, in the later ones, and in the log: see [`Front`]. A folder without a note is being made
+//! or removed, and counts for nothing. A note that cannot be decoded is never written again, and
+//! its folder stays.
+//!
+//! `whole` keeps the logs of deleted topics, and makes a log from either kind of folder. `room`
+//! removes kept records when the disk needs room. `missing` leaves a sign wherever a note is lost
+//! early, so that a part of an act's records is never taken for all of them.
 
 mod front;
 mod missing;
@@ -21,11 +26,12 @@ mod whole;
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use front::Front;
-pub(crate) use missing::miss_folder;
+pub(crate) use missing::note_folder_missing;
 pub use missing::noted_from;
 
 use crate::files::{Durability, Files, remove_if_there, replace};
@@ -47,7 +53,8 @@ const FOLDERS_MAX: usize = 8;
 pub struct Settings {
     /// The key and the time of the last change of its retention or policy, while that can be undone.
     pub limits: Option<(String, Millis)>,
-    /// Whether that, or an earlier change, may have switched compaction on. Ordinary compaction keeps nothing.
+    /// Whether that change, or an earlier one, may have switched compaction on. Ordinary compaction
+    /// keeps nothing.
     pub keeps_compacted: bool,
     /// The first leader epoch of a topic that began with kept records.
     pub restored_in: Option<LeaderEpoch>,
@@ -76,7 +83,8 @@ fn write_note(files: &dyn Files, folder: &Path, note: &Note) -> io::Result<()> {
     replace(files, &folder.join(NOTE), seal(note).as_bytes(), Durability::All)
 }
 
-/// Removes a folder, its note first: a part of its records must not pass for all.
+/// Removes a folder. Its note goes first, so that a crash cannot leave a part of the records that
+/// looks complete.
 pub fn remove(files: &dyn Files, folder: &Path) -> io::Result<()> {
     if may_have_note(files, folder) {
         remove_if_there(files, &folder.join(NOTE))?;
@@ -85,27 +93,30 @@ pub fn remove(files: &dyn Files, folder: &Path) -> io::Result<()> {
     remove_folder(files, folder)
 }
 
-/// A folder in a partition's directory.
+/// A folder `undo.TIME` in a partition's directory.
 #[derive(Debug)]
 pub struct Folder {
-    /// Its path.
+    /// The folder's path, inside of the partition's directory.
     pub path: PathBuf,
-    /// The time of its act.
+    /// The time of the deletion or change that the folder was made for.
     pub since: Millis,
-    /// Its note; none if that cannot be decoded.
+    /// The folder's note; none if that cannot be decoded.
     pub note: Option<Note>,
 }
 
 impl Folder {
-    /// Reads a folder's note; none if it has none.
+    /// Reads the folder at `path`; none if it has no note.
     pub fn read(files: &dyn Files, path: &Path) -> io::Result<Option<Self>> {
-        let found = match read_note(files, path) {
+        let (since, note) = match read_note(files, path) {
+            Ok(Some(note)) => (note.since, Some(note)),
+            Ok(None) => return Ok(None),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                time_of(path).map(|since| (since, None))
+                let Some(since) = time_of(path) else { return Ok(None) };
+                (since, None)
             }
-            read => read?.map(|note| (note.since, Some(note))),
+            Err(error) => return Err(error),
         };
-        Ok(found.map(|(since, note)| Self { path: path.to_owned(), since, note }))
+        Ok(Some(Self { path: path.to_owned(), since, note }))
     }
 
     /// See [`Note::kept_from`].
@@ -122,68 +133,74 @@ fn time_of(folder: &Path) -> Option<Millis> {
 
 /// The paths of the folders in a partition's directory, the oldest first.
 pub fn folder_paths(files: &dyn Files, dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let entries = files.list(dir)?.into_iter().filter(|it| time_of(it.name.as_ref()).is_some());
-    let mut all = Vec::from_iter(entries.map(|it| dir.join(it.name)));
-    all.sort_by_cached_key(|path| time_of(path));
-    Ok(all)
+    let mut paths: Vec<_> = files
+        .list(dir)?
+        .into_iter()
+        .filter(|entry| time_of(entry.name.as_ref()).is_some())
+        .map(|entry| dir.join(entry.name))
+        .collect();
+    paths.sort_by_cached_key(|path| time_of(path));
+    Ok(paths)
 }
 
 /// The folders in a partition's directory that have notes, the oldest first.
 pub fn folders(files: &dyn Files, dir: &Path) -> io::Result<Vec<Folder>> {
-    let mut all = Vec::new();
+    let mut folders = Vec::new();
     for path in folder_paths(files, dir)? {
-        all.extend(Folder::read(files, &path)?);
+        folders.extend(Folder::read(files, &path)?);
     }
-    all.sort_by_key(|folder| folder.since);
-    Ok(all)
+    folders.sort_by_key(|folder| folder.since);
+    Ok(folders)
 }
 
-/// Adds a folder after the `known` ones of a partition's directory. Waits for the disk.
+/// Durably adds a folder with `note` to the partition's directory `dir`, and to the list of its
+/// `folders`. The note's time is raised so that the new folder is the latest. Blocks on the disk.
 pub fn add_folder(
     files: &dyn Files,
     dir: &Path,
-    known: &mut Vec<Folder>,
+    folders: &mut Vec<Folder>,
     mut note: Note,
 ) -> io::Result<()> {
-    let after = known.last().map(|last| last.since.saturating_add(1));
-    note.since = after.map_or(note.since, |after| note.since.max(after));
+    if let Some(last) = folders.last() {
+        note.since = note.since.max(last.since.saturating_add(1));
+    }
+
     let path = Kind::Undo.free_folder(files, dir, note.since);
     files.create_dir(&path)?;
     write_note(files, &path, &note)?;
-    known.push(Folder { path, since: note.since, note: Some(note) });
+    folders.push(Folder { path, since: note.since, note: Some(note) });
     files.fsync_dir(dir)
 }
 
 /// The base offsets of the segments in a directory, ascending.
-fn bases(files: &dyn Files, dir: &Path) -> io::Result<Vec<Offset>> {
-    let mut all: Vec<_> =
-        files.list(dir)?.iter().filter_map(|it| names::offset(&it.name, names::LOG)).collect();
-    all.sort_unstable();
-    Ok(all)
+fn base_offsets(files: &dyn Files, dir: &Path) -> io::Result<Vec<Offset>> {
+    let mut offsets: Vec<_> = files
+        .list(dir)?
+        .iter()
+        .filter_map(|entry| names::offset(&entry.name, names::LOG))
+        .collect();
+    offsets.sort_unstable();
+    Ok(offsets)
 }
 
 /// Whether the segment at `base` has records before `end`, or may have the marker of their transaction.
 fn is_needed(files: &dyn Files, dir: &Path, base: Offset, end: Offset) -> bool {
-    let is_open = || {
-        let producers =
-            snapshot::decode(&files.read(&dir.join(names::file(base, names::SNAPSHOT))).ok()?)
-                .ok()?;
-        Some(
-            producers
-                .iter()
-                .any(|(_, entry)| entry.txn_first_offset.is_some_and(|first| first < end)),
-        )
-    };
-    base < end || is_open().unwrap_or(false)
+    if base < end {
+        return true;
+    }
+
+    let Ok(bytes) = files.read(&dir.join(names::file(base, names::SNAPSHOT))) else { return false };
+    let Ok(producers) = snapshot::decode(&bytes) else { return false };
+    producers.iter().any(|(_, entry)| entry.txn_first_offset.is_some_and(|first| first < end))
 }
 
 impl Log {
-    fn note(&self, since: Millis, end: Offset, cause: Cause) -> Note {
-        let topic = self.topic_partition.topic.clone();
-        let partition = self.topic_partition.partition;
+    /// The note for an act at the time `since`, which deletes the records from the log start to
+    /// `end`.
+    fn new_note(&self, since: Millis, end: Offset, cause: Cause) -> Note {
         Note {
-            topic,
-            partition,
+            topic: self.topic_partition.topic.clone(),
+            partition: self.topic_partition.partition,
             since,
             start: self.log_start_offset(),
             end,
@@ -192,17 +209,19 @@ impl Log {
         }
     }
 
-    /// The offset at which the records end with which a restored topic began; 0 for other topics.
+    /// The offset after the records that a restored topic began with; 0 for other topics.
     pub(crate) fn restored_end(&self) -> Offset {
-        let Some(first) = self.settings.undo.as_ref().and_then(|undo| undo.restored_in) else {
+        let Some(first_epoch) = self.settings.undo.as_ref().and_then(|undo| undo.restored_in)
+        else {
             return 0;
         };
         let epochs = self.view().epochs();
-        let own = epochs.entries().iter().find(|entry| entry.epoch >= first);
-        own.map_or(self.log_end_offset(), |entry| entry.start_offset)
+        let since_restore = epochs.entries().iter().find(|entry| entry.epoch >= first_epoch);
+        since_restore.map_or(self.log_end_offset(), |entry| entry.start_offset)
     }
 
-    /// Like [`Log::delete_records`], for a client's request. Waits for the disk if the records are kept.
+    /// Like [`Log::delete_records`], for a request of the client `who`. If the log keeps deleted
+    /// records, it makes a folder for them first, which blocks on the disk.
     pub fn delete_records_for(
         &mut self,
         who: &str,
@@ -211,99 +230,143 @@ impl Log {
     ) -> Result<Offset, Error> {
         let start = self.log_start_offset();
         if start < offset && offset <= self.view.high_watermark() {
-            self.keeping(Some(now), |log, known| match known.split_last_mut() {
-                Some((Folder { path, note: Some(last), .. }, earlier))
-                    if earlier.len() + 1 >= FOLDERS_MAX && (start..offset).contains(&last.end) =>
-                {
-                    last.end = offset;
-                    // In other partitions this deletion may count as an act of its own.
-                    missing::miss(&*log.place.files, &log.dir(), now);
-                    write_note(&*log.place.files, path, last)
-                }
-                _ => {
-                    let note = log.note(now, offset, Cause::Records(who.to_owned()));
-                    add_folder(&*log.place.files, &log.dir(), known, note)
-                }
+            self.with_undo_folders(Some(now), |folders| {
+                self.note_deleted_records(folders, who, start..offset, now)
             });
             tracing::info!(who, partition = %self.topic_partition, records = offset - start, start = offset, "deleting records");
         }
         self.delete_records(offset)
     }
 
-    /// Keeps those of these segments that an act has destroyed. Call it before they leave, and before the start moves.
+    /// Writes the note for the deletion of `offsets`: in a new folder, or, if there are too many,
+    /// by extending the last deletion.
+    fn note_deleted_records(
+        &self,
+        folders: &mut Vec<Folder>,
+        who: &str,
+        offsets: Range<Offset>,
+        now: Millis,
+    ) -> io::Result<()> {
+        let files = &*self.place.files;
+        if folders.len() >= FOLDERS_MAX
+            && let Some(Folder { path, note: Some(last), .. }) = folders.last_mut()
+            && offsets.contains(&last.end)
+        {
+            last.end = offsets.end;
+            // In other partitions this deletion may count as an act of its own.
+            missing::note_missing(files, &self.dir(), now);
+            return write_note(files, path, last);
+        }
+
+        let note = self.new_note(now, offsets.end, Cause::Records(who.to_owned()));
+        add_folder(files, &self.dir(), folders, note)
+    }
+
+    /// Keeps those of `segments` that an act has destroyed, and makes the folder for a changed
+    /// limit if that has none yet. Call it before the segments leave, and before the log start
+    /// moves.
     pub(crate) fn keep_for_undo(&self, segments: &[Arc<Segment>]) {
         let keeps_all = self.settings.undo.as_ref().is_some_and(|undo| undo.limits.is_some());
         if segments.is_empty() && !keeps_all {
             return;
         }
-        self.keeping(None, |log, known| {
-            let files = &*log.place.files;
-            let dir = log.dir();
-            let Some(newest) = known.last().filter(|_| !segments.is_empty()) else {
-                return Ok(());
-            };
-            let last = bases(files, &newest.path)?.pop();
-            let end = newest.note.as_ref().filter(|_| !keeps_all).map_or(Offset::MAX, |it| it.end);
-            let mut new = segments.iter().map(|segment| segment.base_offset()).collect::<Vec<_>>();
-            let mut all = BTreeSet::from_iter(new.iter().copied());
-            all.extend(log.view.segments().iter().map(|segment| segment.base_offset()));
-            new.retain(|base| Some(*base) >= newest.kept_from());
-            new.retain(|base| Some(*base) > last && is_needed(files, &dir, *base, end));
-            if new.is_empty() {
-                return Ok(());
-            }
-            link(files, &dir, &newest.path, &new, &all).inspect_err(|_| {
-                // These segments may lack their keys.
-                for base in &new {
-                    drop(files.remove(&newest.path.join(names::file(*base, names::LOG))));
-                }
-            })
+
+        self.with_undo_folders(None, |folders| match folders.last() {
+            Some(newest) if !segments.is_empty() => self.link_into(newest, segments, keeps_all),
+            _ => Ok(()),
         });
     }
 
-    /// Runs `keep` with the log's folders, if it keeps records. `act` is the time of a request that it is to note. A
-    /// deletion never fails for lack of a way back.
-    fn keeping(
+    /// Links those of `segments` into `folder` that it lacks and that its act has deleted. With
+    /// `keeps_all`, the act is a changed limit, and has no end.
+    fn link_into(
         &self,
-        act: Option<Millis>,
-        keep: impl FnOnce(&Self, &mut Vec<Folder>) -> io::Result<()>,
+        folder: &Folder,
+        segments: &[Arc<Segment>],
+        keeps_all: bool,
+    ) -> io::Result<()> {
+        let files = &*self.place.files;
+        let dir = self.dir();
+        let last_kept = base_offsets(files, &folder.path)?.pop();
+        let end = match &folder.note {
+            Some(note) if !keeps_all => note.end,
+            _ => Offset::MAX,
+        };
+
+        let mut to_link: Vec<_> = segments.iter().map(|segment| segment.base_offset()).collect();
+        let mut log_bases = BTreeSet::from_iter(to_link.iter().copied());
+        log_bases.extend(self.view.segments().iter().map(|segment| segment.base_offset()));
+        to_link.retain(|base| Some(*base) >= folder.kept_from());
+        to_link.retain(|base| Some(*base) > last_kept && is_needed(files, &dir, *base, end));
+        if to_link.is_empty() {
+            return Ok(());
+        }
+
+        let linked = link(files, &dir, &folder.path, &to_link, &log_bases);
+        if linked.is_err() {
+            // These segments may lack their keys.
+            for base in &to_link {
+                let _ = files.remove(&folder.path.join(names::file(*base, names::LOG)));
+            }
+        }
+        linked
+    }
+
+    /// Runs `keep` with the log's folders, if the log keeps deleted records. A changed limit gets
+    /// its folder first. `request_time` is the time of the request that `keep` notes, if any.
+    ///
+    /// A deletion never fails because it cannot be undone. So an error is only logged, and leaves a
+    /// sign that records are missing.
+    fn with_undo_folders(
+        &self,
+        request_time: Option<Millis>,
+        keep: impl FnOnce(&mut Vec<Folder>) -> io::Result<()>,
     ) {
         let Some(settings) = &self.settings.undo else { return };
         let files = &*self.place.files;
         let dir = self.dir();
-        let kept = folders(files, &dir).and_then(|mut known| {
+        let kept = folders(files, &dir).and_then(|mut folders| {
             if let Some((key, time)) = &settings.limits {
                 let cause = Cause::Limits(key.clone());
-                if known.iter().flat_map(|it| &it.note).all(|note| note.cause != cause) {
-                    add_folder(files, &dir, &mut known, self.note(*time, Offset::MAX, cause))?;
+                if folders.iter().flat_map(|folder| &folder.note).all(|note| note.cause != cause) {
+                    add_folder(
+                        files,
+                        &dir,
+                        &mut folders,
+                        self.new_note(*time, Offset::MAX, cause),
+                    )?;
                 }
             }
-            keep(self, &mut known)
+            keep(&mut folders)
         });
-        if let Err(error) = kept {
-            tracing::warn!(partition = %self.topic_partition, %error, "deleted records cannot be kept for undo");
-            if let Some(time) = act.max(settings.limits.as_ref().map(|(_, time)| *time)) {
-                missing::miss(files, &dir, time);
-            }
-            let all = folder_paths(files, &dir).unwrap_or_default();
-            for folder in all.iter().filter(|folder| front::hides_holes(files, folder)) {
-                miss_folder(files, folder);
-                drop(remove(files, folder));
+        let Err(error) = kept else { return };
+
+        tracing::warn!(partition = %self.topic_partition, %error, "deleted records cannot be kept for undo");
+        if let Some(time) = request_time.max(settings.limits.as_ref().map(|(_, time)| *time)) {
+            missing::note_missing(files, &dir, time);
+        }
+        // The failure leaves a hole, so the folders that could not show it must go.
+        for folder in folder_paths(files, &dir).unwrap_or_default() {
+            if front::hides_holes(files, &folder) {
+                note_folder_missing(files, &folder);
+                let _ = remove(files, &folder);
             }
         }
     }
 }
 
-/// Links the segments `new` of the log in `dir` into a folder. `all` has the base offsets of the whole log.
+/// Durably links the segments at the offsets `to_link` from the log in `dir` into `folder`, with
+/// their snapshots and data keys. `log_bases` has the base offsets of the whole log, from which
+/// each segment's successor is noted.
 fn link(
     files: &dyn Files,
     dir: &Path,
     folder: &Path,
-    new: &[Offset],
-    all: &BTreeSet<Offset>,
+    to_link: &[Offset],
+    log_bases: &BTreeSet<Offset>,
 ) -> io::Result<()> {
-    for base in new {
-        if let Some(next) = all.range(base..).nth(1) {
+    for base in to_link {
+        if let Some(next) = log_bases.range(base..).nth(1) {
             files.create(&folder.join(front::successor_file(*base, *next)))?;
         }
         // Nothing checks a kept segment after a power failure, and the plan of an undo counts its records.
@@ -315,6 +378,7 @@ fn link(
             }
         }
     }
+
     data_keys::gather(files, &[dir, folder], folder)?;
     files.fsync_dir(folder)
 }

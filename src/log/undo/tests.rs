@@ -185,6 +185,6 @@ fn a_folder_with_a_damaged_note_still_gets_its_segments() {
     let folder = log.dir().join("undo.5");
     replace(&files, &folder.join(NOTE), b"damaged", Durability::All).unwrap();
     log.retain(0).unwrap();
-    assert_eq!(bases(&files, &folder).unwrap(), [0, 2, 4, 6]);
+    assert_eq!(base_offsets(&files, &folder).unwrap(), [0, 2, 4, 6]);
     assert_eq!(files.read(&folder.join(NOTE)).unwrap(), b"damaged");
 }

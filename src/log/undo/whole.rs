@@ -1,6 +1,7 @@
 //! Keeps the log of a deleted topic, and makes the log of a new topic from kept records.
 //!
-//! A log that returns has its note until it is ready. So after a crash at any step, the next opening goes on.
+//! A log that is being restored keeps its note until it is ready. So after a crash at any step, the
+//! next opening goes on.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,10 +21,12 @@ use vltava_protocol::error::Error;
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicId, TopicPartition, Uuid};
 use vltava_protocol::undo::{Cause, Note, Whole};
 
+/// The bytes that are copied at a time.
 const CHUNK: u64 = 1 << 20;
-/// How often the segments of a log are gathered, if it gives some up meanwhile.
+/// How often the segments of a log are gathered, if it deletes some of them meanwhile.
 const ATTEMPTS_MAX: usize = 5;
 
+/// The note in `dir` and its details, if it is the note of a deleted topic.
 fn whole_note(files: &dyn Files, dir: &Path) -> io::Result<Option<(Note, Whole)>> {
     Ok(read_note(files, dir)?.and_then(with_whole))
 }
@@ -33,6 +36,7 @@ fn with_whole(note: Note) -> Option<(Note, Whole)> {
     Some((note, whole))
 }
 
+/// Copies a file, and syncs the copy.
 fn copy(files: &dyn Files, from: &Path, to: &Path) -> io::Result<()> {
     let from = files.open(from)?;
     let to = files.create(to)?;
@@ -50,11 +54,18 @@ impl Log {
     /// Writes the note with which this log of a deleted topic is kept. Waits for the disk.
     pub fn note_deletion(&self, whole: Whole, now: Millis) -> io::Result<()> {
         let LogOffsets { recovery_point, high_watermark, .. } = self.offsets();
-        let open = self.active_producers().filter(|(_, entry)| entry.txn_first_offset.is_some());
-        let mut open = Vec::from_iter(open.map(|(id, _)| id));
+        let mut open: Vec<_> = self
+            .active_producers()
+            .filter(|(_, entry)| entry.txn_first_offset.is_some())
+            .map(|(id, _)| id)
+            .collect();
         open.sort_unstable();
         let cause = Cause::Topic(Whole { recovery_point, high_watermark, open, ..whole });
-        write_note(&*self.place.files, &self.dir(), &self.note(now, self.log_end_offset(), cause))
+        write_note(
+            &*self.place.files,
+            &self.dir(),
+            &self.new_note(now, self.log_end_offset(), cause),
+        )
     }
 
     /// Ends the open transactions that began before the epoch `restored_in`: their coordinators have not reached the
@@ -66,25 +77,24 @@ impl Log {
         leader_epoch: LeaderEpoch,
         now: Millis,
     ) -> Result<(), Error> {
-        let is_old = |first: Offset| {
+        let began_before_restore = |first: Offset| {
             let epoch = self.view().epochs().epoch_for_offset(first.max(self.log_start_offset()));
             epoch.unwrap_or(leader_epoch) < restored_in
         };
         let mut open: Vec<_> = self
             .active_producers()
-            .filter(|(_, entry)| entry.txn_first_offset.is_some_and(is_old))
+            .filter(|(_, entry)| entry.txn_first_offset.is_some_and(began_before_restore))
             .map(|(id, entry)| (id, entry.epoch, entry.coordinator_epoch))
             .collect();
         open.sort_unstable();
+
         for (id, epoch, coordinator_epoch) in open {
             let aborted = !committed.contains(&id);
             let marker = end_marker(id, epoch, Marker { coordinator_epoch, aborted }, now);
             let mut appends = [PendingAppend::new(marker, Origin::Replication)];
             self.append_as_leader(&mut appends, leader_epoch, now)?;
-            appends
-                .into_iter()
-                .filter_map(|append| append.result)
-                .try_for_each(|it| it.map(drop))?;
+            let [append] = appends;
+            append.result.transpose()?;
             tracing::info!(partition = %self.topic_partition, producer = id, aborted, "ended a transaction that was open at the deletion");
         }
         Ok(())
@@ -92,40 +102,38 @@ impl Log {
 }
 
 impl LogManager {
-    /// Keeps the log of a deleted topic that is not open.
+    /// Keeps the log of a deleted topic that is not open: writes its note, renames its directory to
+    /// `-delete`, and lists it. Returns the new path.
     pub fn keep_deleted(
         &self,
         log_dir: usize,
-        at: &TopicPartition,
+        topic_partition: &TopicPartition,
         whole: Whole,
         now: Millis,
     ) -> Result<PathBuf, Error> {
         let files = &**self.files();
-        let dir = self.path_of(log_dir, at)?;
+        let dir = self.path_of(log_dir, topic_partition)?;
         // A crash may have come between the note and the new name.
-        if whole_note(files, &dir)?.is_none_or(|(_, known)| known.topic_id != whole.topic_id) {
+        if whole_note(files, &dir)?.is_none_or(|(_, noted)| noted.topic_id != whole.topic_id) {
             let LogOffsets { recovery_point, log_start_offset, high_watermark } =
-                self.offsets_at_rest(log_dir, at);
+                self.offsets_at_rest(log_dir, topic_partition);
             let cause = Cause::Topic(Whole { recovery_point, high_watermark, ..whole });
-            let topic = at.topic.clone();
-            let partition = at.partition;
-            let start = log_start_offset.unwrap_or(0);
-            write_note(
-                files,
-                &dir,
-                &Note {
-                    topic,
-                    partition,
-                    since: now,
-                    start,
-                    end: Offset::MAX,
-                    cause,
-                    kept_from: None,
-                },
-            )?;
+            let note = Note {
+                topic: topic_partition.topic.clone(),
+                partition: topic_partition.partition,
+                since: now,
+                start: log_start_offset.unwrap_or(0),
+                end: Offset::MAX,
+                cause,
+                kept_from: None,
+            };
+            write_note(files, &dir, &note)?;
         }
-        self.forget(log_dir, at);
-        let path = self.set_aside(log_dir, at, |at| names::deleted(at, Uuid::random()))?;
+
+        self.forget(log_dir, topic_partition);
+        let path = self.set_aside(log_dir, topic_partition, |partition| {
+            names::deleted(partition, Uuid::random())
+        })?;
         self.note_deleted(log_dir, path.clone());
         Ok(path)
     }
@@ -135,16 +143,17 @@ impl LogManager {
         let Directory::Deleted(named) = names::directory(path.file_name()?.to_str()?) else {
             return None;
         };
+        // `None` stands for a note that cannot be read.
         let note = read_note(&**self.files(), &path).transpose()?.ok();
         let kept = Kept {
             kind: Kind::Undo,
             log_dir,
             partition: note
                 .as_ref()
-                .map_or(named, |it| TopicPartition::new(&it.topic, it.partition)),
+                .map_or(named, |note| TopicPartition::new(&note.topic, note.partition)),
             topic_id: None,
             // Only the note knows when the folder's time ends.
-            since: note.as_ref().map_or(Millis::MAX, |it| it.since),
+            since: note.as_ref().map_or(Millis::MAX, |note| note.since),
             bytes: self.size_of(&path, 1),
             is_unreadable: note.is_none(),
             whole: note.and_then(with_whole).map(|(_, whole)| whole),
@@ -157,26 +166,34 @@ impl LogManager {
     /// Reads the notes of the listed directories whose names end in `-delete` again, and returns these. A note may
     /// have been damaged or repaired since. Waits for the disk.
     pub fn review_deleted(&self, log_dir: usize) -> Vec<Kept> {
-        let listed =
-            self.kept().into_iter().filter(|it| it.log_dir == log_dir && it.kind == Kind::Undo);
-        let deleted = listed.filter(|it| time_of(&it.path).is_none());
-        let review = |kept: Kept| {
-            if read_note(&**self.files(), &kept.path).is_err() == kept.is_unreadable {
-                Some(kept)
-            } else {
-                self.note_deleted(log_dir, kept.path)
+        let mut reviewed = Vec::new();
+        for kept in self.kept() {
+            let is_deleted_dir = kept.kind == Kind::Undo && time_of(&kept.path).is_none();
+            if kept.log_dir != log_dir || !is_deleted_dir {
+                continue;
             }
-        };
-        deleted.filter_map(review).collect()
+
+            let is_unreadable = read_note(&**self.files(), &kept.path).is_err();
+            if is_unreadable == kept.is_unreadable {
+                reviewed.push(kept);
+            } else {
+                reviewed.extend(self.note_deleted(log_dir, kept.path));
+            }
+        }
+        reviewed
     }
 
-    /// Checks and syncs the log of a deleted topic, and notes its end. Waits for the disk.
+    /// Checks and syncs the kept log of a deleted topic, and adds its end offset and its last
+    /// leader epoch to its note. Does nothing if the note has them already. Blocks on the disk.
     pub fn settle(&self, kept: &Kept, now: Millis) -> Result<(), Error> {
-        let (_alone, files) = (self.dirs()[kept.log_dir].undoing.lock(), &**self.files());
-        let found = whole_note(files, &kept.path)?.filter(|(_, whole)| whole.epoch.is_none());
-        let (Some((note, whole)), Some(name)) = (found, kept.path.file_name()) else {
+        let _undoing = self.dirs()[kept.log_dir].undoing.lock();
+        let files = &**self.files();
+        let Some((note, whole)) = whole_note(files, &kept.path)? else { return Ok(()) };
+        if whole.epoch.is_some() {
             return Ok(());
-        };
+        }
+        let Some(name) = kept.path.file_name() else { return Ok(()) };
+
         let Whole { recovery_point, high_watermark, .. } = whole;
         let options = OpenOptions {
             recovery_point,
@@ -190,11 +207,13 @@ impl LogManager {
         let mut log =
             self.open_aside(kept.log_dir, &name.to_string_lossy(), view, settings, options)?;
         log.close_synced(now)?;
+
         let end = log.log_end_offset();
         let epoch = Some(log.view().epochs().epoch_for_offset(end - 1).unwrap_or(NONE));
         // A power failure may have taken records since the deletion.
         let is_complete = whole.is_complete && end >= note.end && log.gap().is_none();
         log.note_deletion(Whole { epoch, is_complete, ..whole }, note.since)?;
+        // The new note lacks the fact that the oldest segments were removed for room.
         if note.kept_from.is_some()
             && let Some(new) = read_note(files, &kept.path)?
         {
@@ -204,114 +223,122 @@ impl LogManager {
                 &Note { start: note.start, kept_from: note.kept_from, ..new },
             )?;
         }
+
         files.fsync_dir(self.dirs()[kept.log_dir].path())?;
         self.note_deleted(kept.log_dir, kept.path.clone());
         Ok(())
     }
 
-    /// Makes the kept log of a deleted topic the log of `at`. The replica that `leads` ends its open transactions.
+    /// Makes the kept log of a deleted topic the log of `partition`, in the new topic `id`. The
+    /// replica that `leads` will end the log's open transactions when it opens it.
     pub fn restore_whole(
         &self,
         kept: &Kept,
-        at: &TopicPartition,
+        partition: &TopicPartition,
         id: TopicId,
         leads: bool,
     ) -> Result<(), Error> {
-        let (_alone, files) = (self.dirs()[kept.log_dir].undoing.lock(), &**self.files());
+        let _undoing = self.dirs()[kept.log_dir].undoing.lock();
+        let files = &**self.files();
         let Some((note, whole)) = whole_note(files, &kept.path)? else { return Ok(()) };
         // The leader's copy may begin earlier, and a follower never lowers its log start.
         if note.kept_from.is_some() && !leads {
             return Ok(());
         }
-        if note.topic != at.topic {
-            folders(files, &kept.path)?.iter().try_for_each(|it| remove(files, &it.path))?;
-            data_keys::rebind(files, self.master_keys(), &kept.path, (&kept.partition, at))?;
+
+        if note.topic != partition.topic {
+            // Under another name, the earlier deletions cannot be undone, and the keys need
+            // rewrapping.
+            for folder in folders(files, &kept.path)? {
+                remove(files, &folder.path)?;
+            }
+            data_keys::rebind(files, self.master_keys(), &kept.path, &kept.partition, partition)?;
         }
+
         partition_metadata::write(files, &kept.path, id)?;
         write_note(
             files,
             &kept.path,
             &Note { cause: Cause::Topic(Whole { is_complete: leads, ..whole }), ..note },
         )?;
-        self.install(kept.log_dir, &kept.path, at)?;
-        self.unlist_kept(&kept.partition, |one| one.path == kept.path);
+        self.install(kept.log_dir, &kept.path, partition)?;
+        self.unlist_kept(&kept.partition, |listed| listed.path == kept.path);
         Ok(())
     }
 
-    /// Makes the log of `at` from the records that the log `from` has lost since a time, if it has kept any. Its
-    /// `offsets` are none while it is closed.
+    /// Makes the log of `target` from the records that the log `source` has deleted from the time
+    /// `since` on. Does nothing if none of them is kept.
+    ///
+    /// Both come with the index of their log directory. The source's `offsets` are `None` while it
+    /// is closed. If it deletes segments during the copy, the copy is repeated.
     pub fn restore_front(
         &self,
-        (from_dir, from, offsets): (usize, &TopicPartition, Option<LogOffsets>),
+        (source_dir, source, offsets): (usize, &TopicPartition, Option<LogOffsets>),
         since: Millis,
-        (log_dir, at): (usize, &TopicPartition),
+        (log_dir, target): (usize, &TopicPartition),
         topic_id: TopicId,
     ) -> Result<(), Error> {
         let files = &**self.files();
-        let dir = self.path_of(from_dir, from)?;
-        let offsets = offsets.unwrap_or_else(|| self.offsets_at_rest(from_dir, from));
-        let new = self.path_of(log_dir, at)?.with_file_name(names::deleted(at, self.incarnation()));
-        let look = || {
-            let mut all = folders(files, &dir)?;
-            let first = all.iter().position(|it| it.since >= since && it.note.is_some());
-            all.drain(..first.unwrap_or(all.len()));
-            Front::of(files, &dir, &all, offsets.log_start_offset.unwrap_or(0))
-        };
+        let dir = self.path_of(source_dir, source)?;
+        let offsets = offsets.unwrap_or_else(|| self.offsets_at_rest(source_dir, source));
+        let staging = self
+            .path_of(log_dir, target)?
+            .with_file_name(names::deleted(target, self.incarnation()));
+        let log_start = offsets.log_start_offset.unwrap_or(0);
+
         for _ in 0..ATTEMPTS_MAX {
-            remove(files, &new)?;
-            let front = look()?;
-            let high_watermark = offsets.high_watermark.max(front.offsets.end);
+            remove(files, &staging)?;
+            let front = find_deleted_since(files, &dir, since, log_start)?;
             if front.offsets.is_empty() {
                 return Ok(());
             }
-            let gathered = gather(files, &front, &dir, &new);
-            if look()?.segments != front.segments {
+
+            // An error counts only if the source has not changed meanwhile.
+            let gathered = gather(files, &front, &dir, &staging);
+            if find_deleted_since(files, &dir, since, log_start)?.segments != front.segments {
                 continue;
             }
             gathered?;
-            data_keys::rebind(files, self.master_keys(), &new, (from, at))?;
-            partition_metadata::write(files, &new, topic_id)?;
-            let cause = Cause::Topic(Whole {
-                topic_id,
-                high_watermark,
-                is_complete: true,
-                ..Whole::default()
-            });
-            let topic = at.topic.clone();
-            let partition = at.partition;
-            let start = front.offsets.start;
-            write_note(
-                files,
-                &new,
-                &Note {
-                    topic,
-                    partition,
-                    since,
-                    start,
-                    end: high_watermark,
-                    cause,
-                    kept_from: None,
-                },
-            )?;
-            return self.install(log_dir, &new, at);
+
+            data_keys::rebind(files, self.master_keys(), &staging, source, target)?;
+            partition_metadata::write(files, &staging, topic_id)?;
+            let high_watermark = offsets.high_watermark.max(front.offsets.end);
+            let note = Note {
+                topic: target.topic.clone(),
+                partition: target.partition,
+                since,
+                start: front.offsets.start,
+                end: high_watermark,
+                cause: Cause::Topic(Whole {
+                    topic_id,
+                    high_watermark,
+                    is_complete: true,
+                    ..Whole::default()
+                }),
+                kept_from: None,
+            };
+            write_note(files, &staging, &note)?;
+            return self.install(log_dir, &staging, target);
         }
         Err(Error::Io(io::Error::other(
             "the log gives up segments faster than they can be gathered",
         )))
     }
 
-    /// If the log of `at` is being restored, prepares its opening, and returns its note.
+    /// If the log of `partition` is being restored, sets its checkpointed offsets from its note,
+    /// has its next opening check it, and returns the note.
     pub fn before_restored(
         &self,
         log_dir: usize,
-        at: &TopicPartition,
+        partition: &TopicPartition,
     ) -> io::Result<Option<(Note, Whole)>> {
-        let Some((note, whole)) = whole_note(&**self.files(), &self.path_of(log_dir, at)?)? else {
+        let Some((note, whole)) = whole_note(&**self.files(), &self.path_of(log_dir, partition)?)?
+        else {
             return Ok(None);
         };
         let Whole { recovery_point, high_watermark, .. } = whole;
-        self.doubt(log_dir, at);
-        self.note(log_dir, at, || LogOffsets {
+        self.mark_unclean(log_dir, partition);
+        self.note(log_dir, partition, || LogOffsets {
             recovery_point,
             high_watermark,
             log_start_offset: note.kept_from.max(Some(note.start)),
@@ -319,7 +346,9 @@ impl LogManager {
         Ok(Some((note, whole)))
     }
 
-    /// Makes a restored log ready for use, durably.
+    /// Makes a restored log ready for use, durably, and removes its note. The leader's log is cut
+    /// at the note's end, and its open transactions are ended: committed for the producers in
+    /// `committed`.
     pub fn finish_restored(
         &self,
         (log_dir, log): (usize, &mut Log),
@@ -335,6 +364,7 @@ impl LogManager {
             }
             log.end_restored_transactions(LeaderEpoch::MAX, committed, leader_epoch, now)?;
         }
+
         log.flush(log.log_end_offset(), now)?;
         self.note_start(log_dir, log.topic_partition(), log.offsets())?;
         remove_if_there(&**self.files(), &log.dir().join(NOTE))?;
@@ -344,21 +374,34 @@ impl LogManager {
     }
 }
 
-/// Puts the segments of `front` and their keys into the directory `new`. Files that a log may write to are copied:
-/// those of the log in `dir`, and the last one.
-fn gather(files: &dyn Files, front: &Front, dir: &Path, new: &Path) -> io::Result<()> {
-    files.create_dir(new)?;
+/// Finds the records that the log in `dir` has deleted by the first act at or after `since`.
+fn find_deleted_since(
+    files: &dyn Files,
+    dir: &Path,
+    since: Millis,
+    log_start: Offset,
+) -> io::Result<Front> {
+    let folders = folders(files, dir)?;
+    let first = folders.iter().position(|folder| folder.since >= since && folder.note.is_some());
+    Front::of(files, dir, &folders[first.unwrap_or(folders.len())..], log_start)
+}
+
+/// Puts the segments of `front` and their keys into the directory `staging`. They are hard-linked,
+/// except for the files that a log may write to: those of the log in `dir`, and the last one.
+fn gather(files: &dyn Files, front: &Front, dir: &Path, staging: &Path) -> io::Result<()> {
+    files.create_dir(staging)?;
     let last = front.segments.keys().next_back();
     for (base, folder) in &front.segments {
         let name = names::file(*base, names::LOG);
         let from = folder.join(&name);
-        let to = new.join(&name);
+        let to = staging.join(&name);
         if folder == dir || Some(base) == last || files.link(&from, &to).is_err() {
             copy(files, &from, &to)?;
         }
     }
+
     let mut sources: Vec<_> = front.segments.values().rev().map(PathBuf::as_path).collect();
     sources.insert(0, dir);
     sources.dedup();
-    data_keys::gather(files, &sources, new)
+    data_keys::gather(files, &sources, staging)
 }

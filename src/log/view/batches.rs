@@ -32,7 +32,7 @@ impl PlacedBatch {
 pub struct BatchWalk<'a> {
     slices: &'a [RecordsSlice],
     /// The index of the current slice.
-    at: usize,
+    index: usize,
     /// The position in the current slice, in bytes.
     from: usize,
     /// If that is a file: the bytes of the slice that are at the front of `buffer`.
@@ -43,7 +43,7 @@ pub struct BatchWalk<'a> {
 impl<'a> BatchWalk<'a> {
     /// Begins with the first batch of `slices`.
     pub const fn new(slices: &'a [RecordsSlice]) -> Self {
-        Self { slices, at: 0, from: 0, piece: 0..0, buffer: Vec::new() }
+        Self { slices, index: 0, from: 0, piece: 0..0, buffer: Vec::new() }
     }
 
     /// The next batch; none at the end.
@@ -52,21 +52,25 @@ impl<'a> BatchWalk<'a> {
     /// `Io`, and `Corrupt` for bytes that are not a batch.
     pub fn next_batch(&mut self) -> Result<Option<PlacedBatch>, Error> {
         loop {
-            let Some(slice) = self.slices.get(self.at) else { return Ok(None) };
+            let Some(slice) = self.slices.get(self.index) else { return Ok(None) };
             if let Some(header) = self.next_in(slice)? {
-                let placed = PlacedBatch { header, slice: self.at, from: self.from };
+                let placed = PlacedBatch { header, slice: self.index, from: self.from };
                 self.from = placed.end();
                 return Ok(Some(placed));
             }
-            self.at = self.at + 1;
+            self.index += 1;
             self.from = 0;
             self.piece = 0..0;
         }
     }
 
+    /// The header of the batch at the current position in `slice`; none at the slice's end.
     fn next_in(&mut self, slice: &RecordsSlice) -> Result<Option<BatchHeader>, Error> {
-        let left = match slice.bytes() {
-            _ if self.from >= slice.len => return Ok(None),
+        if self.from >= slice.len {
+            return Ok(None);
+        }
+
+        let rest = match slice.bytes() {
             Some(bytes) => &bytes[self.from..],
             None => {
                 if self.from >= self.piece.end {
@@ -76,14 +80,15 @@ impl<'a> BatchWalk<'a> {
                 &self.buffer[self.from - self.piece.start..self.piece.len()]
             }
         };
-        BatchHeader::parse(left).map_err(|error| Error::Corrupt(error.to_string()))
+        BatchHeader::parse(rest).map_err(|error| Error::Corrupt(error.to_string()))
     }
 }
 
 /// The slices that cover the given batches, which must be in order. Adjacent batches share a slice.
 pub fn slices_of(slices: &[RecordsSlice], batches: &[PlacedBatch]) -> Vec<RecordsSlice> {
     let mut picked = Vec::new();
-    let mut runs = batches.chunk_by(|one, next| one.slice == next.slice && one.end() == next.from);
+    let mut runs =
+        batches.chunk_by(|batch, next| batch.slice == next.slice && batch.end() == next.from);
     while let Some([first, rest @ ..]) = runs.next() {
         let end = rest.last().unwrap_or(first).end();
         if let Some(slice) = slices.get(first.slice) {
@@ -93,6 +98,7 @@ pub fn slices_of(slices: &[RecordsSlice], batches: &[PlacedBatch]) -> Vec<Record
     picked
 }
 
+/// The bytes of `slice` from `from` to `end`, as a slice of their own.
 fn part(slice: &RecordsSlice, from: usize, end: usize) -> RecordsSlice {
     let form = match &slice.form {
         Form::InMemory(bytes) => Form::InMemory(bytes.slice(from..end.min(bytes.len()))),
@@ -114,14 +120,14 @@ mod tests {
 
     fn batch(base: i64, records: i64) -> Bytes {
         let mut batch = BatchBuilder::new().base_offset(base);
-        (0..records).for_each(|at| batch.append(at, None, Some(b"value")));
+        (0..records).for_each(|index| batch.append(index, None, Some(b"value")));
         batch.build()
     }
 
     /// Five batches in a file, read as two slices.
     fn read(dir: &std::path::Path) -> (Vec<RecordsSlice>, Vec<Bytes>) {
         let batches: Vec<_> =
-            [(0, 1), (1, 3), (4, 1), (9, 2), (11, 1)].map(|(at, n)| batch(at, n)).into();
+            [(0, 1), (1, 3), (4, 1), (9, 2), (11, 1)].map(|(index, n)| batch(index, n)).into();
         let file = Disk.create(&dir.join("records")).unwrap();
         file.pwritev(&mut [std::io::IoSlice::new(&batches.concat())], 0).unwrap();
         let file: Arc<dyn crate::files::File> = file;
@@ -157,12 +163,12 @@ mod tests {
             for (picked, runs) in
                 [(&[0, 1, 3][..], 2), (&[1, 2, 3, 4], 2), (&[0, 2, 4], 3), (&[], 0)]
             {
-                let chosen: Vec<_> = picked.iter().map(|at| placed[*at]).collect();
+                let chosen: Vec<_> = picked.iter().map(|index| placed[*index]).collect();
                 let slices = slices_of(&slices, &chosen);
                 assert_eq!(slices.len(), runs);
                 let mut bytes = Vec::new();
                 slices.iter().for_each(|slice| slice.read_into(&mut bytes).unwrap());
-                let expected: Vec<_> = picked.iter().map(|at| batches[*at].clone()).collect();
+                let expected: Vec<_> = picked.iter().map(|index| batches[*index].clone()).collect();
                 assert!(bytes == expected.concat(), "{picked:?}");
             }
         }

@@ -30,17 +30,19 @@ impl PartitionView {
         copy_max: usize,
     ) -> Option<Result<FetchData, Error>> {
         let read = || {
-            let mut found = self.read_range(range, false)?;
-            for slice in &mut found.slices {
+            let mut data = self.read_range(range, false)?;
+            for slice in &mut data.slices {
                 if !slice.copy_if_small(copy_max)? && !slice.is_cached() {
                     page_cache::may_wait()?;
                 }
             }
-            Ok(found)
+            Ok(data)
         };
+
+        // `InvalidData` asks for another read, which checks the records at once.
         cached_only(|| match read() {
             Err(Error::Io(error)) if error.kind() == io::ErrorKind::InvalidData => read(),
-            found => found,
+            data => data,
         })
     }
 
@@ -50,16 +52,16 @@ impl PartitionView {
     /// # Errors
     /// As for [`PartitionView::read`].
     pub fn load(&self, range: ReadRange, copy_max: usize) -> Result<(FetchData, bool), Error> {
-        let mut found = self.read_range(range, true)?;
+        let mut data = self.read_range(range, true)?;
         let mut is_old = false;
-        for slice in &mut found.slices {
+        for slice in &mut data.slices {
             if let Some(file) = slice.file() {
                 // The check has loaded the records themselves.
                 is_old = page_cache::read_ahead(&**file, slice.position, slice.len, false);
             }
             slice.copy_if_small(copy_max)?;
         }
-        Ok((found, is_old))
+        Ok((data, is_old))
     }
 
     /// Brings records into the page cache without a copy: they are checked when they are sent. True if the following

@@ -33,11 +33,14 @@ use crate::waiters::{Waiters, Watch};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicPartition};
 use vltava_protocol::wire::records::NO_TIMESTAMP;
 
-/// The end of the log.
+/// A place where the log ends, or once ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct End {
+    /// The offset of the next record.
     pub(crate) offset: Offset,
+    /// The base offset of the segment.
     pub(crate) segment: Offset,
+    /// The byte position in that segment.
     pub(crate) position: u64,
 }
 
@@ -53,6 +56,7 @@ struct Ends {
 }
 
 impl Ends {
+    /// Makes `end` the current end. A truncation drops the earlier ones.
     fn advance(&mut self, end: End) {
         if end.offset < self.now.offset {
             self.before.clear();
@@ -71,8 +75,9 @@ impl Ends {
         if offset == self.now.offset {
             return Some(self.now);
         }
-        let latest_first = self.before.iter().rev();
-        latest_first
+        self.before
+            .iter()
+            .rev()
             .copied()
             .take_while(|end| end.offset >= offset)
             .find(|end| end.offset == offset)
@@ -91,6 +96,7 @@ pub struct LogOffsets {
     pub high_watermark: Offset,
 }
 
+/// Packs the value of [`PartitionView::leadership`] into one integer.
 fn pack(leader: bool, epoch: LeaderEpoch) -> i64 {
     i64::from(epoch) << 1 | i64::from(leader)
 }
@@ -102,7 +108,8 @@ pub struct PartitionView {
     log_start_offset: AtomicI64,
     /// The offset in the name of the first segment.
     first_base_offset: AtomicI64,
-    /// The same for the last segment. Upkeep reads it for all logs, and the list of segments is seldom in a CPU cache.
+    /// The same for the last segment. Periodic maintenance reads it for all logs, and the list of
+    /// segments is seldom in a CPU cache.
     active_base_offset: AtomicI64,
     /// Whether records before the first segment may be in remote segments.
     is_tiered: AtomicBool,
@@ -175,7 +182,8 @@ impl PartitionView {
         first.max(self.log_start_offset())
     }
 
-    /// No compaction by this process has removed a record because of one at this offset or later.
+    /// The end of the range that this process has compacted, or begun to. It has removed no record
+    /// because of a newer one at this offset or later.
     pub(crate) fn compacted_end(&self) -> Offset {
         self.compacted_end.load(Ordering::SeqCst)
     }
@@ -196,7 +204,8 @@ impl PartitionView {
     /// The last offset in remote segments; −1 if there are none. None until the log was compared with the remote log
     /// metadata.
     pub fn highest_remote_offset(&self) -> Option<Offset> {
-        Some(self.highest_remote_offset.load(Ordering::SeqCst)).filter(|last| *last != Offset::MIN)
+        let offset = self.highest_remote_offset.load(Ordering::SeqCst);
+        (offset != Offset::MIN).then_some(offset)
     }
 
     pub(crate) fn set_highest_remote_offset(&self, offset: Option<Offset>) {
@@ -229,7 +238,8 @@ impl PartitionView {
         self.recovery_point.store(offset, Ordering::SeqCst);
     }
 
-    /// For a sync, which may end on any thread.
+    /// Moves the recovery point forwards only, because syncs may end on any thread and in any
+    /// order.
     pub(crate) fn raise_recovery_point(&self, offset: Offset) {
         self.recovery_point.fetch_max(offset, Ordering::SeqCst);
     }
@@ -255,6 +265,7 @@ impl PartitionView {
         if self.behind_gap(end) > end { committed.min(end) } else { committed }
     }
 
+    /// Publishes the range of offsets without records at the end of the log, which may be empty.
     pub(crate) fn set_final_gap(&self, gap: Range<Offset>) {
         // Stored in this order, so that a reader never sees the new end with the old first offset.
         self.final_gap.0.store(Offset::MAX, Ordering::SeqCst);
@@ -271,9 +282,11 @@ impl PartitionView {
 
     /// The offsets for the checkpoint files.
     pub fn offsets(&self) -> LogOffsets {
+        let recovery_point = self.recovery_point();
+        let log_start_offset = self.log_start_offset();
         LogOffsets {
-            recovery_point: self.recovery_point(),
-            log_start_offset: Some(self.log_start_offset()).filter(|start| *start > 0),
+            recovery_point,
+            log_start_offset: (log_start_offset > 0).then_some(log_start_offset),
             high_watermark: self.high_watermark(),
         }
     }
@@ -320,7 +333,8 @@ impl PartitionView {
 
     /// The time of the last batch of the producer whose transaction has been open for longest.
     pub fn oldest_transaction(&self) -> Option<Millis> {
-        Some(self.oldest_transaction.load(Ordering::Relaxed)).filter(|time| *time > 0)
+        let time = self.oldest_transaction.load(Ordering::Relaxed);
+        (time > 0).then_some(time)
     }
 
     pub(crate) fn set_oldest_transaction(&self, time: Option<Millis>) {
@@ -344,8 +358,8 @@ impl PartitionView {
 
     /// Sets the leadership, and wakes all waiters if it has changed. Only the partition's owner calls this.
     pub fn set_leader(&self, leader: bool, epoch: LeaderEpoch) {
-        let now = pack(leader, epoch);
-        if self.leadership.swap(now, Ordering::SeqCst) != now {
+        let packed = pack(leader, epoch);
+        if self.leadership.swap(packed, Ordering::SeqCst) != packed {
             self.waiters.wake_all();
         }
     }
@@ -377,22 +391,24 @@ impl PartitionView {
     /// Runs `change`, which moves offsets, and wakes the waiters afterwards.
     pub(crate) fn waking_last(&self, change: impl FnOnce()) {
         /// Wakes the waiters even if the change panics.
-        struct Held<'a>(&'a PartitionView);
-        impl Drop for Held<'_> {
+        struct WakeOnDrop<'a>(&'a PartitionView);
+        impl Drop for WakeOnDrop<'_> {
             fn drop(&mut self) {
                 let view = self.0;
-                let waiters = &self.0.waiters;
+                let waiters = &view.waiters;
                 waiters.release();
                 waiters.moved(Watch::LogEnd, view.log_end_offset());
                 waiters.moved(Watch::HighWatermark, view.high_watermark());
                 waiters.moved(Watch::LastStable, view.last_stable_offset());
             }
         }
+
         self.waiters.hold();
-        let _held = Held(self);
+        let _wake = WakeOnDrop(self);
         change();
     }
 
+    /// Wakes the waiters for the last stable offset, if it has grown beyond `before`.
     fn stable_moved(&self, before: Offset) {
         let now = self.last_stable_offset();
         if now > before {
@@ -417,7 +433,7 @@ impl PartitionView {
         let mut ends = self.ends.lock();
         *ends = Ends { now: end, ..Ends::default() };
         self.set_final_gap(0..0);
-        // Until the stored offset is read.
+        // Assume that any tombstone may be gone, until the stored offset is read.
         self.raise_complete_from(end.offset);
         self.set_segments(segments);
         self.log_end_offset.store(end.offset, Ordering::SeqCst);
@@ -458,7 +474,7 @@ impl PartitionView {
     /// The epoch of a leader that has not written yet. It begins at the log's end, and no file has it.
     fn unwritten_epoch(&self) -> Option<EpochEntry> {
         let (leads, epoch) = self.leadership();
-        let is_new = leads && self.epochs.read().latest().is_none_or(|known| known.epoch < epoch);
+        let is_new = leads && self.epochs.read().latest().is_none_or(|latest| latest.epoch < epoch);
         is_new.then(|| EpochEntry { epoch, start_offset: self.log_end_offset() })
     }
 
@@ -471,25 +487,35 @@ impl PartitionView {
     }
 
     /// The largest known epoch that is not above `epoch`, and the offset after its last record.
+    /// Unlike [`Epochs::end_offset_for`], this includes the epoch of a leader that has not written
+    /// yet.
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let unwritten = self.unwritten_epoch();
-        if let Some(unwritten) = unwritten.filter(|unwritten| unwritten.epoch == epoch) {
+        if let Some(unwritten) = unwritten
+            && unwritten.epoch == epoch
+        {
             return Some((epoch, unwritten.start_offset));
         }
+
         let epochs = self.epochs.read();
-        let latest = epochs.latest().map(|latest| latest.start_offset);
-        if let Some(unwritten) = unwritten.filter(|next| Some(next.start_offset) == latest) {
+        let latest_start = epochs.latest().map(|latest| latest.start_offset);
+        if let Some(unwritten) = unwritten
+            && Some(unwritten.start_offset) == latest_start
+        {
             // The last epoch has no records, because its only batch was rejected or a duplicate. No remote segment has
             // that epoch, so the answer is the same as after the first write.
             let mut later = epochs.clone();
             later.assign(unwritten.epoch, unwritten.start_offset);
             return later.end_offset_for(epoch, self.log_end_offset());
         }
-        epochs.end_offset_for(epoch, self.log_end_offset()).or_else(|| {
-            // The leader of `epoch` wrote nothing either: its epoch ended where the current leader's begins.
-            let unwritten = unwritten.filter(|unwritten| (0..unwritten.epoch).contains(&epoch))?;
-            let known = epochs.latest().map_or(epoch, |known| known.epoch);
-            Some((known, unwritten.start_offset))
-        })
+        if let Some(end) = epochs.end_offset_for(epoch, self.log_end_offset()) {
+            return Some(end);
+        }
+
+        // The leader of `epoch` wrote nothing either: its epoch ended where the current leader's
+        // begins.
+        let unwritten = unwritten.filter(|unwritten| (0..unwritten.epoch).contains(&epoch))?;
+        let latest_epoch = epochs.latest().map_or(epoch, |latest| latest.epoch);
+        Some((latest_epoch, unwritten.start_offset))
     }
 }

@@ -1,5 +1,5 @@
-//! Reading a partition: finds the whole batches from an offset on, as ranges of files. It waits for no other thread.
-//! `verify` says when the records are checked.
+//! Reads a partition: finds the whole batches from an offset on, as ranges of files. It waits for
+//! no other thread. `verify` says when the records are checked.
 
 use std::io;
 use std::sync::Arc;
@@ -49,15 +49,23 @@ impl FetchData {
     /// Like `aborted_transactions`, if they are in memory. Otherwise they must be read from files, perhaps from all
     /// batches of a segment, on a thread that may wait for the disk.
     pub fn known_aborted_transactions(&self, from_offset: Offset) -> Option<Vec<AbortedTxn>> {
-        let known = |segment: &Arc<Segment>| segment.known_aborted().ok_or(());
         cached_only(|| self.look_for_transactions())?.ok()?;
-        aborted_in(&self.segments, from_offset, self.next_offset, known).ok()
+        aborted_in(&self.segments, from_offset, self.next_offset, |segment| {
+            segment.known_aborted().ok_or(())
+        })
+        .ok()
     }
 
-    /// A lost index is noticed only in a closed segment in which a read has met a transaction. These batches may be the
-    /// first with one, and when they are sent it is too late.
+    /// Looks through the headers of the batches for transactions, unless the read has checked them.
+    ///
+    /// A lost transaction index is noticed only in a closed segment in which a read has met a
+    /// transaction. These batches may be the first with one, and when they are sent it is too late.
     fn look_for_transactions(&self) -> io::Result<()> {
-        for slice in self.slices.iter().filter(|_| !self.checks_now) {
+        if self.checks_now {
+            return Ok(());
+        }
+
+        for slice in &self.slices {
             if let Some(origin) = &slice.origin
                 && !self.segments.last().is_some_and(|active| Arc::ptr_eq(active, &origin.segment))
                 && origin.segment.may_hide_aborted()
@@ -80,7 +88,9 @@ impl FetchData {
         self.slices.is_empty()
     }
 
-    /// Adds the batches at `position`, up to the first damaged one. False if a batch is damaged.
+    /// Adds the `len` bytes of batches at `position` of `segment`, which end before `next_offset`.
+    /// If they are checked now, only those before the first damaged batch are added, and damage
+    /// returns `false`.
     fn push(
         &mut self,
         segment: &Arc<Segment>,
@@ -89,15 +99,16 @@ impl FetchData {
         mut next_offset: Offset,
     ) -> Result<bool, Error> {
         let offsets = self.next_offset..next_offset;
-        let checked = if self.checks_now || segment.findings.is_suspect() {
+        let valid_end = if self.checks_now || segment.findings.is_suspect() {
             segment.verify(position, position + len as u64, &offsets)?
         } else {
             None
         };
-        if let Some(sound) = checked {
-            len = usize::try_from(sound.end - position).unwrap_or(usize::MAX);
-            next_offset = sound.next_offset;
+        if let Some(valid) = valid_end {
+            len = usize::try_from(valid.end - position).unwrap_or(usize::MAX);
+            next_offset = valid.next_offset;
         }
+
         let place = segment.place();
         let file = segment.file()?;
         let form = if place.data_keys.in_use() {
@@ -108,13 +119,15 @@ impl FetchData {
         let origin = Origin { segment: segment.clone(), offsets, _hold: place.cache.hold() };
         self.slices.push(RecordsSlice { position, len, form, origin: Some(Arc::new(origin)) });
         self.next_offset = next_offset;
-        Ok(checked.is_none())
+        Ok(valid_end.is_none())
     }
 
     /// All the plain batches, copied.
     pub fn to_vec(&self) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(self.len());
-        self.slices.iter().try_for_each(|slice| slice.read_into(&mut bytes))?;
+        for slice in &self.slices {
+            slice.read_into(&mut bytes)?;
+        }
         Ok(bytes)
     }
 }
@@ -130,10 +143,13 @@ impl PartitionView {
         min_one_message: bool,
         up_to_offset: Offset,
     ) -> Result<FetchData, Error> {
-        let from = start_offset;
-        let up_to = up_to_offset;
-        let min_one = min_one_message;
-        self.read_range(ReadRange { from, up_to, max_bytes, min_one }, true)
+        let range = ReadRange {
+            from: start_offset,
+            up_to: up_to_offset,
+            max_bytes,
+            min_one: min_one_message,
+        };
+        self.read_range(range, true)
     }
 
     /// Reads the newest records from memory; none unless all of `range` is there, and fits.
@@ -148,18 +164,25 @@ impl PartitionView {
         let begin = ends.find(range.from)?;
         let stop = ends.find(up_to)?;
         let len = stop.position.checked_sub(begin.position).filter(|len| *len > 0)?;
+
         let segments = self.segments.load_full();
         let active = segments.last()?;
-        let is_served = [begin.segment, stop.segment] == [active.base_offset(); 2]
+        let can_serve = begin.segment == active.base_offset()
+            && stop.segment == active.base_offset()
             && len <= range.max_bytes as u64
             && range.from >= self.log_start_offset()
             && !active.place().data_keys.in_use();
-        let bytes = is_served.then(|| active.recent(begin.position..stop.position))??;
+        if !can_serve {
+            return None;
+        }
+
+        let bytes = active.recent(begin.position..stop.position)?;
         let slices = vec![RecordsSlice::in_memory(bytes.into())];
         Some(FetchData { slices, next_offset: up_to, compacted_to: 0, segments, checks_now: false })
     }
 
-    /// Damage must show twice, because a truncation during a read looks the same.
+    /// Reads `range`, and with `checks_now` checks the batches at once. Damage must show twice,
+    /// because a truncation during a read looks the same.
     pub(super) fn read_range(
         &self,
         range: ReadRange,
@@ -171,17 +194,22 @@ impl PartitionView {
         }
     }
 
+    /// One attempt of [`PartitionView::read_range`]: adds the batches of one segment after the
+    /// other, until a limit of `range` is reached.
     fn read_once(&self, range: ReadRange, checks_now: bool) -> Result<FetchData, Error> {
         let ReadRange { from: start_offset, max_bytes, .. } = range;
         let compacted_to = self.compacted_to();
+
         let ends = self.ends.lock();
         let end = ends.now;
         let up_to = range.up_to.min(end.offset);
-        let begin = ends.find(start_offset);
-        let stop = ends.find(up_to);
+        // If the log has lately ended at these offsets, their positions need no search.
+        let known_begin = ends.find(start_offset);
+        let known_stop = ends.find(up_to);
         // Load the segments under the `ends` lock: the cleaner and a log reopening change both together.
         let segments = self.segments.load();
         drop(ends);
+
         // Read before the log start offset: when tiering is switched off, the start moves past the remote segments
         // first.
         let is_tiered = self.is_tiered();
@@ -191,6 +219,7 @@ impl PartitionView {
         if is_tiered && segments.first().is_some_and(|first| start_offset < first.base_offset()) {
             return Err(ApiError::from(ErrorCode::OffsetMovedToTieredStorage).into());
         }
+
         let mut data = FetchData {
             slices: Vec::new(),
             next_offset: start_offset,
@@ -203,22 +232,22 @@ impl PartitionView {
             .saturating_sub(1);
         let is_encrypted =
             segments.last().is_some_and(|segment| segment.place().data_keys.in_use());
-        let mut left = if is_encrypted { max_bytes.min(DECRYPTED_MAX) } else { max_bytes };
-        for (at, segment) in segments.iter().enumerate().skip(first) {
+        let mut bytes_left = if is_encrypted { max_bytes.min(DECRYPTED_MAX) } else { max_bytes };
+
+        for (index, segment) in segments.iter().enumerate().skip(first) {
             if data.next_offset >= up_to || data.slices.len() == SLICES_MAX {
                 break;
             }
-            let next = segments
-                .get(at + 1)
-                .map(|segment| segment.base_offset())
-                .filter(|base| *base <= up_to);
-            let one = range.min_one && data.slices.is_empty();
-            let read = match next {
-                Some(next) => Ok(Limit { position: segment.size(), offset: next }),
-                None => limit_of(segment, data.next_offset, up_to, end, stop),
+
+            let limit = match segments.get(index + 1).map(|next| next.base_offset()) {
+                Some(next) if next <= up_to => Ok(Limit { position: segment.size(), offset: next }),
+                _ => find_limit(segment, data.next_offset, up_to, end, known_stop),
             };
-            let read = read
-                .and_then(|limit| read_segment(segment, begin, limit, &mut left, one, &mut data));
+            let at_least_one = range.min_one && data.slices.is_empty();
+            let read = limit.and_then(|limit| {
+                read_segment(segment, known_begin, limit, &mut bytes_left, at_least_one, &mut data)
+            });
+
             match read {
                 Ok(true) => {}
                 Ok(false) => break,
@@ -255,32 +284,36 @@ impl PartitionView {
     }
 }
 
+/// Collects the aborted transactions that overlap the offsets from `from_offset` to `to_offset`.
+/// `entries_of` returns the transaction index of one segment.
 fn aborted_in<E>(
     segments: &[Arc<Segment>],
     from_offset: Offset,
     to_offset: Offset,
-    ask: impl Fn(&Arc<Segment>) -> Result<Arc<Vec<AbortedTxn>>, E>,
+    entries_of: impl Fn(&Arc<Segment>) -> Result<Arc<Vec<AbortedTxn>>, E>,
 ) -> Result<Vec<AbortedTxn>, E> {
     let mut aborted = Vec::new();
     let first =
         segments.partition_point(|segment| segment.base_offset() <= from_offset).saturating_sub(1);
-    for (at, segment) in segments.iter().enumerate().skip(first) {
+    for (index, segment) in segments.iter().enumerate().skip(first) {
         // A transaction index may be lost. Checking for that is too costly where the reader has met no transaction, and
         // in the active segment, from which all consumers read at once after a start.
         let is_read = segment.base_offset() < to_offset && segment.findings.has_transactions();
-        let may_end_one = if at > first {
-            segments[at - 1].leaves_open_below(to_offset)
+        let may_have_marker = if index > first {
+            segments[index - 1].leaves_open_below(to_offset)
         } else {
             // The read began before the first local segment, so its records came from remote storage.
             segment.base_offset() >= to_offset
         };
-        if (is_read || may_end_one) && at + 1 < segments.len() {
-            segment.suspect_no_file();
+        if (is_read || may_have_marker) && index + 1 < segments.len() {
+            segment.verify_missing_txn_index();
         }
-        for entry in ask(segment)?.iter() {
+
+        for entry in entries_of(segment)?.iter() {
             if entry.last_offset >= from_offset && entry.first_offset < to_offset {
                 aborted.push(*entry);
             }
+            // No older transaction was open at this marker, so no later entry can matter.
             if entry.last_stable_offset >= to_offset {
                 return Ok(aborted);
             }
@@ -290,22 +323,25 @@ fn aborted_in<E>(
 }
 
 /// Whether the batch with `offset` begins at `place`, and `place` is in `segment`.
-fn known_in(place: &End, segment: &Segment, offset: Offset) -> bool {
+fn is_position_of(place: &End, segment: &Segment, offset: Offset) -> bool {
     place.offset == offset && place.segment == segment.base_offset()
 }
 
 /// The position after the batches below `up_to` in `segment`, the last segment with such batches.
+/// `end` is the log's end, and `known` the remembered position of `up_to`, if any.
 fn end_position(
     segment: &Arc<Segment>,
     up_to: Offset,
     end: End,
     known: Option<End>,
 ) -> Result<u64, Error> {
-    if let Some(known) = known.filter(|known| known_in(known, segment, up_to)) {
+    if let Some(known) = known
+        && is_position_of(&known, segment, up_to)
+    {
         return Ok(known.position);
     }
     let size = if segment.base_offset() == end.segment { end.position } else { segment.size() };
-    Ok(segment.locate(up_to, size)?.map_or(size, |found| found.position))
+    Ok(segment.locate(up_to, size)?.map_or(size, |located| located.position))
 }
 
 /// The end of a read in one segment: the position and offset of the first batch that is not included.
@@ -315,9 +351,9 @@ struct Limit {
     offset: Offset,
 }
 
-/// The position after the batches below `up_to` in `segment`, the last segment with such batches. If there is damage
-/// before that position, the batch at `from` can be read all the same.
-fn limit_of(
+/// Finds where a read up to the offset `up_to` ends in `segment`: see [`end_position`]. If damage
+/// hides that position, the read is limited to the batch at the offset `from`.
+fn find_limit(
     segment: &Arc<Segment>,
     from: Offset,
     up_to: Offset,
@@ -337,61 +373,67 @@ fn limit_of(
     }
 }
 
-/// Adds the batches of `segment` from the end of `data` on. Says whether the next segment should be read too.
+/// Adds the batches of `segment` from the end of `data` up to `limit`, as far as they fit into
+/// `bytes_left`, which is lowered. `begin` is the remembered position of the first batch, if any.
+///
+/// Returns whether the next segment should be read too.
 fn read_segment(
     segment: &Arc<Segment>,
     begin: Option<End>,
     limit: Limit,
-    left: &mut usize,
-    one: bool,
+    bytes_left: &mut usize,
+    at_least_one: bool,
     data: &mut FetchData,
 ) -> Result<bool, Error> {
     // Most reads are for the newest batches, and all of them fit. Then no search is needed.
-    if let Some(begin) = begin.filter(|begin| known_in(begin, segment, data.next_offset))
+    if let Some(begin) = begin
+        && is_position_of(&begin, segment, data.next_offset)
         && begin.position < limit.position
-        && limit.position - begin.position <= *left as u64
+        && limit.position - begin.position <= *bytes_left as u64
     {
         let len = usize::try_from(limit.position - begin.position).unwrap_or(usize::MAX);
-        *left -= len;
+        *bytes_left -= len;
         return data.push(segment, begin.position, len, limit.offset);
     }
-    let Some(found) = segment.locate(data.next_offset, limit.position)? else {
+
+    let Some(first) = segment.locate(data.next_offset, limit.position)? else {
         // The records up to the next segment were compacted away.
         data.next_offset = data.next_offset.max(limit.offset);
         return Ok(true);
     };
-    segment.findings.note(&found);
-    let Some((stop, next_offset)) = whole_batches(segment, &found, limit.position, *left, one)?
-    else {
+    segment.findings.note(&first);
+    let Some(stop) = whole_batches(segment, &first, limit, *bytes_left, at_least_one)? else {
         return Ok(false);
     };
-    let len = usize::try_from(stop - found.position).unwrap_or(usize::MAX);
-    *left = left.saturating_sub(len);
-    let whole = data.push(segment, found.position, len, next_offset.unwrap_or(limit.offset))?;
-    Ok(whole && stop >= limit.position)
+
+    let len = usize::try_from(stop.position - first.position).unwrap_or(usize::MAX);
+    *bytes_left = bytes_left.saturating_sub(len);
+    let is_undamaged = data.push(segment, first.position, len, stop.offset)?;
+    Ok(is_undamaged && stop.position >= limit.position)
 }
 
-/// The end of the whole batches from `first` on that are before `limit` and fit into `room` bytes; and the offset after
-/// them, unless they reach the limit. None if `first` does not fit, unless it must be included anyway.
+/// Returns the end of the whole batches from `first` on that are before `limit` and fit into `room`
+/// bytes. `None` if not even `first` fits, unless `at_least_one` includes it anyway.
 fn whole_batches(
     segment: &Arc<Segment>,
     first: &Found,
-    limit: u64,
+    limit: Limit,
     room: usize,
     at_least_one: bool,
-) -> Result<Option<(u64, Option<Offset>)>, Error> {
+) -> Result<Option<Limit>, Error> {
     let size = first.header.size_in_bytes();
     let room = if at_least_one { room.max(size) } else { room };
-    if limit - first.position <= room as u64 {
-        return Ok(Some((limit, None)));
+    if limit.position - first.position <= room as u64 {
+        return Ok(Some(limit));
     }
     if size > room {
         return Ok(None);
     }
+
     let last = match segment.last_before(first.position, first.position + room as u64) {
         // Ignore damage further on: the first batch can still be read.
         Err(Error::Corrupt(_)) => *first,
         last => last?.unwrap_or(*first),
     };
-    Ok(Some((last.end(), Some(last.header.next_offset()))))
+    Ok(Some(Limit { position: last.end(), offset: last.header.next_offset() }))
 }

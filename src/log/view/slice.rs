@@ -11,7 +11,8 @@ use crate::verify::Origin;
 use vltava_protocol::error::Error;
 use vltava_runtime::system::{Loan, system};
 
-/// Below this size, the further system calls of a loan cost more than a copy.
+/// Below this size, the extra system calls for lending cached pages to a socket cost more than a
+/// copy.
 const LENT_BYTES_MIN: usize = 64 << 10;
 
 /// A run of whole batches, in a file or in memory.
@@ -72,7 +73,9 @@ impl RecordsSlice {
             Form::Plain(_) if out.is_empty() => self.read_file(out),
             Form::Plain(_) => {
                 let mut more = Vec::new();
-                self.read_file(&mut more).map(|()| out.extend(more))
+                self.read_file(&mut more)?;
+                out.extend(more);
+                Ok(())
             }
             Form::Encrypted(_, place) => {
                 let mut stored = Vec::new();
@@ -105,14 +108,20 @@ impl RecordsSlice {
         room: usize,
         buffer: &mut Vec<u8>,
     ) -> io::Result<(usize, Option<Box<dyn Loan + '_>>)> {
-        let is_worth_it = self.origin.is_some() && self.len - from >= LENT_BYTES_MIN;
-        let file = self.file().filter(|file| is_worth_it && file.can_lend());
-        let mut loan =
-            file.and_then(|file| system().loan(file.as_std()?, self.position + from as u64));
-        let len = self.read_holding(from, room, buffer, loan.as_deref_mut().map(|it| it as _))?;
+        let is_worth_lending = self.origin.is_some() && self.len - from >= LENT_BYTES_MIN;
+        let mut loan = match self.file() {
+            Some(file) if is_worth_lending && file.can_lend() => {
+                file.as_std().and_then(|file| system().loan(file, self.position + from as u64))
+            }
+            _ => None,
+        };
+        let len =
+            self.read_holding(from, room, buffer, loan.as_deref_mut().map(|loan| loan as _))?;
         Ok((len, loan))
     }
 
+    /// Does the work of [`RecordsSlice::read_piece`], and pins the pages that it reads in `loan`. A
+    /// file that is not a segment is read to the end of the slice, without a check.
     fn read_holding(
         &self,
         from: usize,
@@ -124,8 +133,10 @@ impl RecordsSlice {
         let file = &**self.file().ok_or(io::ErrorKind::Unsupported)?;
         let Some(origin) = &self.origin else {
             buffer.resize(self.len - from, 0);
-            return read_exact_at(file, buffer, range.start).map(|()| buffer.len());
+            read_exact_at(file, buffer, range.start)?;
+            return Ok(buffer.len());
         };
+
         let len = origin.read(file, range, room, buffer, loan)?;
         if !self.is_encrypted() && origin.segment.place().data_keys.in_use() {
             let why = "the log has turned out to be encrypted";
@@ -134,6 +145,8 @@ impl RecordsSlice {
         Ok(len)
     }
 
+    /// Replaces the content of `out` by the stored bytes of the whole slice, or by nothing after an
+    /// error.
     fn read_file(&self, out: &mut Vec<u8>) -> io::Result<()> {
         let read = self.read_piece(0, self.len, out);
         out.truncate(*read.as_ref().unwrap_or(&0));
@@ -141,9 +154,12 @@ impl RecordsSlice {
     }
 }
 
-/// Decrypts the slices of a read that need it, up to the first batch that cannot be decrypted. Errors: `Io`; `Corrupt`,
-/// or `KAFKA_STORAGE_ERROR` for a key that Vault has not given, if that is the first batch of all.
-/// Waits for the disk.
+/// Decrypts the slices of a read that need it, up to the first batch that cannot be decrypted.
+/// Blocks on the disk.
+///
+/// # Errors
+/// `Io`. If the very first batch cannot be decrypted: `Corrupt`, or `KAFKA_STORAGE_ERROR` for a key
+/// that Vault has not given.
 pub fn decrypt(slices: Vec<RecordsSlice>) -> Result<Vec<RecordsSlice>, Error> {
     let mut plain = Vec::with_capacity(slices.len());
     for slice in slices {
@@ -151,18 +167,19 @@ pub fn decrypt(slices: Vec<RecordsSlice>) -> Result<Vec<RecordsSlice>, Error> {
             plain.push(slice);
             continue;
         };
+
         let mut stored = Vec::new();
         let mut bytes = Vec::with_capacity(slice.len);
         slice.read_file(&mut stored)?;
         let decrypted = place.decrypt(&stored, &mut bytes);
-        let has_some = !bytes.is_empty() || !plain.is_empty();
+        let has_batches = !bytes.is_empty() || !plain.is_empty();
         if !bytes.is_empty() {
             plain.push(RecordsSlice::in_memory(bytes.into()));
         }
         match decrypted {
             Ok(()) => {}
             // Return the batches so far; the next read begins with the undecryptable one, and gets the error.
-            Err(Error::Corrupt(_) | Error::Api(_)) if has_some => break,
+            Err(Error::Corrupt(_) | Error::Api(_)) if has_batches => break,
             Err(error) => return Err(error),
         }
     }

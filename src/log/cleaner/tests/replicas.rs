@@ -6,7 +6,9 @@ use vltava_protocol::comparison::{Answer, Keys, Scope};
 
 /// A log with random records in several segments, and no open transaction.
 fn written(seed: u64) -> (MemoryFiles, Log, Model) {
-    let (files, mut random, mut model) = (memory(), Random::new(seed), Model::default());
+    let files = memory();
+    let mut random = Random::new(seed);
+    let mut model = Model::default();
     let mut log = reopen(&files, 0);
     for _ in 0..40 {
         model.append(&mut log, &mut random, NOW);
@@ -91,7 +93,8 @@ fn a_digest_of_keys_is_the_same_however_far_a_log_is_compacted() {
         let (_files, mut log, _) = written(seed);
         let expected = finish(begin(&log, 0, ALL_KEYS));
         assert_ne!(expected, finish(begin(&written(seed + 1).1, 0, ALL_KEYS)));
-        let (mut interrupted, mut of_batches) = (begin(&log, 0, ALL_KEYS), begin(&log, 0, None));
+        let mut interrupted = begin(&log, 0, ALL_KEYS);
+        let mut of_batches = begin(&log, 0, None);
         (0..seed % 10).for_each(|_| assert_eq!(interrupted.step().unwrap(), Answer::Pending));
         clean_thoroughly(&mut log, |_| ());
         assert_eq!(finish(interrupted), expected, "seed {seed}");

@@ -4,8 +4,8 @@ use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::names::{Name, Renaming, sync, within};
-use super::{Call, Dirty, MemoryFile, MemoryFiles, Node, gone, write_into};
+use super::names::{Name, NameChange, sync, within};
+use super::{Call, Dirty, MemoryFile, MemoryFiles, Node, process_dead, write_into};
 use crate::files::{Entry, File, Files, Volume};
 use vltava_protocol::types::Millis;
 
@@ -31,35 +31,47 @@ impl File for MemoryFile {
         self.read_at(buffer, position)
     }
 
+    /// Writes only half of the bytes if the process dies during the call, and only those that fit
+    /// if the disk is full.
     fn pwritev(&self, slices: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
         let mut state = self.state.lock();
         state.check_node(self.node)?;
-        let dying = state.change(Call::Write)?;
+        let is_dying = state.change(Call::Write)?;
+
         let parts: Vec<&[u8]> = slices.iter().map(|slice| &**slice).collect();
         let mut bytes = parts.concat();
         let position = usize::try_from(position).map_err(|_| io::ErrorKind::InvalidInput)?;
-        let whole = bytes.len();
-        if dying {
-            bytes.truncate(whole / 2);
+        let full_len = bytes.len();
+        if is_dying {
+            bytes.truncate(full_len / 2);
         }
         let now = state.now;
         let growth = (position + bytes.len()).saturating_sub(state.node(self.node).occupied());
-        bytes.truncate(bytes.len() - (growth - state.room(self.node, growth)).min(bytes.len()));
-        if let Some(death) = state.deaths.as_mut().and_then(|deaths| deaths.last_mut()) {
+        let missing_room = growth - state.room(self.node, growth);
+        bytes.truncate(bytes.len() - missing_room.min(bytes.len()));
+
+        // The state that is kept for a crash in this call gets a torn write.
+        if let Some(crash_state) =
+            state.crash_states.as_mut().and_then(|crash_states| crash_states.last_mut())
+        {
             let half = bytes[..bytes.len() / 2].to_vec();
-            let node = death.node(self.node);
+            let node = crash_state.node(self.node);
             write_into(&mut node.data, position, &half);
             node.dirty.push(Dirty::Write { position, bytes: half });
         }
+
         let node = state.node(self.node);
         write_into(&mut node.data, position, &bytes);
         let written = bytes.len();
         node.dirty.push(Dirty::Write { position, bytes });
         node.modified = now;
-        match (dying, written == whole) {
-            (true, _) => Err(gone()),
-            (false, true) => Ok(()),
-            (false, false) => Err(io::ErrorKind::StorageFull.into()),
+
+        if is_dying {
+            Err(process_dead())
+        } else if written < full_len {
+            Err(io::ErrorKind::StorageFull.into())
+        } else {
+            Ok(())
         }
     }
 
@@ -67,7 +79,7 @@ impl File for MemoryFile {
         let mut state = self.state.lock();
         state.check_node(self.node)?;
         if state.change(Call::Sync)? {
-            return Err(gone());
+            return Err(process_dead());
         }
         let is_full = state
             .full_at_sync
@@ -77,6 +89,7 @@ impl File for MemoryFile {
             state.node(self.node).dirty.clear();
             return Err(rustix::io::Errno::NOSPC.into());
         }
+
         let node = state.node(self.node);
         for dirty in std::mem::take(&mut node.dirty) {
             match dirty {
@@ -101,7 +114,7 @@ impl File for MemoryFile {
     fn truncate(&self, len: u64) -> io::Result<()> {
         let mut state = self.state.lock();
         if state.change(Call::Truncate)? {
-            return Err(gone());
+            return Err(process_dead());
         }
         let len = usize::try_from(len).map_err(|_| io::ErrorKind::InvalidInput)?;
         let node = state.node(self.node);
@@ -126,6 +139,7 @@ impl Files for MemoryFiles {
         Ok(self.handle(node))
     }
 
+    /// Empties an existing file, which keeps its node, or adds a new one.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         let mut state = self.0.lock();
         state.check_device(path)?;
@@ -133,11 +147,12 @@ impl Files for MemoryFiles {
         if state.names.get(parent) != Some(&Name::Dir) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        state.spring(Call::Create, path);
+        state.trigger_trap(Call::Create, path);
+
         let id = match state.file(path) {
             Ok(id) => {
                 if state.change(Call::Create)? {
-                    return Err(gone());
+                    return Err(process_dead());
                 }
                 let node = state.node(id);
                 node.data.clear();
@@ -146,7 +161,8 @@ impl Files for MemoryFiles {
             }
             Err(_) => {
                 let id = state.next_node;
-                state.rename(Call::Create, Renaming::Put(path.to_owned(), Name::File(id)))?;
+                state
+                    .change_name(Call::Create, NameChange::Put(path.to_owned(), Name::File(id)))?;
                 state.next_node += 1;
                 let modified = state.now;
                 state.nodes.insert(id, Node { modified, ..Node::default() });
@@ -162,8 +178,8 @@ impl Files for MemoryFiles {
         if !state.names.contains_key(from) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        state.spring(Call::Rename, from);
-        state.rename(Call::Rename, Renaming::Move(from.to_owned(), to.to_owned()))
+        state.trigger_trap(Call::Rename, from);
+        state.change_name(Call::Rename, NameChange::Move(from.to_owned(), to.to_owned()))
     }
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -175,24 +191,24 @@ impl Files for MemoryFiles {
         if state.names.contains_key(to) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        state.rename(Call::Create, Renaming::Put(to.to_owned(), Name::File(node)))
+        state.change_name(Call::Create, NameChange::Put(to.to_owned(), Name::File(node)))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut state = self.0.lock();
         state.file(path)?;
-        state.rename(Call::Remove, Renaming::Remove(path.to_owned()))
+        state.change_name(Call::Remove, NameChange::Remove(path.to_owned()))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         let mut state = self.0.lock();
-        let mut above: Vec<_> =
+        let mut ancestors: Vec<_> =
             path.ancestors().filter(|dir| !dir.as_os_str().is_empty()).collect();
-        above.reverse();
-        for dir in above {
+        ancestors.reverse();
+        for dir in ancestors {
             if !state.names.contains_key(dir) {
-                state.spring(Call::Create, dir);
-                state.rename(Call::Create, Renaming::Put(dir.to_owned(), Name::Dir))?;
+                state.trigger_trap(Call::Create, dir);
+                state.change_name(Call::Create, NameChange::Put(dir.to_owned(), Name::Dir))?;
             }
         }
         Ok(())
@@ -203,7 +219,7 @@ impl Files for MemoryFiles {
         if state.names.get(path) != Some(&Name::Dir) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        state.rename(Call::Remove, Renaming::Remove(path.to_owned()))
+        state.change_name(Call::Remove, NameChange::Remove(path.to_owned()))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<Entry>> {
@@ -227,10 +243,10 @@ impl Files for MemoryFiles {
             return Err(io::ErrorKind::NotFound.into());
         }
         if state.change(Call::SyncDir)? {
-            return Err(gone());
+            return Err(process_dead());
         }
-        let renamings = std::mem::take(&mut state.renamings);
-        state.renamings = sync(&mut state.durable_names, renamings, dir);
+        let name_changes = std::mem::take(&mut state.name_changes);
+        state.name_changes = sync(&mut state.durable_names, name_changes, dir);
         Ok(())
     }
 

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use names::{Name, Renaming, apply, within};
+use names::{Name, NameChange, apply, within};
 
 use super::File;
 use vltava_protocol::random::Random;
@@ -67,6 +67,7 @@ enum Dirty {
     Truncate(usize),
 }
 
+/// The content of one file, whatever its names: an inode.
 #[derive(Clone, Debug, Default)]
 struct Node {
     /// The content that the running process reads.
@@ -81,8 +82,43 @@ struct Node {
 }
 
 impl Node {
+    /// The bytes that the file takes on the disk.
     fn occupied(&self) -> usize {
         self.data.len().max(self.reserved)
+    }
+
+    /// Returns the content after a power loss: what was synced, and each later change lost, torn or
+    /// whole, as `random` decides. If `is_ordered`, the changes reach the disk in order.
+    fn after_power_loss(&self, random: &mut Random, is_ordered: bool, quirks: Quirks) -> Vec<u8> {
+        let mut data = self.synced.clone();
+        // Up to this index the changes are whole, and at it one is torn. It may lie past the end.
+        let torn_index = is_ordered.then(|| random.below(self.dirty.len() * 3 / 2 + 1));
+
+        for (index, dirty) in self.dirty.iter().enumerate() {
+            // A change is lost (0), torn (1) or whole.
+            let fate = match torn_index {
+                Some(torn_index) => (torn_index + 1).saturating_sub(index),
+                None => random.below(3),
+            };
+            if let Dirty::Write { position, bytes } = dirty
+                && quirks.leaves_stale_bytes
+                && !is_ordered
+                && data.len() < position + bytes.len()
+            {
+                data.resize(position + bytes.len(), 0xa5);
+            }
+
+            match (fate, dirty) {
+                (0, _) => {}
+                (1, Dirty::Write { position, bytes }) => {
+                    let torn = random.below(bytes.len() + 1);
+                    write_into(&mut data, *position, &bytes[..torn]);
+                }
+                (_, Dirty::Write { position, bytes }) => write_into(&mut data, *position, bytes),
+                (_, Dirty::Truncate(len)) => data.resize(*len, 0),
+            }
+        }
+        data
     }
 }
 
@@ -90,20 +126,24 @@ impl Node {
 #[derive(Clone, Copy, Debug)]
 struct Trap {
     call: Call,
-    is_it: fn(&Path) -> bool,
+    matches_path: fn(&Path) -> bool,
     /// The number of changes that still succeed after the triggering call, before the crash.
     changes: u64,
 }
 
+/// The whole file system, and the faults that are planned for it.
 #[derive(Clone, Debug, Default)]
 struct State {
     quirks: Quirks,
     /// The number of reads from the page cache.
     cached_reads: u64,
     nodes: HashMap<u64, Node>,
+    /// The names as the running process sees them.
     names: BTreeMap<PathBuf, Name>,
+    /// The names as they are on the disk.
     durable_names: BTreeMap<PathBuf, Name>,
-    renamings: Vec<Renaming>,
+    /// The unsynced changes that lead from `durable_names` to `names`.
+    name_changes: Vec<NameChange>,
     next_node: u64,
     /// The number of mutating calls so far: a test crashes the process in each of them in turn.
     changes: u64,
@@ -122,7 +162,7 @@ struct State {
     full_at_sync: Option<PathBuf>,
     now: Millis,
     /// For each change, the file system as a crash during that change would leave it; none unless requested.
-    deaths: Option<Vec<Self>>,
+    crash_states: Option<Vec<Self>>,
 }
 
 /// Files in memory. Clones share them.
@@ -135,7 +175,8 @@ struct MemoryFile {
     node: u64,
 }
 
-fn gone() -> io::Error {
+/// The error of every call after the simulated crash.
+fn process_dead() -> io::Error {
     io::Error::other("the process is dead")
 }
 
@@ -152,44 +193,47 @@ impl State {
     fn change(&mut self, call: Call) -> io::Result<bool> {
         self.check(call)?;
         self.changes += 1;
-        if self.deaths.is_some() {
-            let remains = self.remains();
-            self.deaths.get_or_insert_default().push(remains);
+        if self.crash_states.is_some() {
+            let surviving_copy = self.surviving_copy();
+            self.crash_states.get_or_insert_default().push(surviving_copy);
         }
-        self.crashed = self.crash_at.is_some_and(|at| self.changes > at);
+        self.crashed = self.crash_at.is_some_and(|limit| self.changes > limit);
         Ok(self.crashed)
     }
 
     /// Starts the countdown to the planned crash, if this call triggers it.
-    fn spring(&mut self, call: Call, path: &Path) {
-        if let Some(trap) = self.trap.take_if(|trap| trap.call == call && (trap.is_it)(path)) {
+    fn trigger_trap(&mut self, call: Call, path: &Path) {
+        if let Some(trap) = self.trap.take_if(|trap| trap.call == call && (trap.matches_path)(path))
+        {
             self.crash_at = Some(self.changes + trap.changes);
         }
     }
 
     /// A copy of the file system without injected faults and without unlinked files.
-    fn remains(&self) -> Self {
-        let put = |renaming: &Renaming| match renaming {
-            Renaming::Put(_, Name::File(node)) => Some(*node),
+    fn surviving_copy(&self) -> Self {
+        let unsynced_names = self.name_changes.iter().filter_map(|name_change| match name_change {
+            NameChange::Put(_, name) => Some(name),
             _ => None,
-        };
-        let named = |name: &Name| match name {
-            Name::File(node) => Some(*node),
-            Name::Dir => None,
-        };
-        let living: BTreeSet<u64> = self
+        });
+        let linked: BTreeSet<u64> = self
             .names
             .values()
             .chain(self.durable_names.values())
-            .filter_map(named)
-            .chain(self.renamings.iter().filter_map(put))
+            .chain(unsynced_names)
+            .filter_map(|name| match name {
+                Name::File(node) => Some(*node),
+                Name::Dir => None,
+            })
             .collect();
-        let living = living.into_iter();
+
         Self {
-            nodes: living.filter_map(|id| Some((id, self.nodes.get(&id)?.clone()))).collect(),
+            nodes: linked
+                .into_iter()
+                .filter_map(|id| Some((id, self.nodes.get(&id)?.clone())))
+                .collect(),
             names: self.names.clone(),
             durable_names: self.durable_names.clone(),
-            renamings: self.renamings.clone(),
+            name_changes: self.name_changes.clone(),
             next_node: self.next_node,
             now: self.now,
             quirks: self.quirks,
@@ -197,9 +241,10 @@ impl State {
         }
     }
 
+    /// Fails if the process has crashed, or if a failure is planned for this `call`.
     fn check(&mut self, call: Call) -> io::Result<()> {
         if self.crashed {
-            return Err(gone());
+            return Err(process_dead());
         }
         if let Some((passes @ 1.., _)) = self.fail_next.get_mut(&call) {
             *passes -= 1;
@@ -230,18 +275,21 @@ impl State {
         self.path(node).map_or(Ok(()), |path| self.check_device(path))
     }
 
+    /// One of the current names of a file; none if it is unlinked.
     fn path(&self, node: u64) -> Option<&Path> {
-        let is_it = |name: &Name| matches!(name, Name::File(id) if *id == node);
-        self.names.iter().find(|(_, name)| is_it(name)).map(|(path, _)| path.as_path())
+        self.names
+            .iter()
+            .find(|(_, name)| **name == Name::File(node))
+            .map(|(path, _)| path.as_path())
     }
 
     /// Applies a change to a directory entry, atomically.
-    fn rename(&mut self, call: Call, renaming: Renaming) -> io::Result<()> {
+    fn change_name(&mut self, call: Call, name_change: NameChange) -> io::Result<()> {
         if self.change(call)? {
-            return Err(gone());
+            return Err(process_dead());
         }
-        apply(&mut self.names, &renaming);
-        self.renamings.push(renaming);
+        apply(&mut self.names, &name_change);
+        self.name_changes.push(name_change);
         Ok(())
     }
 
@@ -283,14 +331,18 @@ impl MemoryFiles {
 
     /// Durably adds the directory `dir` of `other`, with its content.
     pub fn copy_from(&self, other: &Self, dir: &Path) {
-        let (other, state) = (other.0.lock(), &mut *self.0.lock());
+        let other = other.0.lock();
+        let state = &mut *self.0.lock();
+        // The copies get ids after all of this file system's own.
         let first = state.next_node;
         state.next_node += other.next_node;
         for (path, name) in within(&other.names, dir) {
             let name = match *name {
                 Name::Dir => Name::Dir,
                 Name::File(node) => {
-                    state.nodes.extend(other.nodes.get(&node).map(|it| (first + node, it.clone())));
+                    if let Some(content) = other.nodes.get(&node) {
+                        state.nodes.insert(first + node, content.clone());
+                    }
                     Name::File(first + node)
                 }
             };
@@ -310,14 +362,15 @@ impl MemoryFiles {
     }
 
     /// Crashes the process after `changes` changes, counted from the next creation of a file or directory whose path
-    /// matches `is_it`.
-    pub fn crash_after_creating(&self, is_it: fn(&Path) -> bool, changes: u64) {
-        self.0.lock().trap = Some(Trap { call: Call::Create, is_it, changes });
+    /// matches `matches_path`.
+    pub fn crash_after_creating(&self, matches_path: fn(&Path) -> bool, changes: u64) {
+        self.0.lock().trap = Some(Trap { call: Call::Create, matches_path, changes });
     }
 
-    /// Crashes the process after `changes` changes, counted from the next rename of a path that matches `is_it`.
-    pub fn crash_after_renaming(&self, is_it: fn(&Path) -> bool, changes: u64) {
-        self.0.lock().trap = Some(Trap { call: Call::Rename, is_it, changes });
+    /// Crashes the process after `changes` changes, counted from the next rename of a path that
+    /// matches `matches_path`.
+    pub fn crash_after_renaming(&self, matches_path: fn(&Path) -> bool, changes: u64) {
+        self.0.lock().trap = Some(Trap { call: Call::Rename, matches_path, changes });
     }
 
     /// Whether the process has died.
@@ -391,19 +444,19 @@ impl MemoryFiles {
     /// The file system that another process finds after this one was killed: a copy with everything that was written,
     /// without faults.
     pub fn after_kill(&self) -> Self {
-        Self(Arc::new(Mutex::new(self.0.lock().remains())))
+        Self(Arc::new(Mutex::new(self.0.lock().surviving_copy())))
     }
 
     /// From now on keeps, for each change, the file system as a crash during that change would leave it.
     pub fn keep_deaths(&self) {
-        self.0.lock().deaths = Some(Vec::new());
+        self.0.lock().crash_states = Some(Vec::new());
     }
 
     /// The crash states collected since the last call, in order.
     pub fn take_deaths(&self) -> Vec<Self> {
         let mut state = self.0.lock();
-        let deaths = state.deaths.as_mut().map(std::mem::take).unwrap_or_default();
-        deaths.into_iter().map(|state| Self(Arc::new(Mutex::new(state)))).collect()
+        let crash_states = state.crash_states.as_mut().map(std::mem::take).unwrap_or_default();
+        crash_states.into_iter().map(|state| Self(Arc::new(Mutex::new(state)))).collect()
     }
 
     /// Copies bytes of one file into another, or to another position of the same, as a misdirected write would.
@@ -421,12 +474,12 @@ impl MemoryFiles {
         let data = &state.node(source).data;
         let end = (start + len).min(data.len());
         let bytes = data.get(start..end).unwrap_or_default().to_vec();
-        let at = usize::try_from(to.1).map_err(|_| io::ErrorKind::InvalidInput)?;
+        let position = usize::try_from(to.1).map_err(|_| io::ErrorKind::InvalidInput)?;
         let node = state.node(target);
         for data in [&mut node.data, &mut node.synced] {
-            let room = data.len().saturating_sub(at).min(bytes.len());
+            let room = data.len().saturating_sub(position).min(bytes.len());
             if room > 0 {
-                data[at..at + room].copy_from_slice(&bytes[..room]);
+                data[position..position + room].copy_from_slice(&bytes[..room]);
             }
         }
         Ok(())
@@ -457,12 +510,18 @@ impl MemoryFiles {
         self.lose_power(seed, true)
     }
 
+    /// Builds the file system that a power loss leaves. See [`Node::after_power_loss`] for
+    /// `is_ordered`.
     fn lose_power(&self, seed: u64, is_ordered: bool) -> Self {
         let mut random = Random::new(seed);
         let old = self.0.lock();
+
+        // The first of the unsynced changes of names survive.
         let mut names = old.durable_names.clone();
-        let kept = random.below(old.renamings.len() + 1);
-        old.renamings[..kept].iter().for_each(|renaming| apply(&mut names, renaming));
+        let kept = random.below(old.name_changes.len() + 1);
+        for name_change in &old.name_changes[..kept] {
+            apply(&mut names, name_change);
+        }
         // A file does not survive the power loss if its directory does not.
         let dirs: Vec<_> = names.keys().cloned().collect();
         names.retain(|path, _| {
@@ -470,36 +529,14 @@ impl MemoryFiles {
                 .skip(1)
                 .all(|dir| dir == Path::new("/") || dirs.binary_search(&dir.to_owned()).is_ok())
         });
+
+        // The nodes are taken in order, so that the same seed gives the same result.
         let mut nodes = HashMap::new();
         let mut ids: Vec<_> = old.nodes.keys().copied().collect();
         ids.sort_unstable();
         for id in ids {
             let node = &old.nodes[&id];
-            let mut data = node.synced.clone();
-            let last = is_ordered.then(|| random.below(node.dirty.len() * 3 / 2 + 1));
-            for (at, dirty) in node.dirty.iter().enumerate() {
-                // A change is lost (0), torn (1) or whole.
-                let fate =
-                    last.map_or_else(|| random.below(3), |last| (last + 1).saturating_sub(at));
-                if let Dirty::Write { position, bytes } = dirty
-                    && old.quirks.leaves_stale_bytes
-                    && !is_ordered
-                    && data.len() < position + bytes.len()
-                {
-                    data.resize(position + bytes.len(), 0xa5);
-                }
-                match (fate, dirty) {
-                    (0, _) => {}
-                    (1, Dirty::Write { position, bytes }) => {
-                        let torn = random.below(bytes.len() + 1);
-                        write_into(&mut data, *position, &bytes[..torn]);
-                    }
-                    (_, Dirty::Write { position, bytes }) => {
-                        write_into(&mut data, *position, bytes)
-                    }
-                    (_, Dirty::Truncate(len)) => data.resize(*len, 0),
-                }
-            }
+            let data = node.after_power_loss(&mut random, is_ordered, old.quirks);
             nodes.insert(
                 id,
                 Node {
@@ -511,6 +548,7 @@ impl MemoryFiles {
                 },
             );
         }
+
         let durable_names = names.clone();
         let state = State {
             nodes,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+/// What a path stands for: a directory, or the file with this node id.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Name {
     Dir,
@@ -11,65 +12,70 @@ pub(super) enum Name {
 
 /// An unsynced change to a directory entry.
 #[derive(Clone, Debug)]
-pub(super) enum Renaming {
+pub(super) enum NameChange {
     Put(PathBuf, Name),
     Move(PathBuf, PathBuf),
     Remove(PathBuf),
 }
 
-/// Makes the changes in the directory `dir` durable, as a sync of it does. Changes elsewhere stay pending: a power loss
-/// may undo them, but not those that were made durable before them.
+/// Makes the changes in the directory `dir` durable, as a sync of it does, and returns the others.
+/// Those stay pending: a power loss may undo them, but not changes that were made durable before.
 pub(super) fn sync(
     durable: &mut BTreeMap<PathBuf, Name>,
-    renamings: Vec<Renaming>,
+    name_changes: Vec<NameChange>,
     dir: &Path,
-) -> Vec<Renaming> {
-    let synced = syncs(&renamings, dir);
+) -> Vec<NameChange> {
+    let synced = find_synced(&name_changes, dir);
     let mut pending = Vec::new();
-    for (mut renaming, synced) in renamings.into_iter().zip(synced) {
-        if !synced {
-            pending.push(renaming);
+    for (mut name_change, is_synced) in name_changes.into_iter().zip(synced) {
+        if !is_synced {
+            pending.push(name_change);
             continue;
         }
+
         // Moves the synced directory change ahead of each pending one, from last to first, and adjusts the paths of
         // both to the new order.
-        let mut left = Vec::with_capacity(pending.len());
+        let mut adjusted = Vec::with_capacity(pending.len());
         for earlier in pending.into_iter().rev() {
-            let before = renaming.before(&earlier);
-            left.extend(earlier.behind(&renaming));
-            renaming = before;
+            let before = name_change.before(&earlier);
+            adjusted.extend(earlier.after(&name_change));
+            name_change = before;
         }
-        left.reverse();
-        pending = left;
-        apply(durable, &renaming);
+        adjusted.reverse();
+        pending = adjusted;
+        apply(durable, &name_change);
     }
     pending
 }
 
 /// Which of the changes a sync of the directory `dir` makes durable: those in it, by the name that it had at the time.
-fn syncs(renamings: &[Renaming], dir: &Path) -> Vec<bool> {
+fn find_synced(name_changes: &[NameChange], dir: &Path) -> Vec<bool> {
     let mut dir = dir;
-    let mut synced = vec![false; renamings.len()];
-    for (renaming, synced) in renamings.iter().zip(&mut synced).rev() {
-        match renaming {
-            Renaming::Move(from, to) if to == dir => dir = from,
-            renaming => *synced = renaming.touches(dir),
+    let mut synced = vec![false; name_changes.len()];
+    for (name_change, synced) in name_changes.iter().zip(&mut synced).rev() {
+        match name_change {
+            NameChange::Move(from, to) if to == dir => dir = from,
+            name_change => *synced = name_change.touches(dir),
         }
     }
     synced
 }
 
-pub(super) fn apply(names: &mut BTreeMap<PathBuf, Name>, renaming: &Renaming) {
-    match renaming {
-        Renaming::Put(path, name) => {
+/// Applies one change to a set of names.
+pub(super) fn apply(names: &mut BTreeMap<PathBuf, Name>, name_change: &NameChange) {
+    match name_change {
+        NameChange::Put(path, name) => {
             names.insert(path.clone(), *name);
         }
-        Renaming::Move(from, to) => rename_all(names, from, to),
-        Renaming::Remove(path) => drop(remove_all(names, path)),
+        NameChange::Move(from, to) => rename_all(names, from, to),
+        NameChange::Remove(path) => {
+            remove_all(names, path);
+        }
     }
 }
 
-impl Renaming {
+impl NameChange {
+    /// Whether this changes an entry of the directory `dir`.
     fn touches(&self, dir: &Path) -> bool {
         let inside = |path: &PathBuf| path.parent() == Some(dir);
         match self {
@@ -87,15 +93,16 @@ impl Renaming {
     }
 
     /// This change, with its paths adjusted to run after `later`. None if it then has no effect.
-    fn behind(self, later: &Self) -> Option<Self> {
-        let Self::Remove(gone) = later else {
-            let Self::Move(from, to) = later else { return Some(self) };
-            return Some(self.with_paths(|path| moved(path, from, to)));
+    fn after(self, later: &Self) -> Option<Self> {
+        let removed = match later {
+            Self::Put(..) => return Some(self),
+            Self::Move(from, to) => return Some(self.with_paths(|path| moved(path, from, to))),
+            Self::Remove(removed) => removed,
         };
         match self {
-            Self::Put(path, _) | Self::Remove(path) if path.starts_with(gone) => None,
-            Self::Move(from, to) if to.starts_with(gone) => {
-                (!from.starts_with(gone)).then_some(Self::Remove(from))
+            Self::Put(path, _) | Self::Remove(path) if path.starts_with(removed) => None,
+            Self::Move(from, to) if to.starts_with(removed) => {
+                (!from.starts_with(removed)).then_some(Self::Remove(from))
             }
             other => Some(other),
         }
