@@ -1,5 +1,5 @@
-//! ACLs by id and by pattern: a search finds the ACLs of one request without a look at the others. Decisions are in
-//! `security`.
+//! ACLs by id and by pattern, so that a search finds the ACLs of one request without a look at the
+//! others. Decisions are in `security`.
 
 use std::cmp::Ordering;
 use std::ops::Bound;
@@ -37,8 +37,9 @@ impl Rules {
 
     /// The ACLs of all principals that begin with `kind`, such as `Group:`.
     pub fn of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Acl> {
-        let rest = self.by_principal.range::<_, str>((Bound::Included(kind), Bound::Unbounded));
-        rest.take_while(move |(principal, _)| principal.starts_with(kind))
+        self.by_principal
+            .range::<_, str>((Bound::Included(kind), Bound::Unbounded))
+            .take_while(move |(principal, _)| principal.starts_with(kind))
             .flat_map(|(_, acls)| acls.iter().map(|acl| &**acl))
     }
 
@@ -47,12 +48,15 @@ impl Rules {
         self.by_principal.get_min().and_then(|(_, acls)| acls.first()).map(|acl| &**acl)
     }
 
+    /// Applies `change` to the sorted ACLs of `principal`, and keeps the count of groups up to
+    /// date.
     fn change(&mut self, principal: &str, change: impl FnOnce(&mut Vec<Arc<Acl>>)) {
         let mut acls = self.about(principal).to_vec();
         let is_group = is_group_or_role(principal);
         self.groups -= usize::from(is_group && !acls.is_empty());
         change(&mut acls);
         self.groups += usize::from(is_group && !acls.is_empty());
+
         if acls.is_empty() {
             self.by_principal.remove(principal);
         } else {
@@ -80,14 +84,17 @@ impl Patterns {
         let mut rest = Some(name);
         std::iter::from_fn(move || {
             while let Some(probe) = rest {
-                let (found, rules) = self.prefixed.get_prev(probe)?;
-                if probe.starts_with(&**found) {
-                    let shorter = found.char_indices().next_back().map(|(at, _)| at);
-                    rest = shorter.and_then(|at| probe.get(..at));
+                // The longest prefix of `probe` sorts at or just before it.
+                let (candidate, rules) = self.prefixed.get_prev(probe)?;
+                if probe.starts_with(&**candidate) {
+                    // Go on with the prefixes that are at least one character shorter.
+                    let shorter = candidate.char_indices().next_back().map(|(index, _)| index);
+                    rest = shorter.and_then(|len| probe.get(..len));
                     return Some(rules);
                 }
-                // A prefix of `name` that sorts before `found` cannot be longer than the common prefix of both.
-                rest = Some(common_prefix(probe, found));
+                // A prefix of `name` that sorts before `candidate` cannot be longer than the common
+                // prefix of both.
+                rest = Some(common_prefix(probe, candidate));
             }
             None
         })
@@ -98,6 +105,7 @@ impl Patterns {
         self.prefixed.get(prefix)
     }
 
+    /// Applies `change` to the ACLs that have the pattern and the principal of `acl`.
     fn change(&mut self, acl: &Acl, change: impl FnOnce(&mut Vec<Arc<Acl>>)) {
         let map = match acl.pattern_type {
             PREFIXED => &mut self.prefixed,
@@ -114,29 +122,30 @@ impl Patterns {
 }
 
 /// The common prefix of two strings, in whole characters.
-fn common_prefix<'a>(one: &'a str, other: &str) -> &'a str {
-    let same = one.chars().zip(other.chars()).take_while(|(one, other)| one == other);
-    let bytes = same.map(|(letter, _)| letter.len_utf8()).sum();
-    one.get(..bytes).unwrap_or_default()
+fn common_prefix<'a>(first: &'a str, second: &str) -> &'a str {
+    let len = first
+        .chars()
+        .zip(second.chars())
+        .take_while(|(a, b)| a == b)
+        .map(|(letter, _)| letter.len_utf8())
+        .sum();
+    first.get(..len).unwrap_or_default()
 }
 
 /// An ACL with its id, ordered by principal, operation and resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct OfPrincipal(Arc<Acl>, Uuid);
+struct PrincipalKey(Arc<Acl>, Uuid);
 
-impl Ord for OfPrincipal {
+impl Ord for PrincipalKey {
     fn cmp(&self, other: &Self) -> Ordering {
-        let (Self(one, id), Self(other, other_id)) = (self, other);
-        (&one.principal, one.operation, one, id).cmp(&(
-            &other.principal,
-            other.operation,
-            other,
-            other_id,
-        ))
+        let Self(acl, id) = self;
+        let Self(other, other_id) = other;
+        let key = (&acl.principal, acl.operation, acl, id);
+        key.cmp(&(&other.principal, other.operation, other, other_id))
     }
 }
 
-impl PartialOrd for OfPrincipal {
+impl PartialOrd for PrincipalKey {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
@@ -149,7 +158,8 @@ pub struct AclsImage {
     by_id: OrdMap<Uuid, Arc<Acl>>,
     /// The ACLs of `by_id`, indexed by resource type for searches. Two images are equal if `by_id` is equal.
     by_kind: OrdMap<i8, Patterns>,
-    by_principal: OrdSet<OfPrincipal>,
+    /// The ACLs of `by_id`, sorted by principal.
+    by_principal: OrdSet<PrincipalKey>,
     /// The ACLs of `by_id` that give or withhold roles, so that a login finds its roles without a look at the others.
     bindings: Rules,
 }
@@ -197,12 +207,15 @@ impl AclsImage {
             resource_name,
             ..Acl::default()
         };
-        let rest = self.by_principal.range(OfPrincipal(Arc::new(first), Uuid::ZERO)..);
-        rest.map(|OfPrincipal(acl, id)| (id, acl)).take_while(move |(_, acl)| {
-            (acl.principal.as_str(), acl.operation, acl.resource_type)
-                == (principal, operation, resource_type)
-                && name.is_none_or(|name| name == acl.resource_name)
-        })
+        self.by_principal
+            .range(PrincipalKey(Arc::new(first), Uuid::ZERO)..)
+            .map(|PrincipalKey(acl, id)| (id, acl))
+            .take_while(move |(_, acl)| {
+                acl.principal == principal
+                    && acl.operation == operation
+                    && acl.resource_type == resource_type
+                    && name.is_none_or(|name| name == acl.resource_name)
+            })
     }
 
     /// Whether there is an equal ACL, under any id.
@@ -213,30 +226,31 @@ impl AclsImage {
             _ => patterns.literal(&acl.resource_name),
         };
         rules.is_some_and(|rules| {
-            rules.about(&acl.principal).binary_search_by(|known| (**known).cmp(acl)).is_ok()
+            rules.about(&acl.principal).binary_search_by(|existing| (**existing).cmp(acl)).is_ok()
         })
     }
 
-    /// Adds a rule.
+    /// Adds an ACL, in place of any earlier one with this id.
     pub fn insert(&mut self, id: Uuid, acl: Acl) {
         let acl = Arc::new(acl);
         if let Some(before) = self.by_id.insert(id, acl.clone()) {
-            self.forget(id, &before);
+            self.unindex(id, &before);
         }
-        self.by_principal.insert(OfPrincipal(acl.clone(), id));
+        self.by_principal.insert(PrincipalKey(acl.clone(), id));
         self.change(&acl, |acls| {
-            let place = acls.partition_point(|known| **known < *acl);
+            let place = acls.partition_point(|existing| **existing < *acl);
             acls.insert(place, acl.clone());
         });
     }
 
-    /// Removes a rule. Returns whether there was one.
+    /// Removes an ACL. Returns whether there was one.
     pub(crate) fn remove(&mut self, id: &Uuid) -> bool {
         let Some(acl) = self.by_id.remove(id) else { return false };
-        self.forget(*id, &acl);
+        self.unindex(*id, &acl);
         true
     }
 
+    /// Applies `change` to each list of the search indexes in which `acl` belongs.
     fn change(&mut self, acl: &Acl, change: impl Fn(&mut Vec<Arc<Acl>>)) {
         if acl.bound_role().is_some() {
             self.bindings.change(&acl.principal, &change);
@@ -244,8 +258,9 @@ impl AclsImage {
         self.by_kind.entry(acl.resource_type).or_default().change(acl, change);
     }
 
-    fn forget(&mut self, id: Uuid, acl: &Arc<Acl>) {
-        self.by_principal.remove(&OfPrincipal(acl.clone(), id));
+    /// Removes an ACL from the search indexes.
+    fn unindex(&mut self, id: Uuid, acl: &Arc<Acl>) {
+        self.by_principal.remove(&PrincipalKey(acl.clone(), id));
         self.change(acl, |acls| {
             if let Ok(place) = acls.binary_search(acl) {
                 acls.remove(place);

@@ -32,20 +32,25 @@ pub fn feature_records(levels: &BTreeMap<String, i16>) -> Vec<MetadataRecord> {
     let others = levels
         .iter()
         .filter(|(name, _)| !matches!(name.as_str(), METADATA_VERSION | KRAFT_VERSION));
-    let all = first.into_iter().chain(others).filter(|&(_, &level)| level > 0);
-    let record = |(name, &feature_level): (&String, &i16)| {
-        MetadataRecord::FeatureLevel(FeatureLevelRecord {
-            name: name.clone(),
-            feature_level,
-            ..Default::default()
+    first
+        .into_iter()
+        .chain(others)
+        .filter(|&(_, &level)| level > 0)
+        .map(|(name, &feature_level)| {
+            MetadataRecord::FeatureLevel(FeatureLevelRecord {
+                name: name.clone(),
+                feature_level,
+                ..Default::default()
+            })
         })
-    };
-    all.map(record).collect()
+        .collect()
 }
 
-/// The first records of the cluster whose metadata log is in the log directory `dir`: those of the snapshot that the
-/// directory was formatted with, else those of `bootstrap.checkpoint`, else those of a cluster at the latest version
-/// with the default levels. A damaged file is no error if the metadata log has begun without it.
+/// Returns the first records of the cluster whose metadata log is in the log directory `dir`.
+///
+/// They come from the snapshot that the directory was formatted with, or else from
+/// `bootstrap.checkpoint`. Without either, they are those of a cluster at the latest version with
+/// the default levels. A damaged file is no error if the metadata log has begun without it.
 pub fn read(files: &dyn Files, dir: &Path) -> Result<Vec<MetadataRecord>, Error> {
     let log_dir = dir.join(format!("{METADATA_TOPIC}-0"));
     let snapshot = log_dir.join(SnapshotId::BOOTSTRAP.file_name());
@@ -55,22 +60,24 @@ pub fn read(files: &dyn Files, dir: &Path) -> Result<Vec<MetadataRecord>, Error>
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
             Err(error) => return Err(Error::io(path.display())(error)),
         };
+
         let mut records = Vec::new();
         let decoded = snapshot::decode(&bytes, |record| {
             records.push(record);
             Ok(())
         });
-        match decoded {
-            Err(error) if has_begun(files, &log_dir) => {
-                tracing::warn!(path = %path.display(), %error, "the bootstrap metadata file is damaged; ignoring it, because the metadata log has already begun");
-                continue;
+        if let Err(error) = decoded {
+            if !has_begun(files, &log_dir) {
+                return Err(error);
             }
-            decoded => drop(decoded?),
+            tracing::warn!(path = %path.display(), %error, "the bootstrap metadata file is damaged; ignoring it, because the metadata log has already begun");
+            continue;
         }
         if !records.is_empty() {
             return Ok(records);
         }
     }
+
     Ok(feature_records(&default_levels(MetadataVersion::LATEST)))
 }
 

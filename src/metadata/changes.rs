@@ -54,44 +54,57 @@ impl Changes {
     /// Compares two images, for a snapshot that replaces an image.
     pub fn between(old: &Image, new: &Image) -> Self {
         let mut changes = Self {
-            brokers: differing(&old.cluster.brokers, &new.cluster.brokers),
-            controllers: differing(&old.cluster.controllers, &new.cluster.controllers),
+            brokers: differing_keys(&old.cluster.brokers, &new.cluster.brokers),
+            controllers: differing_keys(&old.cluster.controllers, &new.cluster.controllers),
             producer_ids: old.next_producer_id != new.next_producer_id,
-            acls: differing(old.acls.by_id(), new.acls.by_id()),
-            delegation_tokens: differing(&old.delegation_tokens, &new.delegation_tokens),
+            acls: differing_keys(old.acls.by_id(), new.acls.by_id()),
+            delegation_tokens: differing_keys(&old.delegation_tokens, &new.delegation_tokens),
             ..Self::default()
         };
         changes.compare_topics(old, new);
-        let names = old.features.iter().chain(new.features.iter()).map(|(name, _)| name);
-        changes.features = names
+
+        changes.features = old
+            .features
+            .iter()
+            .chain(new.features.iter())
+            .map(|(name, _)| name)
             .filter(|name| old.features.level(name) != new.features.level(name))
             .map(str::to_owned)
             .collect();
-        let resources = old.configs.iter().chain(new.configs.iter());
-        changes.configs = resources
+        changes.configs = old
+            .configs
+            .iter()
+            .chain(new.configs.iter())
             .filter(|(kind, name, _)| old.configs.get(*kind, name) != new.configs.get(*kind, name))
             .map(|(kind, name, _)| ConfigResource::new(kind, &**name))
             .collect();
-        let entities =
-            old.client_quotas.iter().chain(new.client_quotas.iter()).map(|(entity, _)| entity);
-        changes.client_quotas = entities
-            .filter(|e| old.client_quotas.get(e) != new.client_quotas.get(e))
+        changes.client_quotas = old
+            .client_quotas
+            .iter()
+            .chain(new.client_quotas.iter())
+            .map(|(entity, _)| entity)
+            .filter(|entity| old.client_quotas.get(entity) != new.client_quotas.get(entity))
             .cloned()
             .collect();
-        let users = old.scram.iter().chain(new.scram.iter());
-        changes.scram = users
+        changes.scram = old
+            .scram
+            .iter()
+            .chain(new.scram.iter())
             .filter(|(mechanism, user, _)| {
                 old.scram.get(*mechanism, user) != new.scram.get(*mechanism, user)
             })
             .map(|(mechanism, user, _)| (mechanism, user.to_string()))
             .collect();
+
         changes
     }
 
+    /// Adds the deleted topics, the new topics, and the changed partitions of the others.
     fn compare_topics(&mut self, old: &Image, new: &Image) {
         for topic in old.topics.iter().filter(|topic| new.topics.by_id(topic.id).is_none()) {
             self.deleted_topics.insert(topic.id, topic.clone());
         }
+
         for topic in new.topics.iter() {
             let Some(before) = old.topics.by_id(topic.id) else {
                 self.created_topics.insert(topic.id);
@@ -101,9 +114,13 @@ impl Changes {
             if Arc::ptr_eq(before, topic) {
                 continue;
             }
-            let ids = topic.partitions.iter().map(|(id, _)| id);
-            let changed: BTreeSet<_> =
-                ids.filter(|&id| !before.partitions.is_same(&topic.partitions, id)).collect();
+
+            let changed: BTreeSet<_> = topic
+                .partitions
+                .iter()
+                .map(|(id, _)| id)
+                .filter(|&id| !before.partitions.is_same(&topic.partitions, id))
+                .collect();
             if !changed.is_empty() {
                 self.topics.insert(topic.id, changed);
             }
@@ -111,7 +128,8 @@ impl Changes {
     }
 }
 
-fn differing<K: Ord + Clone, V: PartialEq>(
+/// The keys that only one of the maps has, or that have different values in them.
+fn differing_keys<K: Ord + Clone, V: PartialEq>(
     old: &OrdMap<K, Arc<V>>,
     new: &OrdMap<K, Arc<V>>,
 ) -> BTreeSet<K> {

@@ -45,7 +45,7 @@ pub struct SupportedFeatures(Vec<(String, VersionRange)>);
 impl SupportedFeatures {
     /// The supported levels of the feature `name`.
     pub fn get(&self, name: &str) -> Option<&VersionRange> {
-        self.0.iter().find(|(known, _)| known == name).map(|(_, range)| range)
+        self.0.iter().find(|(feature, _)| feature == name).map(|(_, range)| range)
     }
 
     /// Every feature with its levels.

@@ -60,6 +60,7 @@ pub type ConfigMap = BTreeMap<String, String>;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ConfigsImage {
     kinds: OrdMap<ResourceType, OrdMap<Arc<str>, Arc<ConfigMap>>>,
+    /// See [`ConfigsImage::copies`].
     copies: OrdMap<String, String>,
 }
 
@@ -88,13 +89,15 @@ impl ConfigsImage {
     /// The topics whose settings differ from those in `other`. If one image follows from the other, this costs only as
     /// much as has changed between them.
     pub fn topics_unlike(&self, other: &Self) -> Vec<Arc<str>> {
-        let [own, other] =
-            [self, other].map(|it| it.kinds.get(&ResourceType::TOPIC).cloned().unwrap_or_default());
-        let name = |item: DiffItem<'_, '_, Arc<str>, _>| match item {
-            DiffItem::Add(name, _) | DiffItem::Update { new: (name, _), .. } => name.clone(),
-            DiffItem::Remove(name, _) => name.clone(),
-        };
-        own.diff(&other).map(name).collect()
+        let topics = self.kinds.get(&ResourceType::TOPIC).cloned().unwrap_or_default();
+        let other_topics = other.kinds.get(&ResourceType::TOPIC).cloned().unwrap_or_default();
+        topics
+            .diff(&other_topics)
+            .map(|item| match item {
+                DiffItem::Add(name, _) | DiffItem::Update { new: (name, _), .. } => name.clone(),
+                DiffItem::Remove(name, _) => name.clone(),
+            })
+            .collect()
     }
 
     /// The resources of the kind `kind` that have settings, in the order of names.
@@ -125,6 +128,7 @@ impl ConfigsImage {
         })
     }
 
+    /// Sets the duplicate called `name`, or removes it if there is no value.
     pub(super) fn set_copy(&mut self, name: &str, value: Option<&str>) {
         match value {
             Some(value) => self.copies.insert(name.to_owned(), value.to_owned()),
@@ -134,23 +138,24 @@ impl ConfigsImage {
 
     /// Sets `key`, or removes it if there is no value.
     pub fn set(&mut self, kind: ResourceType, name: &str, key: &str, value: Option<&str>) {
-        match value {
-            Some(value) => {
-                let names = self.kinds.entry(kind).or_default();
-                match names.get_mut(name) {
-                    Some(map) => {
-                        Arc::make_mut(map).insert(key.to_owned(), value.to_owned());
-                    }
-                    None => {
-                        let map = ConfigMap::from([(key.to_owned(), value.to_owned())]);
-                        names.insert(name.into(), Arc::new(map));
-                    }
-                }
+        let Some(value) = value else {
+            self.unset(kind, name, key);
+            return;
+        };
+
+        let resources = self.kinds.entry(kind).or_default();
+        match resources.get_mut(name) {
+            Some(map) => {
+                Arc::make_mut(map).insert(key.to_owned(), value.to_owned());
             }
-            None => self.unset(kind, name, key),
+            None => {
+                let map = ConfigMap::from([(key.to_owned(), value.to_owned())]);
+                resources.insert(name.into(), Arc::new(map));
+            }
         }
     }
 
+    /// Removes `key`, and the resource with its last setting.
     fn unset(&mut self, kind: ResourceType, name: &str, key: &str) {
         let Some(map) = self.kinds.get_mut(&kind).and_then(|names| names.get_mut(name)) else {
             return;

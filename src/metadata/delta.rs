@@ -116,16 +116,18 @@ impl Delta {
     }
 
     fn register_broker(&mut self, record: &RegisterBrokerRecord) {
-        let endpoints = record.end_points.iter();
-        let features = record.features.iter();
         let broker = BrokerRegistration {
             id: record.broker_id,
             epoch: record.broker_epoch,
             incarnation_id: record.incarnation_id,
-            listeners: endpoints
+            listeners: record
+                .end_points
+                .iter()
                 .map(|e| endpoint(&e.name, &e.host, e.port, e.security_protocol))
                 .collect(),
-            supported_features: features
+            supported_features: record
+                .features
+                .iter()
                 .map(|f| feature(&f.name, f.min_supported_version, f.max_supported_version))
                 .collect(),
             rack: record.rack.clone(),
@@ -144,38 +146,45 @@ impl Delta {
         self.changes.brokers.insert(id);
     }
 
-    /// The broker `id` if its epoch is `epoch`, to be changed by a record called `what`.
+    /// Returns the broker `id`, to be changed by a record of the type `record_name`, and notes the
+    /// change. Fails unless the broker is registered in `epoch`.
     fn broker(
         &mut self,
         id: NodeId,
         epoch: i64,
-        what: &str,
+        record_name: &str,
     ) -> Result<&mut BrokerRegistration, Error> {
         self.changes.brokers.insert(id);
         let Some(broker) = self.image.cluster.brokers.get_mut(&id) else {
-            return Err(mismatch(format_args!("{what} for broker {id}, which is not registered")));
+            return Err(mismatch(format_args!(
+                "{record_name} for broker {id}, which is not registered"
+            )));
         };
         if broker.epoch != epoch {
-            let now = broker.epoch;
+            let current_epoch = broker.epoch;
             return Err(mismatch(format_args!(
-                "{what} for broker {id} of epoch {epoch}, but it is in epoch {now}"
+                "{record_name} for broker {id} of epoch {epoch}, but it is in epoch {current_epoch}"
             )));
         }
         Ok(Arc::make_mut(broker))
     }
 
+    /// Applies the fields of the record that are set. In the two state fields, 0 means no change.
     fn broker_registration_change(
         &mut self,
         record: &BrokerRegistrationChangeRecord,
     ) -> Result<(), Error> {
-        let what = "BrokerRegistrationChangeRecord";
-        let broker = self.broker(record.broker_id, record.broker_epoch, what)?;
+        let record_name = "BrokerRegistrationChangeRecord";
+        let broker = self.broker(record.broker_id, record.broker_epoch, record_name)?;
+
         match record.fenced {
             1 => broker.fenced = true,
             0 => {}
             -1 => broker.fenced = false,
             other => {
-                return Err(mismatch(format_args!("{what} has the invalid fencing value {other}")));
+                return Err(mismatch(format_args!(
+                    "{record_name} has the invalid fencing value {other}"
+                )));
             }
         }
         match record.in_controlled_shutdown {
@@ -183,10 +192,11 @@ impl Delta {
             0 => {}
             other => {
                 return Err(mismatch(format_args!(
-                    "{what} has the invalid shutdown state {other}"
+                    "{record_name} has the invalid shutdown state {other}"
                 )));
             }
         }
+
         // An empty list means no change, so a broker never loses all its directories.
         if !record.log_dirs.is_empty() {
             broker.log_dirs = sorted(&record.log_dirs);
@@ -198,16 +208,18 @@ impl Delta {
     }
 
     fn register_controller(&mut self, record: &RegisterControllerRecord) {
-        let endpoints = record.end_points.iter();
-        let features = record.features.iter();
         let controller = ControllerRegistration {
             id: record.controller_id,
             incarnation_id: record.incarnation_id,
             zk_migration_ready: record.zk_migration_ready,
-            listeners: endpoints
+            listeners: record
+                .end_points
+                .iter()
                 .map(|e| endpoint(&e.name, &e.host, e.port, e.security_protocol))
                 .collect(),
-            supported_features: features
+            supported_features: record
+                .features
+                .iter()
                 .map(|f| feature(&f.name, f.min_supported_version, f.max_supported_version))
                 .collect(),
         };
@@ -219,15 +231,16 @@ impl Delta {
     fn topic(&mut self, record: &TopicRecord) {
         if let Some(old) = self.image.topics.id(&record.name).filter(|&old| old != record.topic_id)
         {
-            self.forget_topic(old);
+            self.take_topic(old);
         }
         self.image.topics.insert(TopicImage::new(record.name.as_str(), record.topic_id));
         self.changes.topics.entry(record.topic_id).or_default();
         self.changes.created_topics.insert(record.topic_id);
     }
 
+    /// Removes a topic with its settings, and remembers its deletion.
     fn remove_topic(&mut self, id: TopicId) -> Result<(), Error> {
-        let Some(topic) = self.forget_topic(id) else {
+        let Some(topic) = self.take_topic(id) else {
             return Err(mismatch(format_args!("RemoveTopicRecord for the unknown topic {id}")));
         };
         self.image.removals.add(id);
@@ -237,27 +250,35 @@ impl Delta {
         Ok(())
     }
 
-    fn forget_topic(&mut self, id: TopicId) -> Option<Arc<TopicImage>> {
+    /// Removes a topic from the image, and returns it. It counts as deleted only if the base image
+    /// had it.
+    fn take_topic(&mut self, id: TopicId) -> Option<Arc<TopicImage>> {
         let topic = self.image.topics.remove(id)?;
         self.changes.topics.remove(&id);
         self.changes.created_topics.remove(&id);
-        if let Some(was) = self.base.topics.by_id(id) {
-            self.changes.deleted_topics.insert(id, was.clone());
+        if let Some(original) = self.base.topics.by_id(id) {
+            self.changes.deleted_topics.insert(id, original.clone());
         }
         Some(topic)
     }
 
-    fn topic_to_change(&mut self, id: TopicId, what: &str) -> Result<&mut TopicImage, Error> {
+    /// Returns the topic `id`, to be changed by a record of the type `record_name`.
+    fn topic_to_change(
+        &mut self,
+        id: TopicId,
+        record_name: &str,
+    ) -> Result<&mut TopicImage, Error> {
         match self.image.topics.get_mut(id) {
             Some(topic) => Ok(topic),
-            None => Err(mismatch(format_args!("{what} for the unknown topic {id}"))),
+            None => Err(mismatch(format_args!("{record_name} for the unknown topic {id}"))),
         }
     }
 
-    fn touch(&mut self, id: TopicId, partition: PartitionId) {
+    fn note_partition_changed(&mut self, id: TopicId, partition: PartitionId) {
         self.changes.topics.entry(id).or_default().insert(partition);
     }
 
+    /// Adds a partition to its topic, or replaces it.
     fn partition(&mut self, record: &PartitionRecord) -> Result<(), Error> {
         let topic = self.topic_to_change(record.topic_id, "PartitionRecord")?;
         if record.partition_id < 0 {
@@ -266,6 +287,7 @@ impl Delta {
                 topic.name, record.partition_id
             )));
         }
+
         topic.partitions.insert(
             record.partition_id,
             PartitionRegistration {
@@ -284,7 +306,7 @@ impl Delta {
                 inherited: Inherited::of(&record.unknown_tags),
             },
         );
-        self.touch(record.topic_id, record.partition_id);
+        self.note_partition_changed(record.topic_id, record.partition_id);
         Ok(())
     }
 
@@ -298,10 +320,12 @@ impl Delta {
             )));
         };
         merge(partition, record)?;
-        self.touch(record.topic_id, record.partition_id);
+        self.note_partition_changed(record.topic_id, record.partition_id);
         Ok(())
     }
 
+    /// Clears the eligible leader replicas of a topic's partitions, or of all topics if the record
+    /// names none. Each changed partition gets a new partition epoch.
     fn clear_elr(&mut self, record: &ClearElrRecord) -> Result<(), Error> {
         let ids: Vec<TopicId> = if record.topic_name.is_empty() {
             self.image.topics.iter().map(|topic| topic.id).collect()
@@ -314,12 +338,17 @@ impl Delta {
             };
             vec![id]
         };
+
         for id in ids {
             let Some(topic) = self.image.topics.by_id(id) else { continue };
-            let has_elr =
-                |p: &PartitionRegistration| !p.elr.is_empty() || !p.last_known_elr.is_empty();
-            let partitions: Vec<_> =
-                topic.partitions.iter().filter(|(_, p)| has_elr(p)).map(|(id, _)| id).collect();
+            let partitions: Vec<_> = topic
+                .partitions
+                .iter()
+                .filter(|(_, partition)| {
+                    !partition.elr.is_empty() || !partition.last_known_elr.is_empty()
+                })
+                .map(|(id, _)| id)
+                .collect();
             for partition in partitions {
                 let topic = self.topic_to_change(id, "ClearElrRecord")?;
                 if let Some(partition) = topic.partitions.get_mut(partition) {
@@ -327,13 +356,15 @@ impl Delta {
                     partition.last_known_elr.clear();
                     partition.partition_epoch = partition.partition_epoch.wrapping_add(1);
                 }
-                self.touch(id, partition);
+                self.note_partition_changed(id, partition);
             }
         }
         Ok(())
     }
 
-    fn copy_of_setting(&mut self, name: &str, value: Option<&str>) {
+    /// Stores the duplicate of a setting, and restores the setting itself from it if Kafka has
+    /// dropped that: see [`own_settings`].
+    fn set_copy_of_setting(&mut self, name: &str, value: Option<&str>) {
         self.image.configs.set_copy(name, value);
         if value.is_some()
             && let Some((resource, key)) = own_settings::missing(&self.image, name)
@@ -345,13 +376,16 @@ impl Delta {
 
     fn config(&mut self, record: &ConfigRecord) {
         if own_settings::is_copy(record) {
-            return self.copy_of_setting(&record.name, record.value.as_deref());
+            self.set_copy_of_setting(&record.name, record.value.as_deref());
+            return;
         }
+
         let kind = ResourceType(record.resource_type);
         self.image.configs.set(kind, &record.resource_name, &record.name, record.value.as_deref());
         self.changes.configs.insert(ConfigResource::new(kind, record.resource_name.as_str()));
     }
 
+    /// Sets the level of a feature. Level 0 removes it.
     fn feature_level(&mut self, record: &FeatureLevelRecord) -> Result<(), Error> {
         let name = &record.name;
         let level = record.feature_level;
@@ -376,9 +410,11 @@ impl Delta {
     }
 
     fn client_quota(&mut self, record: &ClientQuotaRecord) {
-        let parts =
-            record.entity.iter().map(|part| (part.entity_type.clone(), part.entity_name.clone()));
-        let entity: QuotaEntity = parts.collect();
+        let entity: QuotaEntity = record
+            .entity
+            .iter()
+            .map(|part| (part.entity_type.clone(), part.entity_name.clone()))
+            .collect();
         self.image.client_quotas.set(
             &entity,
             &record.key,
@@ -436,6 +472,7 @@ pub fn merge(
     if may_lose_records(partition, record) {
         partition.clean_since = CleanSince(partition.leader_epoch.wrapping_add(1));
     }
+
     if let Some(replicas) = &record.replicas {
         partition.replicas.clone_from(replicas);
     }
@@ -444,6 +481,7 @@ pub fn merge(
         Some(named) => partition.directories = directories(named, count)?,
         None => partition.directories.resize(count, DIRECTORY_UNASSIGNED),
     }
+
     let lists = [
         (&mut partition.isr, &record.isr),
         (&mut partition.removing_replicas, &record.removing_replicas),
@@ -457,6 +495,7 @@ pub fn merge(
             list.clone_from(change);
         }
     }
+
     if record.leader != NO_LEADER_CHANGE {
         partition.leader = record.leader;
         partition.leader_epoch = partition.leader_epoch.wrapping_add(1);
@@ -494,6 +533,7 @@ fn sorted(dirs: &[Uuid]) -> Vec<Uuid> {
     dirs
 }
 
+/// The directories of a partition's replicas. A record from before KIP-858 names none.
 fn directories(named: &[Uuid], replicas: usize) -> Result<Vec<Uuid>, Error> {
     match named.len() {
         0 => Ok(vec![DIRECTORY_MIGRATING; replicas]),
@@ -510,6 +550,7 @@ fn recovery_state(code: i8) -> Result<LeaderRecoveryState, Error> {
     })
 }
 
+/// The error for a record that contradicts the image.
 fn mismatch(what: std::fmt::Arguments<'_>) -> Error {
     Error::Corrupt(format!("metadata log: {what}"))
 }

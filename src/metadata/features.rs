@@ -53,6 +53,7 @@ pub struct FeatureLevel {
     pub dependencies: &'static [(&'static str, i16)],
 }
 
+/// A level without dependencies, by metadata versions. A `default_from` of 0 means never.
 const fn level(default_from: i16, bootstrap: i16) -> FeatureLevel {
     let default_from = if default_from == 0 { None } else { Some(MetadataVersion(default_from)) };
     FeatureLevel { default_from, bootstrap: MetadataVersion(bootstrap), dependencies: &[] }
@@ -96,8 +97,11 @@ impl Feature {
 
     /// The level that a new cluster at `version` has.
     pub fn default(&self, version: MetadataVersion) -> i16 {
-        let reached = |level: &FeatureLevel| level.default_from.is_some_and(|from| from <= version);
-        self.levels.iter().rposition(reached).and_then(|at| i16::try_from(at).ok()).unwrap_or(0)
+        self.levels
+            .iter()
+            .rposition(|level| level.default_from.is_some_and(|from| from <= version))
+            .and_then(|index| i16::try_from(index).ok())
+            .unwrap_or(0)
     }
 }
 
@@ -128,21 +132,27 @@ impl MetadataVersion {
 
     /// The version called `text`: `4.0-IV3`, or `4.0` (also `4.0.1`) for the highest of that release.
     pub fn from_name(text: &str) -> Option<Self> {
+        // Cut off the patch number.
         let key = match text.match_indices('.').nth(1) {
             Some((end, _)) => text.get(..end)?,
             None => text,
         };
-        let stable =
+        if let Some(index) = NAMES.iter().position(|name| *name == key) {
+            return Self::from_index(index);
+        }
+
+        // A release stands for its highest version that is meant for production.
+        let production_count =
             usize::from(Self::LATEST.0.unsigned_abs() - Self::MINIMUM.0.unsigned_abs()) + 1;
-        let release =
-            |name: &str| name.split_once("-IV").is_some_and(|(release, _)| release == key);
-        let exact = NAMES.iter().position(|name| *name == key);
-        exact
-            .or_else(|| NAMES.iter().take(stable).rposition(|&name| release(name)))
-            .and_then(Self::at)
+        let index = NAMES
+            .iter()
+            .take(production_count)
+            .rposition(|name| name.split_once("-IV").is_some_and(|(release, _)| release == key))?;
+        Self::from_index(index)
     }
 
-    fn at(index: usize) -> Option<Self> {
+    /// The version at `index` of [`NAMES`].
+    fn from_index(index: usize) -> Option<Self> {
         i16::try_from(index).ok().map(|index| Self(index + Self::MINIMUM.0))
     }
 
@@ -160,7 +170,7 @@ impl MetadataVersion {
     pub fn name(self) -> &'static str {
         usize::try_from(self.0 - Self::MINIMUM.0)
             .ok()
-            .and_then(|at| NAMES.get(at))
+            .and_then(|index| NAMES.get(index))
             .copied()
             .unwrap_or("unknown")
     }

@@ -12,11 +12,11 @@ pub fn journal_of(image: &Image) -> &str {
 }
 
 /// Whether the journal `entries` move the partition to `broker`. Does not allocate: fetchers call it per response.
-pub fn moves_to(entries: &[String], place: &TopicPartition, broker: NodeId) -> bool {
+pub fn moves_to(entries: &[String], partition: &TopicPartition, broker: NodeId) -> bool {
     entries.iter().any(|entry| {
         let mut parts = entry.split(':').skip(1);
-        parts.next() == Some(place.topic.as_str())
-            && parts.next().and_then(|text| text.parse::<i32>().ok()) == Some(place.partition)
+        parts.next() == Some(partition.topic.as_str())
+            && parts.next().and_then(|text| text.parse::<i32>().ok()) == Some(partition.partition)
             && parts.nth(1).and_then(|text| text.parse::<NodeId>().ok()) == Some(broker)
     })
 }

@@ -126,8 +126,6 @@ impl Removals {
 
     /// Whether a record has removed the topic.
     pub fn has(&self, topic: TopicId) -> bool {
-        self.0.iter().rev().any(|one| *one == topic)
+        self.0.iter().rev().any(|removed| *removed == topic)
     }
 }
-
-impl Image {}

@@ -47,9 +47,10 @@ impl Loader {
                 self.before = Some(delta.clone());
                 Ok(())
             }
-            MetadataRecord::EndTransaction(_) => {
-                self.before.take().map(drop).ok_or_else(|| mismatch("ends without having begun"))
-            }
+            MetadataRecord::EndTransaction(_) => match self.before.take() {
+                Some(_) => Ok(()),
+                None => Err(mismatch("ends without having begun")),
+            },
             MetadataRecord::AbortTransaction(_) => match self.before.take() {
                 Some(before) => {
                     *delta = before;

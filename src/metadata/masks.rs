@@ -10,7 +10,7 @@ use vltava_protocol::types::{Millis, list_items};
 /// The setting of topics that names the tags whose fields only some may read.
 pub const MASKED_TAGS: &str = "masked.tags";
 
-/// The setting that lists all that readers of masked records get.
+/// The setting that lists everything that readers of masked records get. The rest is masked.
 pub const EXCEPT: &str = "masked.except";
 /// The setting that names the masked tags whose fields become pseudonyms.
 pub const PSEUDONYM_TAGS: &str = "pseudonym.tags";
@@ -23,7 +23,7 @@ pub const SECRET: &str = "pseudonym.secret";
 /// The settings that say how a topic with masked tags is masked.
 pub const DETAILS: [&str; 5] = [EXCEPT, PSEUDONYM_TAGS, KEY_TAG, KEY_TYPE, SECRET];
 
-/// The items of one of these settings.
+/// The items of the list in the setting `key`; empty if it is not set.
 pub fn listed<'a>(settings: &'a ConfigMap, key: &str) -> Vec<&'a str> {
     list_items(settings.get(key).map_or("", String::as_str)).collect()
 }
@@ -33,23 +33,27 @@ pub fn has_details(settings: &ConfigMap) -> bool {
     [EXCEPT, PSEUDONYM_TAGS].iter().any(|key| !listed(settings, key).is_empty())
 }
 
-/// Whether a change makes other pseudonyms than before. Who may do that can hash any guess.
+/// Whether a change of settings makes other pseudonyms than before. Whoever may make such a change
+/// can have any guess hashed.
 pub fn changes_pseudonyms(before: &ConfigMap, after: &ConfigMap) -> bool {
     !listed(after, SECRET).is_empty()
         && DETAILS.iter().any(|key| *key != EXCEPT && listed(before, key) != listed(after, key))
 }
 
-/// The tags whose readers a change of settings may show more than before.
+/// Returns the masked tags whose fields a change of settings may uncover.
 pub fn lifted<'a>(before: &'a ConfigMap, after: &ConfigMap) -> Vec<&'a str> {
-    let shown = listed(before, EXCEPT);
+    let shown_before = listed(before, EXCEPT);
+    let shown_after = listed(after, EXCEPT);
+    let shows_more = !shown_before.is_empty()
+        && (shown_after.is_empty()
+            || shown_after.iter().any(|item| *item != "none" && !shown_before.contains(item)));
     let key_tag = listed(before, KEY_TAG);
-    let is_new = |item: &&str| *item != "none" && !shown.contains(item);
-    // Other subjects may lack the tags.
-    let lifts_all = strategies(before) != strategies(after)
-        || (!shown.is_empty()
-            && (listed(after, EXCEPT).is_empty() || listed(after, EXCEPT).iter().any(is_new)))
-        || (!key_tag.is_empty() && key_tag != listed(after, KEY_TAG));
-    tags_in(before).filter(|tag| lifts_all || tags_in(after).all(|it| it != *tag)).collect()
+    let changes_key_tag = !key_tag.is_empty() && key_tag != listed(after, KEY_TAG);
+    // Another strategy finds other subjects, which may lack the tags.
+    let changes_subjects = strategies(before) != strategies(after);
+
+    let lifts_all = changes_subjects || shows_more || changes_key_tag;
+    tags_in(before).filter(|tag| lifts_all || tags_in(after).all(|kept| kept != *tag)).collect()
 }
 
 /// The tags in a topic's settings.
@@ -60,31 +64,35 @@ pub fn tags_in(settings: &ConfigMap) -> impl Iterator<Item = &str> + Clone {
 /// The settings of `topic`, if it has masked tags.
 pub fn settings_of<'a>(image: &'a Image, topic: &str) -> Option<&'a ConfigMap> {
     let settings = image.configs.topic(topic)?;
-    tags_in(settings).next().map(|_| &**settings)
+    tags_in(settings).next().is_some().then_some(&**settings)
 }
 
 /// Each topic with masked tags, and its settings.
 pub fn masked_topics(image: &Image) -> impl Iterator<Item = (&str, &ConfigMap)> {
-    let all = image.configs.of_kind(ResourceType::TOPIC);
-    all.map(|(name, settings)| (&**name, &**settings))
+    image
+        .configs
+        .of_kind(ResourceType::TOPIC)
+        .map(|(name, settings)| (&**name, &**settings))
         .filter(|(_, settings)| tags_in(settings).next().is_some())
 }
 
 /// The masked topics, and the deleted ones that were masked and can still return: those deleted from `since` on.
 pub fn guarded_topics(image: &Image, since: Millis) -> Vec<(String, ConfigMap)> {
-    let mut all = Vec::from_iter(
-        masked_topics(image).map(|(name, settings)| (name.to_owned(), settings.clone())),
-    );
+    let mut guarded: Vec<_> =
+        masked_topics(image).map(|(name, settings)| (name.to_owned(), settings.clone())).collect();
     for (topic, act) in undo::deleted_with(image, MASKED_TAGS) {
         let can_return = topic.obstacle.is_none() && act.time >= since;
-        let is_back = || {
-            undo::sources(image).any(|source| source.topic_id == topic.id && source.since.is_none())
-        };
-        if can_return && tags_in(&topic.settings).next().is_some() && !is_back() {
-            all.push((topic.name, topic.settings));
+        if !can_return || tags_in(&topic.settings).next().is_none() {
+            continue;
+        }
+
+        let is_restored = undo::sources(image)
+            .any(|source| source.topic_id == topic.id && source.since.is_none());
+        if !is_restored {
+            guarded.push((topic.name, topic.settings));
         }
     }
-    all
+    guarded
 }
 
 /// Whether a change of this setting can uncover fields: it names the tags, or the subjects that have them.
@@ -95,19 +103,24 @@ pub fn can_uncover(key: &str) -> bool {
         || key.ends_with(".subject.name.strategy")
 }
 
-/// The rules for the subjects of keys and of values. They count also where schema ids are not validated.
+/// The subject name strategies for keys and for values. They count also where schema ids are not
+/// validated.
 pub fn strategies(settings: &ConfigMap) -> [NameStrategy; 2] {
     ["key", "value"].map(|side| {
-        let of = |vendor: &str| {
-            let name = settings.get(&format!("{vendor}.{side}.subject.name.strategy"))?;
-            match name.trim().rsplit('.').next()? {
-                "RecordNameStrategy" => Some(NameStrategy::Record),
-                "TopicRecordNameStrategy" => Some(NameStrategy::TopicRecord),
-                _ => None,
-            }
-        };
-        of("confluent").or_else(|| of("redpanda")).unwrap_or(NameStrategy::Topic)
+        configured_strategy(settings, "confluent", side)
+            .or_else(|| configured_strategy(settings, "redpanda", side))
+            .unwrap_or(NameStrategy::Topic)
     })
+}
+
+/// The strategy that a vendor's setting names for keys or values, unless it is the default one.
+fn configured_strategy(settings: &ConfigMap, vendor: &str, side: &str) -> Option<NameStrategy> {
+    let name = settings.get(&format!("{vendor}.{side}.subject.name.strategy"))?;
+    match name.trim().rsplit('.').next()? {
+        "RecordNameStrategy" => Some(NameStrategy::Record),
+        "TopicRecordNameStrategy" => Some(NameStrategy::TopicRecord),
+        _ => None,
+    }
 }
 
 /// Whether the schemas of `subject`, a name without its context, may decide which fields of `topic` are masked.

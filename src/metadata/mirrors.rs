@@ -70,16 +70,19 @@ pub fn cut(image: &Image, id: TopicId, partition: PartitionId) -> Option<Offset>
     image.configs.copies().get(&cut_key(id, partition))?.parse().ok()
 }
 
-/// The mirror metadata entries whose keys begin with `start`, with that prefix removed.
-pub fn under(image: &Image, start: String) -> impl Iterator<Item = (&str, &str)> {
-    let later = image.configs.copies().range(start.clone()..);
-    later.map_while(move |(name, value)| Some((name.strip_prefix(start.as_str())?, value.as_str())))
+/// The mirror metadata entries whose keys begin with `prefix`, with that prefix removed.
+pub fn under(image: &Image, prefix: String) -> impl Iterator<Item = (&str, &str)> {
+    image
+        .configs
+        .copies()
+        .range(prefix.clone()..)
+        .map_while(move |(name, value)| Some((name.strip_prefix(prefix.as_str())?, value.as_str())))
 }
 
 /// The keys of all mirror metadata entries of a topic.
 pub fn keys_of_topic(image: &Image, id: TopicId) -> Vec<String> {
-    let start = format!("{MIRROR}partition:{id}:");
-    let partitions = under(image, start.clone()).map(|(number, _)| format!("{start}{number}"));
+    let prefix = format!("{MIRROR}partition:{id}:");
+    let partitions = under(image, prefix.clone()).map(|(number, _)| format!("{prefix}{number}"));
     partitions.chain([topic_key(id), crate::switches::fence_key(id)]).collect()
 }
 
@@ -107,24 +110,31 @@ pub fn links(image: &Image) -> Vec<Link> {
 
 /// The link with this name.
 pub fn link(image: &Image, name: &str) -> Option<Link> {
-    let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
-    let settings: BTreeMap<_, _> = under(image, link_key(name, "")).map(owned).collect();
+    let settings: BTreeMap<_, _> = under(image, link_key(name, ""))
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect();
     (!settings.is_empty()).then(|| Link { name: name.to_owned(), settings })
 }
 
 /// The state of a topic that is or was mirrored.
 pub fn mirror_of(image: &Image, id: TopicId) -> Option<Mirror> {
-    let copies = Some(image.configs.copies()).filter(|copies| !copies.is_empty())?;
+    let copies = image.configs.copies();
+    if copies.is_empty() {
+        return None;
+    }
     Mirror::decode(copies.get(&topic_key(id))?)
 }
 
 /// Whether a topic refuses writes, because it is mirrored and not stopped.
 pub fn is_mirrored(image: &Image, topic: &str) -> bool {
     let copies = image.configs.copies();
-    let id = image.topics.id(topic).filter(|_| !copies.is_empty());
+    let Some(id) = image.topics.id(topic) else { return false };
+    if copies.is_empty() {
+        return false;
+    }
+
     // A state that cannot be read must not open the topic for writes.
-    let state = id.and_then(|id| copies.get(&topic_key(id)));
-    state.is_some_and(|text| Phase::of(text) != Some(Phase::Stopped))
+    copies.get(&topic_key(id)).is_some_and(|text| Phase::of(text) != Some(Phase::Stopped))
 }
 
 /// Whether a planned switch has brought a topic here, with its producers.
@@ -142,9 +152,14 @@ pub(crate) fn any_mirrored(image: &Image) -> Option<&str> {
 /// The end offsets of the mirrored records in a topic's partitions; none unless its mirror is stopped.
 pub fn mirrored_ends(image: &Image, topic: &str) -> Option<BTreeMap<PartitionId, Offset>> {
     let topic = image.topics.by_name(topic)?;
-    let is_stopped = mirror_of(image, topic.id)?.phase == Phase::Stopped;
-    let end = |(number, stored): (PartitionId, Stored)| Some((number, stored.stop?.at.offset));
-    is_stopped.then(|| all_stored(image, topic).into_iter().filter_map(end).collect())
+    if mirror_of(image, topic.id)?.phase != Phase::Stopped {
+        return None;
+    }
+
+    let ends = all_stored(image, topic)
+        .into_iter()
+        .filter_map(|(partition, stored)| Some((partition, stored.stop?.at.offset)));
+    Some(ends.collect())
 }
 
 /// All topics that are or were mirrored.
@@ -162,8 +177,11 @@ pub fn stored(image: &Image, id: TopicId, partition: PartitionId) -> Stored {
 
 /// The mirror states of all partitions of a topic.
 pub fn all_stored(image: &Image, topic: &TopicImage) -> Vec<(PartitionId, Stored)> {
-    let state = |(partition, _)| (partition, stored(image, topic.id, partition));
-    topic.partitions.iter().map(state).collect()
+    topic
+        .partitions
+        .iter()
+        .map(|(partition, _)| (partition, stored(image, topic.id, partition)))
+        .collect()
 }
 
 /// Whether a truncation of the partition is under way, or waits for an operator's consent.

@@ -53,7 +53,8 @@ pub fn of_topic(key: &str, id: TopicId) -> String {
 
 /// The name of the duplicate of a group's setting; none if it is too long for a record.
 pub fn of_group(key: &str, group: &str) -> Option<String> {
-    Some(format!("{GROUP}{key}:{group}")).filter(|name| i16::try_from(name.len()).is_ok())
+    let name = format!("{GROUP}{key}:{group}");
+    i16::try_from(name.len()).is_ok().then_some(name)
 }
 
 /// The record that sets a duplicate, or removes it.
@@ -66,6 +67,7 @@ pub fn is_reserved(name: &str) -> bool {
     [TOPIC, GROUP, MIRROR, UNDO, TABLE].iter().any(|prefix| name.starts_with(prefix))
 }
 
+/// Whether a record sets or removes a duplicate.
 pub(super) fn is_copy(record: &ConfigRecord) -> bool {
     record.resource_type == ResourceType::BROKER.0
         && record.resource_name.is_empty()
@@ -92,6 +94,9 @@ pub(super) fn missing<'a>(image: &Image, name: &'a str) -> Option<(ConfigResourc
 
 /// The master key that `topic` had when its setting was removed; see [`FORMER_ENCRYPTION_KEY`].
 pub fn former_master_key<'a>(image: &'a Image, topic: &str) -> Option<&'a str> {
-    let copies = Some(image.configs.copies()).filter(|copies| !copies.is_empty())?;
+    let copies = image.configs.copies();
+    if copies.is_empty() {
+        return None;
+    }
     copies.get(&of_topic(FORMER_ENCRYPTION_KEY, image.topics.id(topic)?)).map(String::as_str)
 }

@@ -38,6 +38,7 @@ pub fn place(
     Ok((0..partitions).map(|_| racks.place(factor, random)).collect())
 }
 
+/// Checks that `brokers` can take `replication_factor` replicas, and returns that number.
 fn checked_factor(brokers: &[UsableBroker], replication_factor: i16) -> Result<usize, ApiError> {
     let refuse = |why: String| Err(ApiError::new(ErrorCode::InvalidReplicationFactor, why));
     let factor = match usize::try_from(replication_factor) {
@@ -67,13 +68,16 @@ fn checked_factor(brokers: &[UsableBroker], replication_factor: i16) -> Result<u
 struct Ring {
     /// The ring's brokers, ordered by id until they are shuffled.
     brokers: Vec<NodeId>,
+    /// The index of the broker with which the current pass begins.
     offset: usize,
     /// The number of brokers used in the current pass over the ring.
     taken: usize,
+    /// The round of the current pass: see [`Racks::round`].
     round: usize,
 }
 
 impl Ring {
+    /// Sorts the brokers, and picks the first one at random.
     fn prepare(&mut self, random: &mut Random) {
         self.brokers.sort_unstable();
         if !self.brokers.is_empty() {
@@ -100,6 +104,7 @@ impl Ring {
     }
 }
 
+/// The brokers of one rack.
 #[derive(Default)]
 struct Rack {
     fenced: Ring,
@@ -107,16 +112,22 @@ struct Rack {
 }
 
 impl Rack {
+    /// The next broker not yet used in this round, an unfenced one if possible.
     fn next(&mut self, round: usize) -> Option<NodeId> {
         self.unfenced.next(round).or_else(|| self.fenced.next(round))
     }
 }
 
+/// All racks, and how far the placement has got.
 struct Racks {
     racks: Vec<Rack>,
+    /// The number of unfenced brokers.
     unfenced: usize,
+    /// Counts the partitions: each is placed in a round of its own.
     round: usize,
+    /// The number of partitions placed since the last shuffle.
     since_shuffle: usize,
+    /// The index of the rack with which the next round begins.
     offset: usize,
 }
 
@@ -128,6 +139,7 @@ impl Racks {
             let ring = if broker.fenced { &mut rack.fenced } else { &mut rack.unfenced };
             ring.brokers.push(broker.id);
         }
+
         let mut racks: Vec<Rack> = by_name.into_values().collect();
         for rack in &mut racks {
             rack.fenced.prepare(random);
@@ -144,26 +156,29 @@ impl Racks {
             self.shuffle(random);
             self.since_shuffle = 0;
         }
+
         let count = self.racks.len();
         self.offset %= count;
         let (leader_rack, leader) = (0..count)
             .map(|step| (self.offset + step) % count)
-            .find_map(|at| Some((at, self.racks.get_mut(at)?.unfenced.next(self.round)?)))
+            .find_map(|index| Some((index, self.racks.get_mut(index)?.unfenced.next(self.round)?)))
             .expect("each round sees every unfenced broker, and there is one");
+
         let mut replicas = vec![leader];
         let mut skip = Some(leader_rack);
-        let mut at = self.offset;
+        let mut index = self.offset;
         while replicas.len() < factor {
             // The first pass over the racks skips the leader's rack, which has a replica already.
-            if skip == Some(at) {
+            if skip == Some(index) {
                 skip = None;
             } else if let Some(broker) =
-                self.racks.get_mut(at).and_then(|rack| rack.next(self.round))
+                self.racks.get_mut(index).and_then(|rack| rack.next(self.round))
             {
                 replicas.push(broker);
             }
-            at = (at + 1) % count;
+            index = (index + 1) % count;
         }
+
         self.round += 1;
         self.since_shuffle += 1;
         self.offset += 1;

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use crate::cluster::{BrokerRegistration, ControllerRegistration};
-use crate::features::{ELR_VERSION, METADATA_VERSION, MetadataVersion};
+use crate::features::{ELR_VERSION, MetadataVersion};
 use crate::image::Image;
 use crate::own_settings;
 use crate::topics::{PartitionRegistration, TopicImage};
@@ -23,16 +23,17 @@ use vltava_protocol::wire::stored::metadata::{
     RegisterControllerRecord, TopicRecord, UserScramCredentialRecord,
 };
 
-/// The records of one batch of the metadata log, each with its offset. `bytes_max` limits the uncompressed size of the
-/// batch. A control batch has none.
+/// Calls `visit` with each record of one batch of the metadata log, and its offset. A control batch
+/// has none. `bytes_max` limits the uncompressed size of the batch.
 pub fn each_record(
     batch: &Batch<'_>,
     bytes_max: usize,
-    mut each: impl FnMut(Offset, MetadataRecord) -> Result<(), Error>,
+    mut visit: impl FnMut(Offset, MetadataRecord) -> Result<(), Error>,
 ) -> Result<(), Error> {
     if batch.header().is_control() {
         return Ok(());
     }
+
     let corrupt = |error: RecordsError| Error::Corrupt(format!("metadata log: {error}"));
     for record in batch.payload(bytes_max).map_err(corrupt)?.records() {
         let record = record.map_err(corrupt)?;
@@ -40,7 +41,7 @@ pub fn each_record(
         let decoded = MetadataRecord::decode(value).map_err(|error| {
             Error::Corrupt(format!("metadata log: offset {}: {error}", record.offset))
         })?;
-        each(record.offset, decoded)?;
+        visit(record.offset, decoded)?;
     }
     Ok(())
 }
@@ -89,16 +90,16 @@ impl Image {
             write(broker_record(broker, version));
         }
         if version.is_controller_registration_supported() {
-            self.cluster
-                .controllers
-                .values()
-                .map(|controller| controller_record(controller))
-                .for_each(&mut write);
+            for controller in self.cluster.controllers.values() {
+                write(controller_record(controller));
+            }
         }
-        let elr = version.is_elr_supported() && self.features.level(ELR_VERSION) > 0;
+
+        let with_elr = version.is_elr_supported() && self.features.level(ELR_VERSION) > 0;
         for topic in self.topics.iter() {
-            write_topic(topic, version, elr, &mut write);
+            write_topic(topic, version, with_elr, &mut write);
         }
+
         self.write_configs(&mut write);
         self.write_quotas(&mut write);
         if self.next_producer_id > 0 {
@@ -113,13 +114,9 @@ impl Image {
     }
 
     fn write_features(&self, write: &mut impl FnMut(MetadataRecord)) {
-        let first =
-            self.features.metadata_version.map(|version| (METADATA_VERSION, version.level()));
-        let others = self.features.finalized.iter().map(|(name, &level)| (name.as_str(), level));
-        for (name, feature_level) in first.into_iter().chain(others) {
-            let name = name.to_owned();
+        for (name, feature_level) in self.features.iter() {
             write(MetadataRecord::FeatureLevel(FeatureLevelRecord {
-                name,
+                name: name.to_owned(),
                 feature_level,
                 ..Default::default()
             }));
@@ -151,11 +148,9 @@ impl Image {
                     entity_name: name.clone(),
                     ..Default::default()
                 });
-                let entity = parts.collect();
-                let key = key.clone();
                 write(MetadataRecord::ClientQuota(ClientQuotaRecord {
-                    entity,
-                    key,
+                    entity: parts.collect(),
+                    key: key.clone(),
                     value,
                     ..Default::default()
                 }));
@@ -163,53 +158,60 @@ impl Image {
         }
     }
 
+    /// Writes the ACLs, the SCRAM credentials and the delegation tokens.
     fn write_access(&self, version: MetadataVersion, write: &mut impl FnMut(MetadataRecord)) {
         for (&id, acl) in self.acls.by_id() {
             write(MetadataRecord::AccessControlEntry(acl_record(id, acl)));
         }
-        for (mechanism, user, credential) in
-            self.scram.iter().filter(|_| version.is_scram_supported())
-        {
-            write(MetadataRecord::UserScramCredential(UserScramCredentialRecord {
-                name: user.to_string(),
-                mechanism,
-                salt: credential.salt.clone(),
-                stored_key: credential.stored_key.clone(),
-                server_key: credential.server_key.clone(),
-                iterations: credential.iterations,
-                ..Default::default()
-            }));
+
+        if version.is_scram_supported() {
+            for (mechanism, user, credential) in self.scram.iter() {
+                write(MetadataRecord::UserScramCredential(UserScramCredentialRecord {
+                    name: user.to_string(),
+                    mechanism,
+                    salt: credential.salt.clone(),
+                    stored_key: credential.stored_key.clone(),
+                    server_key: credential.server_key.clone(),
+                    iterations: credential.iterations,
+                    ..Default::default()
+                }));
+            }
         }
-        for token in
-            self.delegation_tokens.values().filter(|_| version.is_delegation_token_supported())
-        {
-            write(MetadataRecord::DelegationToken(token.as_ref().into()));
+
+        if version.is_delegation_token_supported() {
+            for token in self.delegation_tokens.values() {
+                write(MetadataRecord::DelegationToken(token.as_ref().into()));
+            }
         }
     }
 }
 
+/// Writes the record of a topic, and those of its partitions.
 fn write_topic(
     topic: &TopicImage,
     version: MetadataVersion,
-    elr: bool,
+    with_elr: bool,
     write: &mut impl FnMut(MetadataRecord),
 ) {
     let name = topic.name.to_string();
     write(MetadataRecord::Topic(TopicRecord { name, topic_id: topic.id, ..Default::default() }));
     for (id, partition) in topic.partitions.iter() {
-        write(MetadataRecord::Partition(partition_record(partition, topic.id, id, version, elr)));
+        write(MetadataRecord::Partition(partition_record(
+            partition, topic.id, id, version, with_elr,
+        )));
     }
 }
 
-/// The complete record of `partition`, as a cluster at `version` writes it; with eligible leader replicas if `elr`.
+/// The complete record of `partition`, as a cluster at `version` writes it. It has the eligible
+/// leader replicas only `with_elr`.
 pub fn partition_record(
     partition: &PartitionRegistration,
     topic_id: TopicId,
     partition_id: PartitionId,
     version: MetadataVersion,
-    elr: bool,
+    with_elr: bool,
 ) -> PartitionRecord {
-    let tagged = |list: &Vec<_>| (elr && !list.is_empty()).then(|| list.clone());
+    let elr_field = |list: &Vec<_>| (with_elr && !list.is_empty()).then(|| list.clone());
     let with_directories = version.is_directory_assignment_supported();
     PartitionRecord {
         partition_id,
@@ -223,8 +225,8 @@ pub fn partition_record(
         leader_epoch: partition.leader_epoch,
         partition_epoch: partition.partition_epoch,
         directories: if with_directories { partition.directories.clone() } else { Vec::new() },
-        eligible_leader_replicas: tagged(&partition.elr),
-        last_known_elr: tagged(&partition.last_known_elr),
+        eligible_leader_replicas: elr_field(&partition.elr),
+        last_known_elr: elr_field(&partition.last_known_elr),
         unknown_tags: partition.inherited.map(Inherited::to_tags).unwrap_or_default(),
     }
 }
@@ -244,6 +246,7 @@ pub fn acl_record(id: Uuid, acl: &Acl) -> AccessControlEntryRecord {
     }
 }
 
+/// The registration of `broker`, without the fields that `version` lacks.
 fn broker_record(broker: &BrokerRegistration, version: MetadataVersion) -> MetadataRecord {
     let endpoints = broker.listeners.iter().map(|endpoint| BrokerEndpoint {
         name: endpoint.name.clone(),
@@ -258,6 +261,7 @@ fn broker_record(broker: &BrokerRegistration, version: MetadataVersion) -> Metad
         max_supported_version: range.max,
         ..Default::default()
     });
+
     let with_dirs = version.is_directory_assignment_supported();
     let with_cordoned = version.is_cordoned_log_dirs_supported();
     MetadataRecord::RegisterBroker(RegisterBrokerRecord {

@@ -33,6 +33,7 @@ use vltava_runtime::faults;
 /// The ending of every snapshot's file name.
 pub(crate) const SUFFIX: &str = ".checkpoint";
 
+/// A batch is closed at this many records, or at [`BATCH_BYTES_MAX`].
 const BATCH_RECORDS_MAX: usize = 1_024;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 /// The largest uncompressed size of one batch of metadata, in the log and in snapshots, in bytes. Kafka writes at most
@@ -65,10 +66,10 @@ impl SnapshotId {
     /// The id in a snapshot's file name; none for other files.
     pub fn parse(file_name: &str) -> Option<Self> {
         let (offset, epoch) = file_name.strip_suffix(SUFFIX)?.split_once('-')?;
-        let digits = |text: &str, count| {
+        let has_digits = |text: &str, count| {
             text.len() == count && text.bytes().all(|byte| byte.is_ascii_digit())
         };
-        if !digits(offset, 20) || !digits(epoch, 10) {
+        if !has_digits(offset, 20) || !has_digits(epoch, 10) {
             return None;
         }
         Some(Self { offset: offset.parse().ok()?, epoch: epoch.parse().ok()? })
@@ -103,6 +104,7 @@ impl SnapshotWriter {
     pub fn new(id: SnapshotId, contents: &Contents, now: Millis) -> Self {
         let batch = BatchBuilder::new();
         let mut writer = Self { out: Vec::new(), batch, next_offset: 0, epoch: id.epoch, now };
+
         let header = SnapshotHeaderRecord {
             last_contained_log_timestamp: contents.last_contained_log_timestamp,
             ..Default::default()
@@ -117,6 +119,7 @@ impl SnapshotWriter {
                 control.append(now, Some(&ControlType::KraftVoters.key()), Some(&message(voters)));
             }
         }
+
         writer.push(control);
         writer.batch = writer.data_batch();
         writer
@@ -151,6 +154,7 @@ impl SnapshotWriter {
         self.out.into()
     }
 
+    /// Closes the current batch, unless it is empty, and begins the next one.
     fn flush(&mut self) {
         if !self.batch.is_empty() {
             let batch = std::mem::take(&mut self.batch);
@@ -191,63 +195,71 @@ pub fn encode(image: &Image, contents: &Contents, now: Millis) -> Result<Bytes, 
             outcome = writer.append(&record, version);
         }
     });
-    outcome.map(|()| writer.finish())
+    outcome?;
+    Ok(writer.finish())
 }
 
-/// Decodes a snapshot and passes each record to `each`. Fails if the snapshot is damaged or incomplete.
+/// Decodes a snapshot and passes each record to `visit`. Fails if the snapshot is damaged or
+/// incomplete.
 pub fn decode(
     bytes: &[u8],
-    mut each: impl FnMut(MetadataRecord) -> Result<(), Error>,
+    mut visit: impl FnMut(MetadataRecord) -> Result<(), Error>,
 ) -> Result<Contents, Error> {
     let mut contents = Contents::default();
-    let mut began = false;
-    let mut ended = false;
-    let mut place = None;
+    let mut has_header = false;
+    let mut has_footer = false;
+    let mut expected = None;
     let mut batches = split(bytes);
     for batch in &mut batches {
         let batch = batch.map_err(corrupt)?;
         batch.check_crc().map_err(corrupt)?;
-        if ended {
+        if has_footer {
             return Err(corrupt("there is data after the footer"));
         }
-        let found = (batch.header().base_offset, batch.header().partition_leader_epoch);
-        // All batches must have the same epoch, and no offset may be missing. This detects pieces of two snapshots in
-        // one file.
-        let (offset, epoch) = *place.get_or_insert(found);
-        if found != (offset, epoch) {
+
+        // All batches must have the same epoch, and no offset may be missing. This detects pieces
+        // of two snapshots in one file.
+        let epoch = batch.header().partition_leader_epoch;
+        if expected.is_some_and(|expected| expected != (batch.header().base_offset, epoch)) {
             return Err(corrupt("its batches have a gap or differing epochs"));
         }
-        place = Some((batch.header().next_offset(), epoch));
+        expected = Some((batch.header().next_offset(), epoch));
+
         if batch.header().is_control() {
-            decode_control(&batch, &mut contents, &mut began, &mut ended)?;
-        } else if began {
-            each_record(&batch, BATCH_UNPACKED_MAX, |_, record| each(record))?;
+            decode_control(&batch, &mut contents, &mut has_header, &mut has_footer)?;
+        } else if has_header {
+            each_record(&batch, BATCH_UNPACKED_MAX, |_, record| visit(record))?;
         }
-        if !began {
+        if !has_header {
             return Err(corrupt("it does not begin with a header"));
         }
     }
-    match (ended, batches.position() == bytes.len()) {
-        (true, true) => Ok(contents),
-        (true, false) => Err(corrupt("there is data after the footer")),
-        (false, _) => Err(corrupt("it ends without a footer")),
+
+    if !has_footer {
+        return Err(corrupt("it ends without a footer"));
     }
+    if batches.position() != bytes.len() {
+        return Err(corrupt("there is data after the footer"));
+    }
+    Ok(contents)
 }
 
+/// Reads the records of a control batch into `contents`, and sets `has_header` or `has_footer` when
+/// it meets those.
 fn decode_control(
     batch: &Batch<'_>,
     contents: &mut Contents,
-    began: &mut bool,
-    ended: &mut bool,
+    has_header: &mut bool,
+    has_footer: &mut bool,
 ) -> Result<(), Error> {
     for record in batch.payload(BATCH_UNPACKED_MAX).map_err(corrupt)?.records() {
         let record = record.map_err(corrupt)?;
         let value = record.value.unwrap_or_default();
         match ControlType::parse(record.key).map_err(corrupt)? {
-            ControlType::SnapshotHeader if !*began => {
+            ControlType::SnapshotHeader if !*has_header => {
                 let header: SnapshotHeaderRecord = parse(value)?;
                 contents.last_contained_log_timestamp = header.last_contained_log_timestamp;
-                *began = true;
+                *has_header = true;
             }
             ControlType::KraftVersion => {
                 contents.kraft_version = parse::<KRaftVersionRecord>(value)?.kraft_version
@@ -255,7 +267,7 @@ fn decode_control(
             ControlType::KraftVoters => contents.voters = Some(parse(value)?),
             ControlType::SnapshotFooter => {
                 parse::<SnapshotFooterRecord>(value)?;
-                *ended = true;
+                *has_footer = true;
             }
             other => {
                 return Err(corrupt(format_args!(
@@ -274,7 +286,8 @@ pub fn image(bytes: &[u8], id: SnapshotId) -> Result<(Image, Contents), Error> {
     let contents = decode(bytes, |record| delta.replay(&record))?;
     let timestamp = contents.last_contained_log_timestamp;
     let provenance = Provenance { offset: id.offset - 1, epoch: id.epoch, timestamp };
-    Ok((delta.apply(provenance).0, contents))
+    let (image, _) = delta.apply(provenance);
+    Ok((image, contents))
 }
 
 /// The snapshots in the directory of the metadata log, oldest first; none if the directory does not exist.
@@ -308,12 +321,14 @@ pub fn remove(files: &dyn Files, dir: &Path, id: SnapshotId) -> Result<(), Error
     remove_if_there(files, &path).map_err(Error::io(path.display()))
 }
 
+/// Encodes the value of a control record.
 fn message(message: &impl Message) -> Bytes {
     let mut writer = Writer::new();
     message.encode(&mut writer, 0).expect("version 0 has every field that is set");
     writer.freeze()
 }
 
+/// Decodes the value of a control record.
 fn parse<M: Message>(value: &[u8]) -> Result<M, Error> {
     M::decode(&mut Reader::new(Bytes::copy_from_slice(value)), 0).map_err(corrupt)
 }

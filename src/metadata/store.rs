@@ -38,12 +38,14 @@ use vltava_protocol::wire::stored::metadata::MetadataRecord;
 /// The directory of the database within the directory of the metadata log.
 pub const STORE_DIR: &str = "metadata.sled";
 
+/// The two formats of a backup: see the module's header.
 const WHOLE: u8 = 1;
 const WITHOUT_ACLS: u8 = 2;
 /// The size of a snapshot chunk. A sled node has about 16 values, and becomes a separate blob file at 128 KiB.
 const PIECE_BYTES: usize = 4 << 10;
-/// The database is rebuilt if it exceeds this many times the snapshot's size, plus this many bytes.
-const SIZE_MAX: (u64, u64) = (6, 8 << 20);
+/// The database is rebuilt if it exceeds this many times the snapshot's size, plus [`SLACK_BYTES`].
+const GROWTH_MAX: u64 = 6;
+const SLACK_BYTES: u64 = 8 << 20;
 const CACHE_BYTES: u64 = 1 << 20;
 const LOCK_TRIES_MAX: usize = 200;
 const LOCK_RETRY_AFTER: Duration = Duration::from_millis(5);
@@ -65,11 +67,13 @@ impl SnapshotBackup {
     /// Replaces the backup by `snapshot`, which is the snapshot of `image`. A database that cannot be used, or that has
     /// grown too much, is rebuilt.
     pub fn save(&self, image: &Image, snapshot: &[u8]) -> Result<(), Error> {
-        let copy = Parts::of(image, snapshot)?;
+        let parts = Parts::split(image, snapshot)?;
         let mut db = self.db.lock();
+        // A closed database with leftover blobs is not even opened.
         if db.is_some() || !self.has_blobs() {
-            match self.guarded(&mut db, |db| copy.save(db).and_then(|()| db.size_on_disk())) {
-                Ok(size) if size <= SIZE_MAX.0 * snapshot.len() as u64 + SIZE_MAX.1 => {
+            match self.with_database(&mut db, |db| parts.save(db).and_then(|()| db.size_on_disk()))
+            {
+                Ok(size) if size <= GROWTH_MAX * snapshot.len() as u64 + SLACK_BYTES => {
                     return Ok(());
                 }
                 Ok(size) => tracing::debug!(
@@ -81,9 +85,10 @@ impl SnapshotBackup {
                 }
             }
         }
+
         *db = None;
         std::fs::remove_dir_all(&self.path).map_err(Error::io(self.path.display()))?;
-        self.guarded(&mut db, |db| copy.save(db))
+        self.with_database(&mut db, |db| parts.save(db))
     }
 
     /// The latest stored snapshot; none if it is missing or damaged.
@@ -92,12 +97,12 @@ impl SnapshotBackup {
         if !self.path.exists() {
             return None;
         }
-        let copy = self.guarded(&mut db, Parts::load).ok().flatten();
-        if copy.is_none() || self.has_blobs() {
+        let parts = self.with_database(&mut db, Parts::load).ok().flatten();
+        if parts.is_none() || self.has_blobs() {
             // Close the database, so that the next save reopens or rebuilds it.
             *db = None;
         }
-        copy?.into_snapshot()
+        parts?.into_snapshot()
     }
 
     /// Whether the backup is that of the snapshot `id`, and has no leftover blobs.
@@ -112,8 +117,11 @@ impl SnapshotBackup {
 
     /// Opens the database. After a close, a thread of sled releases the lock a moment later.
     fn open(&self) -> Result<sled::Db, sled::Error> {
-        let config = sled::Config::new().path(&self.path).mode(sled::Mode::LowSpace);
-        let config = config.cache_capacity(CACHE_BYTES).flush_every_ms(None);
+        let config = sled::Config::new()
+            .path(&self.path)
+            .mode(sled::Mode::LowSpace)
+            .cache_capacity(CACHE_BYTES)
+            .flush_every_ms(None);
         for _ in 1..LOCK_TRIES_MAX {
             match config.open() {
                 Err(error) if may_be_locked(&error) => std::thread::sleep(LOCK_RETRY_AFTER),
@@ -123,16 +131,24 @@ impl SnapshotBackup {
         config.open()
     }
 
-    /// Runs `work` with the database, which is closed after an error. sled panics over damaged files.
-    fn guarded<T>(
+    /// Runs `work` with the database in `open`, which is opened if necessary, and closed after an
+    /// error. sled panics over damaged files, so a panic is an error too.
+    fn with_database<T>(
         &self,
         open: &mut Option<sled::Db>,
         work: impl FnOnce(&sled::Db) -> Result<T, sled::Error>,
     ) -> Result<T, Error> {
         // Reopen the database if the operator has removed its directory.
-        let db = open.take().filter(|_| self.path.is_dir());
+        let mut db = open.take();
+        if db.is_some() && !self.path.is_dir() {
+            db = None;
+        }
+
         let run = || {
-            let db = db.map_or_else(|| self.open(), Ok)?;
+            let db = match db {
+                Some(db) => db,
+                None => self.open()?,
+            };
             work(&db).map(|value| (db, value))
         };
         match catch_unwind(AssertUnwindSafe(run)) {
@@ -164,6 +180,7 @@ fn made_at(snapshot: &[u8]) -> Millis {
     BatchHeader::parse(snapshot).ok().flatten().map_or(0, |header| header.max_timestamp)
 }
 
+/// A snapshot in the form in which it is stored.
 struct Parts {
     id: SnapshotId,
     /// The snapshot without `acls`.
@@ -173,13 +190,15 @@ struct Parts {
 }
 
 impl Parts {
-    fn of(image: &Image, snapshot: &[u8]) -> Result<Self, Error> {
+    /// Takes the ACLs out of `snapshot`, which is the snapshot of `image`.
+    fn split(image: &Image, snapshot: &[u8]) -> Result<Self, Error> {
         let mut acls = Vec::new();
         for (id, acl) in image.acls.by_id() {
             let record = MetadataRecord::AccessControlEntry(acl_record(*id, acl)).encode(0);
             acls.push((*id, record.map_err(|error| Error::Corrupt(error.to_string()))?));
         }
         acls.sort_unstable_by_key(|(id, _)| *id.as_bytes());
+
         let rest = if acls.is_empty() {
             Bytes::copy_from_slice(snapshot)
         } else {
@@ -195,6 +214,7 @@ impl Parts {
         if self.acls.is_empty() {
             return Some((self.id, self.rest));
         }
+
         let (mut image, contents) = snapshot::image(&self.rest, self.id).ok()?;
         for (id, record) in self.acls {
             let MetadataRecord::AccessControlEntry(record) = MetadataRecord::decode(record).ok()?
@@ -212,6 +232,7 @@ impl Parts {
         checksum(&self.rest) ^ checksum(&acls.concat())
     }
 
+    /// Writes the parts into the database, the entry that describes them last, and flushes it.
     fn save(&self, db: &sled::Db) -> Result<(), sled::Error> {
         let tree = db.open_tree("image")?;
         // Clear the sled tree first, so that the new snapshot chunks reuse the space of the old ones.
@@ -222,6 +243,7 @@ impl Parts {
             pieces += 1;
         }
         self.save_acls(&db.open_tree("acls")?)?;
+
         let mut entry = Vec::with_capacity(21);
         entry.put_u8(if self.acls.is_empty() { WHOLE } else { WITHOUT_ACLS });
         entry.put_i64(self.id.offset);
@@ -229,9 +251,11 @@ impl Parts {
         entry.put_u32(pieces);
         entry.put_u32(self.crc());
         tree.insert("id", entry)?;
-        db.flush().map(drop)
+        db.flush()?;
+        Ok(())
     }
 
+    /// Makes `tree` have exactly these ACLs, and writes only those that differ.
     fn save_acls(&self, tree: &sled::Tree) -> Result<(), sled::Error> {
         for key in tree.iter().keys() {
             let key = key?;
@@ -239,6 +263,7 @@ impl Parts {
                 tree.remove(key)?;
             }
         }
+
         for (id, record) in &self.acls {
             if tree.get(id.as_bytes())?.as_deref() != Some(&record[..]) {
                 tree.insert(id.as_bytes(), &record[..])?;
@@ -247,25 +272,35 @@ impl Parts {
         Ok(())
     }
 
+    /// Reads the parts from the database; none if one is missing, or the crc does not match.
     fn load(db: &sled::Db) -> Result<Option<Self>, sled::Error> {
         let tree = db.open_tree("image")?;
         let Some(entry) = tree.get("id")? else { return Ok(None) };
         let Some((format, id, pieces, crc)) = parse_entry(&entry) else { return Ok(None) };
+
         let mut rest = Vec::new();
-        let mut acls = Vec::new();
         for piece in 0..pieces {
             let Some(piece) = tree.get(piece_key(id.offset, piece))? else { return Ok(None) };
             rest.extend_from_slice(&piece);
         }
-        for acl in db.open_tree("acls")?.iter().take_while(|_| format == WITHOUT_ACLS) {
+
+        let mut acls = Vec::new();
+        let acl_tree = db.open_tree("acls")?;
+        for acl in &acl_tree {
+            if format != WITHOUT_ACLS {
+                break;
+            }
             let (id, record) = acl?;
             let Ok(id) = <[u8; 16]>::try_from(&*id) else { return Ok(None) };
             acls.push((Uuid::from_bytes(id), Bytes::copy_from_slice(&record)));
         }
-        Ok(Some(Self { id, rest: rest.into(), acls }).filter(|parts| parts.crc() == crc))
+
+        let parts = Self { id, rest: rest.into(), acls };
+        Ok((parts.crc() == crc).then_some(parts))
     }
 }
 
+/// Parses the entry `id`: the format, the snapshot's id, the number of pieces, and the crc.
 fn parse_entry(entry: &[u8]) -> Option<(u8, SnapshotId, u32, u32)> {
     let (&[format @ (WHOLE | WITHOUT_ACLS)], rest) = entry.split_first_chunk()? else {
         return None;

@@ -1,4 +1,5 @@
-//! THE TABLE OF ABILITIES THAT A NODE MAY LACK, because it runs Kafka or an earlier release, or by its settings.
+//! The table of the abilities that a node may lack, because it runs Kafka or an earlier release, or
+//! because of its settings.
 //!
 //! A node names its abilities as features in its registration, so the metadata has them even while it is down.
 //! Registrations, changes of settings, elections, `cluster status`, `takeover check --back` and the manual read this
@@ -23,17 +24,17 @@ pub const LEVELS: VersionRange = VersionRange { min: 0, max: 1 };
 pub struct Ability {
     /// A short name, as `takeover check` prints it.
     pub name: &'static str,
-    /// The feature in a registration that proves it.
+    /// The feature that a node with this ability names in its registration.
     feature: &'static str,
-    /// The nodes that lack it.
+    /// Which nodes lack the ability, as words for a message.
     pub lacked_by: &'static str,
-    /// The sign that a cluster uses it.
+    /// How to tell that a cluster uses the ability.
     pub usage: Usage,
-    /// The treatment of a node that lacks it while it is in use.
+    /// What happens to a node that lacks the ability while it is in use.
     pub rule: Rule,
-    /// The effect of such a node, as the end of a sentence about it.
+    /// The harm that such a node does, as the end of a sentence about it.
     pub harm: &'static str,
-    /// The way to stop using it.
+    /// How an operator stops using the ability, as words for a message.
     pub remedy: &'static str,
 }
 
@@ -112,8 +113,9 @@ const VALIDATION: Ability = Ability {
     feature: feature::NODE,
     lacked_by: KAFKA,
     usage: Usage::Topic(|settings| {
-        let mut own = settings.iter().filter(|(key, _)| key.ends_with(".validation"));
-        own.any(|(key, value)| own_settings::is_own(ResourceType::TOPIC, key) && is_true(value))
+        let mut validations = settings.iter().filter(|(key, _)| key.ends_with(".validation"));
+        validations
+            .any(|(key, value)| own_settings::is_own(ResourceType::TOPIC, key) && is_true(value))
     }),
     rule: Rule::Warns,
     harm: "checks no schema ids, and would accept records without a schema",
@@ -297,16 +299,17 @@ pub fn registered(config: &Config) -> impl Iterator<Item = (&'static str, Versio
         (feature::MASKS, config.has_authorizer()),
         (feature::TABLES, !config.iceberg_location().is_empty()),
     ];
-    let own = own.into_iter().filter_map(|(name, has)| has.then_some((name, LEVELS)));
-    features::supported().chain(own)
+    let available =
+        own.into_iter().filter(|(_, is_available)| *is_available).map(|(name, _)| (name, LEVELS));
+    features::supported().chain(available)
 }
 
 impl Ability {
     /// Whether a feature of this name proves the ability.
     pub fn is_proved_by(&self, name: &str) -> bool {
         // Releases up to 568dc3d6 register only these two.
-        let is_earlier = || [feature::GROUPS, feature::MASKS].contains(&name);
-        name == self.feature || (self.feature == feature::NODE && is_earlier())
+        name == self.feature
+            || (self.feature == feature::NODE && [feature::GROUPS, feature::MASKS].contains(&name))
     }
 
     fn is_among(&self, features: &SupportedFeatures) -> bool {
@@ -320,8 +323,11 @@ impl Ability {
 
     /// Whether the controller is registered with this ability.
     pub fn is_on_controller(&self, image: &Image, id: NodeId) -> bool {
-        let found = image.cluster.controllers.get(&id);
-        found.is_some_and(|node| self.is_among(&node.supported_features))
+        image
+            .cluster
+            .controllers
+            .get(&id)
+            .is_some_and(|node| self.is_among(&node.supported_features))
     }
 
     /// A registered broker without this ability.
@@ -336,7 +342,7 @@ impl Ability {
         }
         // A controller that has left a static quorum stays registered.
         let voters = config.controller_quorum_voters();
-        let is_voter = |id: NodeId| voters.is_empty() || voters.iter().any(|one| one.id == id);
+        let is_voter = |id: NodeId| voters.is_empty() || voters.iter().any(|voter| voter.id == id);
         self.controller_without(image, |id| id != config.node_id() && is_voter(id))
     }
 
@@ -346,40 +352,42 @@ impl Ability {
         image: &Image,
         counts: impl Fn(NodeId) -> bool,
     ) -> Option<String> {
-        let mut all = image.cluster.controllers.keys();
-        let id = all.find(|id| counts(**id) && !self.is_on_controller(image, **id))?;
+        let id = image
+            .cluster
+            .controllers
+            .keys()
+            .find(|id| counts(**id) && !self.is_on_controller(image, **id))?;
         Some(format!("controller {id}"))
     }
 
-    /// Something in the cluster that needs this ability: `topic 'orders'`.
+    /// Names something in the cluster that needs this ability, such as `topic 'orders'`. `None` if
+    /// the ability is not in use, or is used automatically.
     pub fn user(&self, image: &Image, config: &Config) -> Option<String> {
-        let first = |kind, needs: fn(&ConfigMap) -> bool| {
-            image.configs.of_kind(kind).find(|(_, settings)| needs(settings)).map(|(name, _)| name)
-        };
         match self.usage {
-            Usage::Topic(needs) => match first(ResourceType::TOPIC, needs) {
-                Some(topic) => Some(format!("topic '{topic}'")),
-                None => {
-                    let defaults = image.configs.get(ResourceType::BROKER, "")?;
-                    needs(defaults).then(|| "the brokers' defaults".to_owned())
+            Usage::Topic(needs) => {
+                if let Some(topic) = first_resource(image, ResourceType::TOPIC, needs) {
+                    return Some(format!("topic '{topic}'"));
                 }
-            },
+                let defaults = image.configs.get(ResourceType::BROKER, "")?;
+                needs(defaults).then(|| "the brokers' defaults".to_owned())
+            }
             Usage::Group(needs) => {
-                Some(format!("group '{}'", first(ResourceType::GROUP, needs)?.escape_debug()))
+                let group = first_resource(image, ResourceType::GROUP, needs)?;
+                Some(format!("group '{}'", group.escape_debug()))
             }
             Usage::Mirror => Some(format!("topic '{}'", mirrors::any_mirrored(image)?)),
             Usage::Link => {
                 let link = mirrors::links(image).into_iter().find(Link::is_of_platforms)?;
                 Some(format!("the cluster mirror '{}'", link.name))
             }
-            Usage::Switch => match switches::fences(image).next() {
-                Some((topic, _)) => Some(format!("topic '{}'", topic.name)),
-                None => {
-                    let switch =
-                        switches::moved(image).or_else(|| Some(switches::under_way(image)?.1))?;
-                    Some(format!("the switch of the cluster mirror '{}'", switch.link))
+            Usage::Switch => {
+                if let Some((topic, _)) = switches::fences(image).next() {
+                    return Some(format!("topic '{}'", topic.name));
                 }
-            },
+                let switch =
+                    switches::moved(image).or_else(|| Some(switches::under_way(image)?.1))?;
+                Some(format!("the switch of the cluster mirror '{}'", switch.link))
+            }
             Usage::GroupDenial if config.authorizer_groups_enable() => {
                 let denial = image.acls.by_id().values().find(|acl| acl.is_group_denial())?;
                 Some(format!("the ACLs of {}", denial.principal.escape_debug()))
@@ -389,15 +397,29 @@ impl Ability {
     }
 }
 
+/// The name of the first resource of this `kind` whose settings pass the test `needs`.
+fn first_resource(
+    image: &Image,
+    kind: ResourceType,
+    needs: fn(&ConfigMap) -> bool,
+) -> Option<&str> {
+    image.configs.of_kind(kind).find(|(_, settings)| needs(settings)).map(|(name, _)| &**name)
+}
+
 /// A line for each ability that is in use although a registered broker lacks it.
 pub fn warnings(image: &Image, config: &Config) -> Vec<String> {
-    let line = |ability: &&Ability| {
-        let id = ability.broker_without(image)?;
-        let user = ability.user(image, config)?;
-        let Ability { lacked_by, harm, .. } = ability;
-        Some(format!("{user} may be unsafe on broker {id}, which runs {lacked_by}: Kafka {harm}"))
-    };
-    ALL.iter().filter_map(line).collect()
+    let mut lines = Vec::new();
+    for ability in ALL {
+        if let Some(id) = ability.broker_without(image)
+            && let Some(user) = ability.user(image, config)
+        {
+            let Ability { lacked_by, harm, .. } = ability;
+            lines.push(format!(
+                "{user} may be unsafe on broker {id}, which runs {lacked_by}: Kafka {harm}"
+            ));
+        }
+    }
+    lines
 }
 
 #[cfg(test)]

@@ -41,7 +41,8 @@ pub fn with(image: &Image, peer: &str) -> Option<Switch> {
 
 /// The switch `id`, if it is in one of these stages.
 pub fn in_stage(image: &Image, id: &SwitchId, stages: &[Stage]) -> Option<Switch> {
-    with(image, &id.peer).filter(|it| it.serial == id.serial && stages.contains(&it.stage))
+    with(image, &id.peer)
+        .filter(|switch| switch.serial == id.serial && stages.contains(&switch.stage))
 }
 
 /// The switch that waits for a further step, and the other cluster. There is at most one.
@@ -56,7 +57,8 @@ pub fn arriving<'a>(image: &'a Image, link: &str) -> Option<(&'a str, Switch)> {
 
 /// The switch that is under way from this cluster.
 pub fn leaving(image: &Image) -> Option<Switch> {
-    Some(under_way(image)?.1).filter(|switch| switch.stage == Stage::Leaving)
+    let (_, switch) = under_way(image)?;
+    (switch.stage == Stage::Leaving).then_some(switch)
 }
 
 /// The switch after which this cluster sends its clients on.

@@ -1,7 +1,7 @@
 //! The topics with Iceberg tables, as their settings describe them, and the entries of the tables.
 //!
 //! An entry is the setting `vltava.table:NAMESPACE.NAME` of all brokers, which Kafka's nodes keep and ignore.
-//! Whoever concludes from a missing entry must also ask [`crate::unreadable`].
+//! Code that draws a conclusion from a missing entry must also ask [`crate::unreadable`].
 
 use crate::configs::ConfigMap;
 use crate::image::Image;
@@ -50,7 +50,8 @@ pub fn unmasked_in(settings: &ConfigMap) -> impl Iterator<Item = &str> {
 /// The tags whose fields the table of a topic must not get.
 pub fn masked_tags<'a>(image: &'a Image, topic: &str) -> impl Iterator<Item = &'a str> + use<'a> {
     masks::settings_of(image, topic).into_iter().flat_map(|settings| {
-        masks::tags_in(settings).filter(|tag| unmasked_in(settings).all(|it| it != *tag))
+        masks::tags_in(settings)
+            .filter(|tag| unmasked_in(settings).all(|unmasked| unmasked != *tag))
     })
 }
 
@@ -59,9 +60,13 @@ pub fn entry(image: &Image, name: &str) -> Option<Entry> {
     decode(image.configs.copies().get(&format!("{TABLE}{name}"))?).ok()
 }
 
+/// The undecoded entries, by the names of their tables.
 fn texts(image: &Image) -> impl Iterator<Item = (&str, &String)> {
-    let later = image.configs.copies().range(TABLE.to_owned()..);
-    later.map_while(|(key, text)| Some((key.strip_prefix(TABLE)?, text)))
+    image
+        .configs
+        .copies()
+        .range(TABLE.to_owned()..)
+        .map_while(|(key, text)| Some((key.strip_prefix(TABLE)?, text)))
 }
 
 /// All entries, by the names of their tables.
@@ -71,11 +76,12 @@ pub fn entries(image: &Image) -> impl Iterator<Item = (&str, Entry)> {
 
 /// The name and the entry of a topic's table.
 pub fn of_topic(image: &Image, id: TopicId) -> Option<(&str, Entry)> {
-    let wanted = id.to_string();
-    let mut likely = texts(image).filter(|(_, text)| text.contains(&wanted));
-    likely.find_map(|(name, text)| {
-        Some((name, decode::<Entry>(text).ok().filter(|it| it.topic_id == id)?))
-    })
+    // Only the entries that mention the id are worth decoding.
+    let id_text = id.to_string();
+    texts(image)
+        .filter(|(_, text)| text.contains(&id_text))
+        .filter_map(|(name, text)| Some((name, decode::<Entry>(text).ok()?)))
+        .find(|(_, entry)| entry.topic_id == id)
 }
 
 /// Whether a table has this name, even if its entry cannot be read.

@@ -8,24 +8,26 @@ use crate::image::Image;
 use crate::topics::TopicImage;
 use vltava_protocol::tenants::{DISK, Tenant, prefix_in, validate};
 
-/// The tenants with their limits, but without their use.
+/// The tenants with their limits from the settings of all brokers. Their usage is left at 0.
 pub fn limits(image: &Image) -> Vec<Tenant> {
-    let mut all = BTreeMap::new();
-    for (key, text) in
-        image.configs.get(ResourceType::BROKER, "").into_iter().flat_map(|it| it.iter())
-    {
+    let Some(settings) = image.configs.get(ResourceType::BROKER, "") else { return Vec::new() };
+
+    let mut tenants = BTreeMap::new();
+    for (key, text) in settings.iter() {
+        let Some(prefix) = prefix_in(key) else { continue };
         // Kafka's nodes accept any value.
-        let Some(prefix) = prefix_in(key).filter(|_| validate(key, text, false).is_ok()) else {
+        if validate(key, text, false).is_err() {
             continue;
-        };
-        let tenant = all
+        }
+
+        let tenant = tenants
             .entry(prefix)
             .or_insert_with(|| Tenant { prefix: prefix.to_owned(), ..Tenant::default() });
         let limit =
             if key.starts_with(DISK) { &mut tenant.bytes_max } else { &mut tenant.partitions_max };
         *limit = text.trim().parse().ok();
     }
-    all.into_values().collect()
+    tenants.into_values().collect()
 }
 
 /// The topics whose names begin with `prefix`.
@@ -33,7 +35,7 @@ pub fn topics<'a>(image: &'a Image, prefix: &'a str) -> impl Iterator<Item = &'a
     image.topics.starting_at(prefix).take_while(move |topic| topic.name.starts_with(prefix))
 }
 
-/// The number of their partitions.
+/// The number of partitions of the topics whose names begin with `prefix`.
 pub fn partitions(image: &Image, prefix: &str) -> u64 {
     topics(image, prefix).map(|topic| topic.partitions.len() as u64).sum()
 }

@@ -155,8 +155,8 @@ impl PartitionRegistration {
 
     /// The log directory of `node`'s replica, if it has one.
     pub fn directory(&self, node: NodeId) -> Option<Uuid> {
-        let at = self.replicas.iter().position(|&replica| replica == node)?;
-        Some(self.directories.get(at).copied().unwrap_or(DIRECTORY_MIGRATING))
+        let index = self.replicas.iter().position(|&replica| replica == node)?;
+        Some(self.directories.get(index).copied().unwrap_or(DIRECTORY_MIGRATING))
     }
 }
 
@@ -187,9 +187,9 @@ impl TopicImage {
         &self,
     ) -> impl Iterator<Item = (TopicIdPartition, &PartitionRegistration)> {
         let topic_id = self.id;
-        self.partitions
-            .iter()
-            .map(move |(partition, known)| (TopicIdPartition { topic_id, partition }, known))
+        self.partitions.iter().map(move |(partition, registration)| {
+            (TopicIdPartition { topic_id, partition }, registration)
+        })
     }
 }
 
@@ -210,7 +210,7 @@ impl Partitions {
 
     /// The partition `id`.
     pub fn get(&self, id: PartitionId) -> Option<&PartitionRegistration> {
-        self.slot(id).ok().and_then(|at| self.0.get(at)).map(|(_, partition)| &**partition)
+        self.slot(id).ok().and_then(|index| self.0.get(index)).map(|(_, partition)| &**partition)
     }
 
     /// Every partition, lowest first.
@@ -221,49 +221,58 @@ impl Partitions {
     /// Adds `partition` as number `id`, or replaces the one there.
     pub fn insert(&mut self, id: PartitionId, partition: PartitionRegistration) {
         match self.slot(id) {
-            Ok(at) => {
-                if let Some(slot) = self.0.get_mut(at) {
+            Ok(index) => {
+                if let Some(slot) = self.0.get_mut(index) {
                     slot.1 = Arc::new(partition);
                 }
             }
-            Err(at) => self.0.insert(at, (id, Arc::new(partition))),
+            Err(index) => self.0.insert(index, (id, Arc::new(partition))),
         }
     }
 
     /// The partition `id`, to be changed.
     pub fn get_mut(&mut self, id: PartitionId) -> Option<&mut PartitionRegistration> {
-        let at = self.slot(id).ok()?;
-        self.0.get_mut(at).map(|(_, partition)| Arc::make_mut(partition))
+        let index = self.slot(id).ok()?;
+        self.0.get_mut(index).map(|(_, partition)| Arc::make_mut(partition))
     }
 
-    /// Whether `self` and `other` have the same partition `id`. Compares only pointers, so it may return false for
-    /// equal partitions.
+    /// Whether `self` and `other` both have the partition `id`, in the same state. Shared
+    /// partitions are recognized by their pointers alone.
     pub fn is_same(&self, other: &Self, id: PartitionId) -> bool {
-        match (self.slot(id), other.slot(id)) {
-            (Ok(a), Ok(b)) => match (self.0.get(a), other.0.get(b)) {
-                (Some((_, a)), Some((_, b))) => Arc::ptr_eq(a, b) || a == b,
-                _ => false,
-            },
+        let (Ok(index), Ok(other_index)) = (self.slot(id), other.slot(id)) else { return false };
+        match (self.0.get(index), other.0.get(other_index)) {
+            (Some((_, a)), Some((_, b))) => Arc::ptr_eq(a, b) || a == b,
             _ => false,
         }
     }
 
+    /// The index of the partition `id`, or, as the error, the index at which it belongs.
     fn slot(&self, id: PartitionId) -> Result<usize, usize> {
         match usize::try_from(id) {
             // Partition 7 is at index 7, except while a replayed log leaves gaps.
-            Ok(at) if self.0.get(at).is_some_and(|(found, _)| *found == id) => Ok(at),
-            _ => self.0.binary_search_by_key(&id, |(found, _)| *found),
+            Ok(index) if self.0.get(index).is_some_and(|(number, _)| *number == id) => Ok(index),
+            _ => self.0.binary_search_by_key(&id, |(number, _)| *number),
         }
     }
 }
 
-/// A topic's id, and a mark that is new after each change of the topic.
+/// A topic's entry in the index by name.
 #[derive(Clone, Debug)]
-struct Revision(TopicId, Arc<()>);
+struct Revision {
+    id: TopicId,
+    /// A new allocation after each change of the topic, so that a diff of two indexes finds it.
+    mark: Arc<()>,
+}
+
+impl Revision {
+    fn new(id: TopicId) -> Self {
+        Self { id, mark: Arc::default() }
+    }
+}
 
 impl PartialEq for Revision {
     fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.1, &other.1)
+        Arc::ptr_eq(&self.mark, &other.mark)
     }
 }
 
@@ -302,7 +311,7 @@ impl TopicsImage {
 
     /// The topic called `name`.
     pub fn by_name(&self, name: &str) -> Option<&Arc<TopicImage>> {
-        self.by_id.get(&self.by_name.get(name)?.0)
+        self.by_id.get(&self.by_name.get(name)?.id)
     }
 
     /// The topic whose id is `id`.
@@ -312,7 +321,7 @@ impl TopicsImage {
 
     /// The id of the topic called `name`.
     pub fn id(&self, name: &str) -> Option<TopicId> {
-        self.by_name.get(name).map(|it| it.0)
+        self.by_name.get(name).map(|revision| revision.id)
     }
 
     /// The name of the topic whose id is `id`.
@@ -336,15 +345,15 @@ impl TopicsImage {
 
     /// Every topic, in the order of names.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
-        self.by_name.values().filter_map(|it| self.by_id.get(&it.0))
+        self.by_name.values().filter_map(|revision| self.by_id.get(&revision.id))
     }
 
     /// The topics that `other` lacks or may have in another state, in the order of names. If one image follows from the
     /// other, this costs only as much as has changed between them.
     pub fn unlike<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Arc<TopicImage>> {
         other.by_name.diff(&self.by_name).filter_map(|item| match item {
-            DiffItem::Add(_, own) | DiffItem::Update { new: (_, own), .. } => {
-                self.by_id.get(&own.0)
+            DiffItem::Add(_, revision) | DiffItem::Update { new: (_, revision), .. } => {
+                self.by_id.get(&revision.id)
             }
             DiffItem::Remove(..) => None,
         })
@@ -361,10 +370,13 @@ impl TopicsImage {
         fn layout(topic: &TopicImage) -> impl Iterator<Item = &[NodeId]> {
             topic.partitions.iter().map(|(_, partition)| &*partition.replicas)
         }
-        let is_same = |own: &Arc<TopicImage>| {
-            other.by_name(&own.name).is_some_and(|it| it.id == own.id && layout(it).eq(layout(own)))
-        };
-        self.len() == other.len() && self.unlike(other).all(is_same)
+
+        self.len() == other.len()
+            && self.unlike(other).all(|topic| {
+                other.by_name(&topic.name).is_some_and(|counterpart| {
+                    counterpart.id == topic.id && layout(counterpart).eq(layout(topic))
+                })
+            })
     }
 
     /// The names of all topics, in their order.
@@ -376,7 +388,7 @@ impl TopicsImage {
     pub fn starting_at<'a>(&'a self, first: &str) -> impl Iterator<Item = &'a Arc<TopicImage>> {
         self.by_name
             .range::<_, str>((Bound::Included(first), Bound::Unbounded))
-            .filter_map(|(_, it)| self.by_id.get(&it.0))
+            .filter_map(|(_, revision)| self.by_id.get(&revision.id))
     }
 
     /// Adds `topic`, and removes an older one with the same id or name.
@@ -388,10 +400,10 @@ impl TopicsImage {
         {
             self.by_name.remove(&old.name);
         }
-        if let Some(Revision(old, _)) = self.by_name.insert(name, Revision(id, Arc::default()))
-            && old != id
+        if let Some(old) = self.by_name.insert(name, Revision::new(id))
+            && old.id != id
         {
-            self.by_id.remove(&old);
+            self.by_id.remove(&old.id);
         }
     }
 
@@ -410,7 +422,7 @@ impl TopicsImage {
     /// The topic `id`, to be changed. Its name and id must stay.
     pub fn get_mut(&mut self, id: TopicId) -> Option<&mut TopicImage> {
         let topic = self.by_id.get_mut(&id)?;
-        self.by_name.insert(topic.name.clone(), Revision(id, Arc::default()));
+        self.by_name.insert(topic.name.clone(), Revision::new(id));
         Some(Arc::make_mut(topic))
     }
 }

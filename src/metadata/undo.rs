@@ -1,4 +1,5 @@
-//! The destructive acts in the metadata. Each is a setting of all brokers, which Kafka's nodes keep and ignore:
+//! The destructive changes (*acts*) that `vltava undo` can reverse. Each is stored as a setting of
+//! all brokers, which Kafka's nodes keep and ignore:
 //!
 //! ```text
 //! vltava.undo:topic:<topic id>             a deleted topic
@@ -30,12 +31,16 @@ pub fn source_key(id: TopicId) -> String {
     format!("{UNDO}source:{id}")
 }
 
-/// The acts of one kind, such as `limits`, or of all kinds, with their keys. [`crate::unreadable`] has the rest.
+/// The acts of one kind, such as `limits`, with their keys. An empty `kind` stands for all kinds.
+/// Acts that cannot be decoded are left out: see [`crate::unreadable`].
 pub fn acts<'a>(image: &'a Image, kind: &str) -> impl Iterator<Item = (&'a String, Act)> + use<'a> {
     let prefix = format!("{UNDO}{kind}");
-    let later = image.configs.copies().range(prefix.clone()..);
-    let all = later.take_while(move |(key, _)| key.starts_with(&prefix));
-    all.filter_map(|(key, value)| Some((key, decode(value).ok()?)))
+    image
+        .configs
+        .copies()
+        .range(prefix.clone()..)
+        .take_while(move |(key, _)| key.starts_with(&prefix))
+        .filter_map(|(key, value)| Some((key, decode(value).ok()?)))
 }
 
 /// The act with this key.
@@ -43,7 +48,7 @@ pub fn act(image: &Image, key: &str) -> Option<Act> {
     decode(image.configs.copies().get(key)?).ok()
 }
 
-/// A deleted topic, and the act.
+/// The deleted topic with this id, and the act that has deleted it.
 pub fn deleted(image: &Image, id: TopicId) -> Option<(Topic, Act)> {
     let act = act(image, &topic_key(id))?;
     let Change::Topic(topic) = &act.change else { return None };
@@ -60,20 +65,20 @@ pub fn may_return(image: &Image, id: TopicId) -> bool {
     has_deletion(image, id) && deleted(image, id).is_none_or(|(topic, _)| topic.obstacle.is_none())
 }
 
-/// The deleted topics that had a setting, each with its act.
+/// The deleted topics whose act mentions `setting`, each with that act.
 pub(crate) fn deleted_with<'a>(
     image: &'a Image,
     setting: &'a str,
 ) -> impl Iterator<Item = (Topic, Act)> {
-    // Most acts need not be decoded.
-    let named = image
+    // Search the text first, so that most acts need not be decoded.
+    image
         .configs
         .copies()
         .iter()
-        .filter(move |(key, value)| key.starts_with(UNDO) && value.contains(setting));
-    named.filter_map(|(key, _)| {
-        deleted(image, key.rsplit(':').next()?.parse().ok()?).filter(|_| key.contains(":topic:"))
-    })
+        .filter(move |(key, value)| {
+            key.starts_with(UNDO) && key.contains(":topic:") && value.contains(setting)
+        })
+        .filter_map(|(key, _)| deleted(image, key.rsplit(':').next()?.parse().ok()?))
 }
 
 /// The kept records with which a topic begins.
@@ -84,7 +89,7 @@ pub fn source(image: &Image, id: TopicId) -> Option<Source> {
     }
 }
 
-/// All topics that have begun with kept records, also deleted ones, each with its source.
+/// The sources of all topics that have begun with kept records, also of those deleted since.
 pub fn sources(image: &Image) -> impl Iterator<Item = Source> {
     acts(image, "source").filter_map(|(_, act)| match act.change {
         Change::Restored(_, source) => Some(source),
@@ -95,25 +100,29 @@ pub fn sources(image: &Image) -> impl Iterator<Item = Source> {
 /// The topics that have begun with a deleted topic's records since the image `before`, each with its source.
 pub fn restored_since<'a>(before: &Image, image: &'a Image) -> Vec<(&'a TopicImage, Source)> {
     let prefix = format!("{UNDO}source:");
-    let keys = image.configs.copies().range(prefix.clone()..);
-    let ids = keys.map_while(|(key, _)| key.strip_prefix(&prefix)?.parse::<TopicId>().ok());
-    let new = ids.filter(|id| before.topics.by_id(*id).is_none());
-    let each = new.filter_map(|id| Some((&**image.topics.by_id(id)?, source(image, id)?)));
-    each.filter(|(_, source)| source.since.is_none()).collect()
+    image
+        .configs
+        .copies()
+        .range(prefix.clone()..)
+        .map_while(|(key, _)| key.strip_prefix(&prefix)?.parse::<TopicId>().ok())
+        .filter(|id| before.topics.by_id(*id).is_none())
+        .filter_map(|id| Some((&**image.topics.by_id(id)?, source(image, id)?)))
+        .filter(|(_, source)| source.since.is_none())
+        .collect()
 }
 
 /// The topics that have given way to a restored one, and have not returned under their new name yet. Nobody has asked
 /// for their deletion, so their records stay.
 pub fn displaced(image: &Image) -> BTreeSet<TopicId> {
-    let all = Vec::from_iter(sources(image));
-    let mut ids = BTreeSet::from_iter(all.iter().filter_map(|source| source.namesake));
-    for source in all.iter().filter(|source| source.since.is_none()) {
+    let sources = Vec::from_iter(sources(image));
+    let mut ids = BTreeSet::from_iter(sources.iter().filter_map(|source| source.namesake));
+    for source in sources.iter().filter(|source| source.since.is_none()) {
         ids.remove(&source.topic_id);
     }
     ids
 }
 
-/// The kind of a topic for which nothing is kept.
+/// The reason why nothing is kept when this topic is deleted; none if it can be restored.
 pub fn obstacle(image: &Image, topic: &str) -> Option<Obstacle> {
     let is_set = |key| image.configs.value(ResourceType::TOPIC, topic, key).is_some_and(is_true);
     let kinds = [
@@ -122,23 +131,25 @@ pub fn obstacle(image: &Image, topic: &str) -> Option<Obstacle> {
         (is_set("remote.storage.enable"), Obstacle::Tiered),
         (mirrors::is_mirrored(image, topic), Obstacle::Mirrored),
     ];
-    kinds.into_iter().find_map(|(is, kind)| is.then_some(kind))
+    kinds.into_iter().find(|(applies, _)| *applies).map(|(_, obstacle)| obstacle)
 }
 
-/// An existing topic, as far as its return needs it.
+/// Describes an existing topic with all that is needed to create it again after its deletion.
 pub fn describe(image: &Image, topic: &TopicImage) -> Topic {
     let mut settings =
-        image.configs.topic(&topic.name).map(|it| (**it).clone()).unwrap_or_default();
+        image.configs.topic(&topic.name).map(|settings| (**settings).clone()).unwrap_or_default();
     settings.retain(|key, _| !key.ends_with(".throttled.replicas"));
     if let Some(former) = former_master_key(image, &topic.name) {
         settings.entry(ENCRYPTION_KEY.to_owned()).or_insert_with(|| former.to_owned());
     }
+
     let first = topic.partition(0);
     Topic {
         name: topic.name.to_string(),
         id: topic.id,
         partitions: topic.partitions.len(),
-        factor: first.map_or(1, |it| it.replicas.len().saturating_sub(it.adding_replicas.len())),
+        factor: first
+            .map_or(1, |first| first.replicas.len().saturating_sub(first.adding_replicas.len())),
         settings,
         obstacle: obstacle(image, &topic.name),
     }

@@ -14,24 +14,36 @@ use vltava_protocol::undo::{Act, Dated};
 /// an unknown field counts too.
 pub fn is_unreadable(image: &Image, key: &str) -> bool {
     let Some(text) = image.configs.copies().get(key) else { return false };
-    let is_mirror = key.strip_prefix(MIRROR).is_some_and(|rest| rest.starts_with("topic:"));
-    (key.starts_with(UNDO) && decode::<Act>(text).is_err())
-        || (key.starts_with(TABLE) && decode_all::<Entry>(text).is_err())
-        || (is_mirror && Mirror::decode(text).is_none())
-        || (key.starts_with(&crate::switches::switch_key(""))
-            && decode_all::<Switch>(text).is_err())
+    if key.starts_with(UNDO) {
+        decode::<Act>(text).is_err()
+    } else if key.starts_with(TABLE) {
+        decode_all::<Entry>(text).is_err()
+    } else if key.strip_prefix(MIRROR).is_some_and(|rest| rest.starts_with("topic:")) {
+        Mirror::decode(text).is_none()
+    } else if key.starts_with(&crate::switches::switch_key("")) {
+        decode_all::<Switch>(text).is_err()
+    } else {
+        false
+    }
 }
 
-/// The unreadable entries whose keys begin with `prefix`, and whose texts contain `word`.
+/// The keys of the unreadable entries that begin with `prefix`, and whose texts contain `word`.
 pub fn mentioning<'a>(image: &'a Image, prefix: &str, word: &str) -> Vec<&'a String> {
-    let later = image.configs.copies().range(prefix.to_owned()..);
-    let all = later.take_while(|(key, _)| key.starts_with(prefix));
-    let found = all.filter(|(key, text)| text.contains(word) && is_unreadable(image, key));
-    found.map(|(key, _)| key).collect()
+    image
+        .configs
+        .copies()
+        .range(prefix.to_owned()..)
+        .take_while(|(key, _)| key.starts_with(prefix))
+        .filter(|(key, text)| text.contains(word) && is_unreadable(image, key))
+        .map(|(key, _)| key)
+        .collect()
 }
 
 /// The time of an act, if at least that can be read.
 pub fn time_of(image: &Image, key: &str) -> Option<Millis> {
-    let text = image.configs.copies().get(key).filter(|_| key.starts_with(UNDO))?;
+    if !key.starts_with(UNDO) {
+        return None;
+    }
+    let text = image.configs.copies().get(key)?;
     decode::<Dated>(text).ok().map(|act| act.time)
 }

@@ -80,7 +80,8 @@ fn image_at(offset: i64) -> Image {
 #[test]
 fn the_backup_does_not_grow_with_each_snapshot() {
     let dir = tempfile::tempdir().unwrap();
-    let (store, path) = (SnapshotBackup::new(dir.path()), dir.path().join(store::STORE_DIR));
+    let store = SnapshotBackup::new(dir.path());
+    let path = dir.path().join(store::STORE_DIR);
     std::fs::create_dir(&path).unwrap();
     std::fs::write(path.join("same"), b"").unwrap();
     for offset in 0..40 {
