@@ -41,12 +41,13 @@ pub struct StoredRecord {
 impl StoredRecord {
     /// An upper bound of the record's size in a batch, before compression.
     pub fn bytes(&self) -> usize {
-        const AROUND_LEN: usize = 32;
-        self.key.len() + self.value.as_ref().map_or(0, Bytes::len) + AROUND_LEN
+        const OVERHEAD_BYTES: usize = 32;
+        self.key.len() + self.value.as_ref().map_or(0, Bytes::len) + OVERHEAD_BYTES
     }
 }
 
-/// The batch of a decision's records. A small one is not worth compressing.
+/// Builds the batch of a decision's records, compressed with `codec` unless it is too small to
+/// gain.
 pub fn batch<'a>(
     records: impl Iterator<Item = &'a StoredRecord> + Clone,
     codec: Codec,
@@ -54,8 +55,11 @@ pub fn batch<'a>(
 ) -> Bytes {
     const COMPRESSED_FROM: usize = 1 << 10;
     let is_large = records.clone().map(StoredRecord::bytes).sum::<usize>() >= COMPRESSED_FROM;
+
     let mut batch = BatchBuilder::new().compression(if is_large { codec } else { Codec::None });
-    records.for_each(|record| batch.append(now, Some(&record.key), record.value.as_deref()));
+    for record in records {
+        batch.append(now, Some(&record.key), record.value.as_deref());
+    }
     batch.build()
 }
 
@@ -186,7 +190,7 @@ pub trait Machine: Sized + Unpin + 'static {
     /// metadata at the time when the shard last received an image; later changes did not reach it while it was idle.
     fn loaded(&mut self, since: &Image, now: Millis) -> Decision<Self>;
 
-    /// The cluster's metadata has changed.
+    /// Called when the cluster's metadata has changed.
     fn image_changed(&mut self, image: &Arc<Image>, now: Millis) -> Decision<Self>;
 
     /// The reply to a request that the shard cannot handle because it is loading, gone, or failed to append.
