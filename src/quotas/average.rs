@@ -30,10 +30,14 @@ impl Average {
 
     /// The mean; 0 if nothing was recorded.
     pub(super) fn measure(&self, now: Millis) -> f64 {
-        let recent = [self.older, self.newer];
-        let recent = recent.iter().filter(|window| now - window.began < 2 * WINDOW_MS);
-        let (sum, count) =
-            recent.fold((0.0, 0), |(sum, count), window| (sum + window.sum, count + window.count));
+        let mut sum = 0.0;
+        let mut count = 0;
+        for window in [self.older, self.newer] {
+            if now - window.began < 2 * WINDOW_MS {
+                sum += window.sum;
+                count += window.count;
+            }
+        }
         if count == 0 { 0.0 } else { sum / f64::from(count) }
     }
 }

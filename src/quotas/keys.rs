@@ -40,28 +40,29 @@ const CLIENTS: [(&str, Number); 4] = [
 const ADDRESSES: [(&str, Number); 1] = [(CONNECTION_CREATION_RATE, Number::Int)];
 
 /// The keys for addresses, or for users and client ids.
-pub fn names(of_addresses: bool) -> impl Iterator<Item = &'static str> {
-    let keys = if of_addresses { &ADDRESSES[..] } else { &CLIENTS[..] };
+pub fn names(for_addresses: bool) -> impl Iterator<Item = &'static str> {
+    let keys = if for_addresses { &ADDRESSES[..] } else { &CLIENTS[..] };
     keys.iter().map(|(name, _)| *name)
 }
 
 /// Whether `name` is an address, or could be a host name. Names are not resolved.
 pub fn is_address(name: &str) -> bool {
-    let is_label = |label: &str| {
-        let legal = |c: char| c.is_ascii_alphanumeric() || c == '-';
-        !label.is_empty() && label.len() <= 63 && label.chars().all(legal)
-    };
-    let numeric = name.chars().all(|c| c.is_ascii_digit() || c == '.');
-    name.parse::<std::net::IpAddr>().is_ok() || (!numeric && name.split('.').all(is_label))
+    let is_numeric = name.chars().all(|c| c.is_ascii_digit() || c == '.');
+    name.parse::<std::net::IpAddr>().is_ok() || (!is_numeric && name.split('.').all(is_host_label))
+}
+
+/// Whether `label` can be one of the parts between the dots of a host name.
+fn is_host_label(label: &str) -> bool {
+    (1..=63).contains(&label.len()) && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
 }
 
 /// Checks a quota for an address, or for a user or client id.
 ///
 /// # Errors
 /// `INVALID_REQUEST`, with Kafka's message.
-pub fn check(of_addresses: bool, key: &str, value: f64) -> Result<(), ApiError> {
+pub fn check(for_addresses: bool, key: &str, value: f64) -> Result<(), ApiError> {
     let invalid = |why: String| Err(ApiError::new(ErrorCode::InvalidRequest, why));
-    let keys = if of_addresses { &ADDRESSES[..] } else { &CLIENTS[..] };
+    let keys = if for_addresses { &ADDRESSES[..] } else { &CLIENTS[..] };
     let Some((_, number)) = keys.iter().find(|(name, _)| *name == key) else {
         return invalid(format!("Invalid configuration key {key}"));
     };
@@ -71,12 +72,13 @@ pub fn check(of_addresses: bool, key: &str, value: f64) -> Result<(), ApiError> 
     if value <= 0.0 {
         return invalid(format!("Quota {key} must be greater than 0"));
     }
-    let (most, article) = match number {
+
+    let (max, article) = match number {
         Number::Double => return Ok(()),
         Number::Int => (f64::from(i32::MAX), "an INT"),
         Number::Long => (i64::MAX as f64, "a LONG"),
     };
-    if value > most {
+    if value > max {
         return invalid(format!("Proposed value for {key} is too large for {article}."));
     }
     if (value % 1.0).abs() > 1e-6 {

@@ -11,10 +11,10 @@
 //! `rate`, `average` and `series` are for metrics only.
 //!
 //! ```text
-//! record(kind, who, value, now)
-//!   limits.find(kind, who) ─► Found: whose use is measured together, and the limit
-//!   sensors.get(found)     ─► Sensor: a bucket and a rate
-//!   bucket.spend(value)    ─► tokens left; below 0 is a debt, and the time until it is paid is the throttle time
+//! record(kind, client, value, now)
+//!   limits.find(kind, client) ─► Quota: whose use is measured together, and the limit
+//!   sensors.get(quota)        ─► Sensor: a bucket and a rate
+//!   bucket.spend(value)       ─► tokens left; below 0 is a debt, and the time to pay it is the throttle time
 //! ```
 //!
 //! # Invariants
@@ -26,9 +26,8 @@
 //!
 //! # Different from Kafka
 //!
-//! Kafka compares a rate over sliding windows with the quota; here it is a [`vltava_protocol::bucket`].
-//! As in Kafka, each
-//! broker applies the quota by itself.
+//! Kafka compares a rate over sliding windows with the quota; here it is a
+//! [`vltava_protocol::bucket`]. As in Kafka, each broker applies the quota by itself.
 
 mod average;
 pub mod keys;
@@ -72,6 +71,7 @@ impl Kind {
     pub const ALL: [Self; 4] =
         [Self::Produce, Self::Fetch, Self::Request, Self::ControllerMutation];
 
+    /// This kind's bit in [`Quotas::enabled`].
     const fn bit(self) -> u8 {
         1 << self as u8
     }
@@ -145,8 +145,8 @@ impl Quotas {
     /// Creates the quota state, with no quota set.
     pub fn new(settings: QuotaSettings) -> Arc<Self> {
         Arc::new(Self {
-            shape: Shape::new(settings.clients),
-            controller: Shape::new(settings.controller),
+            shape: Shape::new(settings.clients.0, settings.clients.1),
+            controller: Shape::new(settings.controller.0, settings.controller.1),
             enabled: AtomicU8::new(0),
             stops_producers: AtomicBool::new(false),
             limits: ArcSwap::default(),
@@ -157,7 +157,7 @@ impl Quotas {
 
     /// Uses the quotas of `image` from now on. Recorded usage stays.
     pub fn update(&self, image: &ClientQuotasImage) {
-        let mut limits = Limits::of(image);
+        let mut limits = Limits::from_image(image);
         limits.shared.clone_from(&self.limits.load().shared);
         self.apply(limits);
     }
@@ -182,9 +182,9 @@ impl Quotas {
             && self.limits.load().shared.as_ref().is_none_or(|shared| !shared.excludes(client))
     }
 
+    /// Publishes new limits, and which kinds of quotas they have.
     fn apply(&self, limits: Limits) {
-        let flag = |kind: &Kind| if limits.has(*kind) { kind.bit() } else { 0 };
-        let kinds: u8 = Kind::ALL.iter().map(flag).sum();
+        let kinds: u8 = Kind::ALL.into_iter().filter(|kind| limits.has(*kind)).map(Kind::bit).sum();
         let addresses = if limits.has_addresses() { IP } else { 0 };
         self.limits.store(Arc::new(limits));
         self.enabled.store(kinds | addresses, Ordering::Release);
@@ -200,10 +200,11 @@ impl Quotas {
         if !self.enabled(kind) {
             return 0;
         }
+
         let limits = self.limits.load();
-        let found = limits.find(kind, client);
-        let Some(sensor) = self.sensors[kind as usize].get(&found, now) else { return 0 };
-        let fill = found.limit.map(|limit| self.fill(kind, limit));
+        let quota = limits.find(kind, client);
+        let Some(sensor) = self.sensors[kind as usize].get(&quota, now) else { return 0 };
+        let fill = quota.limit.map(|limit| self.fill(kind, limit));
         let throttle_ms = sensor.record(value, fill, self.shape, now);
         match kind {
             // The throttle time of a request quota is at most one window.
@@ -217,10 +218,11 @@ impl Quotas {
         if !self.enabled(kind) {
             return 0;
         }
+
         let limits = self.limits.load();
-        let found = limits.find(kind, client);
-        let Some(limit) = found.limit else { return 0 };
-        let sensor = self.sensors[kind as usize].get(&found, now);
+        let quota = limits.find(kind, client);
+        let Some(limit) = quota.limit else { return 0 };
+        let sensor = self.sensors[kind as usize].get(&quota, now);
         let owed = sensor.map_or(0, |sensor| sensor.debt(self.fill(kind, limit), now));
         if kind == Kind::Request { owed.min(self.shape.window_ms) } else { owed }
     }
@@ -262,10 +264,11 @@ impl Quotas {
         if !self.enabled(Kind::ControllerMutation) {
             return None;
         }
+
         let limits = self.limits.load();
-        let found = limits.find(Kind::ControllerMutation, client);
-        let limit = found.limit?;
-        let sensor = self.sensors[Kind::ControllerMutation as usize].get(&found, now)?;
+        let quota = limits.find(Kind::ControllerMutation, client);
+        let limit = quota.limit?;
+        let sensor = self.sensors[Kind::ControllerMutation as usize].get(&quota, now)?;
         Some(Arc::new(Mutations::new(sensor, limit, strict, self.controller)))
     }
 
@@ -274,13 +277,15 @@ impl Quotas {
         if self.enabled.load(Ordering::Relaxed) & IP == 0 {
             return None;
         }
+
         let limits = self.limits.load();
-        let found = limits.find_address(ip.to_canonical());
-        let sensor = self.addresses.get(&found.as_found(), now)?;
-        let Some(limit) = found.limit else {
+        let quota = limits.find_address(ip.to_canonical());
+        let sensor = self.addresses.get(&quota.as_quota(), now)?;
+        let Some(limit) = quota.limit else {
             sensor.record(1.0, None, self.shape, now);
             return None;
         };
+
         // As in Kafka, the burst is as large as all windows but one, because clients open several connections.
         let fill = Fill::new(limit, (self.shape.num - 1).max(1) * self.shape.window_ms);
         let admitted = sensor.admit(1.0, 1.0_f64.min(fill.full), fill, self.shape, now);

@@ -12,12 +12,12 @@ use vltava_metadata::quotas::{ClientQuotasImage, QuotaEntity};
 
 /// The quota of a client, and the clients that share it.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Found<'a> {
+pub(super) struct Quota<'a> {
     /// The user whose usage is added up; empty for all users.
     pub(super) user: &'a str,
     /// The client id whose usage is added up; empty for all client ids.
     pub(super) client_id: &'a str,
-    /// The limit, per second.
+    /// The limit, per second; none if no quota applies.
     pub(super) limit: Option<f64>,
     /// Whether the quota is a user's, or is set for this very client id or address. No client can invent such names.
     pub(super) is_explicit: bool,
@@ -25,15 +25,16 @@ pub(super) struct Found<'a> {
 
 /// The quota of an address.
 #[derive(Clone, Debug)]
-pub(super) struct FoundAddress {
+pub(super) struct AddressQuota {
     ip: String,
     is_explicit: bool,
     pub(super) limit: Option<f64>,
 }
 
-impl FoundAddress {
-    pub(super) fn as_found(&self) -> Found<'_> {
-        Found { user: "", client_id: &self.ip, limit: self.limit, is_explicit: self.is_explicit }
+impl AddressQuota {
+    /// This quota in the form that sensors are found by, with the address as the client id.
+    pub(super) fn as_quota(&self) -> Quota<'_> {
+        Quota { user: "", client_id: &self.ip, limit: self.limit, is_explicit: self.is_explicit }
     }
 }
 
@@ -46,15 +47,24 @@ struct Clients {
 }
 
 impl Clients {
-    fn find<'a>(&self, user: &'a str, client_id: &'a str) -> Option<Found<'a>> {
+    /// The quota of `client_id`, which is measured together with `user`. An empty client id has
+    /// none.
+    fn find<'a>(&self, user: &'a str, client_id: &'a str) -> Option<Quota<'a>> {
+        if client_id.is_empty() {
+            return None;
+        }
+
         let named = self.named.get(client_id).copied();
-        let limit = named.or(self.default).filter(|_| !client_id.is_empty())?;
-        Some(Found { user, client_id, limit: Some(limit), is_explicit: named.is_some() })
+        let limit = named.or(self.default)?;
+        Some(Quota { user, client_id, limit: Some(limit), is_explicit: named.is_some() })
     }
 
+    /// Sets the limit of the client id `name`, or the default one.
     fn set(&mut self, name: Option<&String>, limit: f64) {
         match name {
-            Some(name) => drop(self.named.insert(name.clone(), limit)),
+            Some(name) => {
+                self.named.insert(name.clone(), limit);
+            }
             None => self.default = Some(limit),
         }
     }
@@ -64,20 +74,24 @@ impl Clients {
 #[derive(Debug, Default)]
 struct User {
     /// The user's limit for any client id.
-    own: Option<f64>,
+    any_client: Option<f64>,
     clients: Clients,
 }
 
+/// All quotas of one [`Kind`].
 #[derive(Debug, Default)]
-struct OfKind {
+struct KindLimits {
     users: HashMap<String, User>,
     default_user: User,
+    /// The quotas for client ids, whatever the user.
     clients: Clients,
     /// Whether there are quotas for users, for users with client ids, and for client ids.
     levels: [bool; 3],
 }
 
-impl OfKind {
+impl KindLimits {
+    /// Sets the limit of an entity: a user, a client id, or both. A part without a name is the
+    /// default.
     fn set(&mut self, entity: &QuotaEntity, limit: f64) {
         let user = entity.get(keys::USER);
         let client = entity.get(keys::CLIENT_ID);
@@ -88,35 +102,38 @@ impl OfKind {
             }
             return;
         };
+
         let user = match user {
             Some(name) => self.users.entry(name.clone()).or_default(),
             None => &mut self.default_user,
         };
         match client {
             Some(client) => user.clients.set(client.as_ref(), limit),
-            None => user.own = Some(limit),
+            None => user.any_client = Some(limit),
         }
         self.levels[usize::from(client.is_some())] = true;
     }
 
-    fn find<'a>(&self, client: Client<'a>) -> Found<'a> {
+    /// The first quota that is set for `client`, in the order of the module's header.
+    fn find<'a>(&self, client: Client<'a>) -> Quota<'a> {
         let Client { user, client_id } = client;
         for level in self.users.get(user).into_iter().chain([&self.default_user]) {
-            if let Some(found) = level.clients.find(user, client_id) {
-                return found;
+            if let Some(quota) = level.clients.find(user, client_id) {
+                return quota;
             }
-            if let Some(limit) = level.own {
-                return Found { user, client_id: "", limit: Some(limit), is_explicit: true };
+            if let Some(limit) = level.any_client {
+                return Quota { user, client_id: "", limit: Some(limit), is_explicit: true };
             }
         }
-        if let Some(found) = self.clients.find("", client_id) {
-            return found;
+        if let Some(quota) = self.clients.find("", client_id) {
+            return quota;
         }
+
         // No quota applies to this client. The quota levels in use decide how its usage is grouped in metrics.
         match self.levels {
-            [true, false, false] => Found { user, client_id: "", limit: None, is_explicit: false },
-            [false, true, false] => Found { user, client_id, limit: None, is_explicit: false },
-            _ => Found { user: "", client_id, limit: None, is_explicit: false },
+            [true, false, false] => Quota { user, client_id: "", limit: None, is_explicit: false },
+            [false, true, false] => Quota { user, client_id, limit: None, is_explicit: false },
+            _ => Quota { user: "", client_id, limit: None, is_explicit: false },
         }
     }
 }
@@ -141,16 +158,18 @@ impl SharedLimits {
     }
 }
 
+/// All quotas of a node, arranged for look-ups.
 #[derive(Debug, Default)]
 pub(super) struct Limits {
+    /// If set, these replace the quotas of `kinds`.
     pub(super) shared: Option<Arc<SharedLimits>>,
-    kinds: [OfKind; 4],
+    kinds: [KindLimits; 4],
     addresses: HashMap<IpAddr, f64>,
     default_address: Option<f64>,
 }
 
 impl Limits {
-    pub(super) fn of(image: &ClientQuotasImage) -> Self {
+    pub(super) fn from_image(image: &ClientQuotasImage) -> Self {
         let mut limits = Self::default();
         for (entity, quotas) in image.iter() {
             // Kafka accepts NaN, and may have written this metadata.
@@ -160,6 +179,7 @@ impl Limits {
                 limits.set_address(ip.as_deref(), limit);
                 continue;
             }
+
             for kind in Kind::ALL {
                 if let Some(limit) = limit(kind.key()) {
                     limits.kinds[kind as usize].set(entity, limit);
@@ -169,15 +189,19 @@ impl Limits {
         limits
     }
 
+    /// Sets the connection rate of the address `ip`, or the default one.
     fn set_address(&mut self, ip: Option<&str>, limit: f64) {
         match ip.map(str::parse::<IpAddr>) {
-            Some(Ok(ip)) => drop(self.addresses.insert(ip.to_canonical(), limit)),
+            Some(Ok(ip)) => {
+                self.addresses.insert(ip.to_canonical(), limit);
+            }
             None => self.default_address = Some(limit),
             // A quota for a host name applies to no client, because names are not resolved.
             Some(Err(_)) => {}
         }
     }
 
+    /// Whether any quota of this kind is set.
     pub(super) fn has(&self, kind: Kind) -> bool {
         match &self.shared {
             Some(shared) => shared.limit(kind).is_some(),
@@ -189,20 +213,20 @@ impl Limits {
         self.default_address.is_some() || !self.addresses.is_empty()
     }
 
-    pub(super) fn find<'a>(&self, kind: Kind, client: Client<'a>) -> Found<'a> {
+    pub(super) fn find<'a>(&self, kind: Kind, client: Client<'a>) -> Quota<'a> {
         match &self.shared {
             Some(shared) if shared.excludes(client) => {
-                Found { user: client.user, client_id: "", limit: None, is_explicit: false }
+                Quota { user: client.user, client_id: "", limit: None, is_explicit: false }
             }
             Some(shared) => {
-                Found { user: "", client_id: "", limit: shared.limit(kind), is_explicit: true }
+                Quota { user: "", client_id: "", limit: shared.limit(kind), is_explicit: true }
             }
             None => self.kinds[kind as usize].find(client),
         }
     }
 
-    pub(super) fn find_address(&self, ip: IpAddr) -> FoundAddress {
+    pub(super) fn find_address(&self, ip: IpAddr) -> AddressQuota {
         let limit = self.addresses.get(&ip).copied().or(self.default_address);
-        FoundAddress { ip: ip.to_string(), is_explicit: self.addresses.contains_key(&ip), limit }
+        AddressQuota { ip: ip.to_string(), is_explicit: self.addresses.contains_key(&ip), limit }
     }
 }

@@ -41,21 +41,24 @@ impl Mutations {
     /// `THROTTLING_QUOTA_EXCEEDED`.
     fn charge(&self, count: usize, now: Millis) -> Result<(), ApiError> {
         let count = count as f64;
-        let shape = self.shape;
-        let taken = if self.strict {
-            self.sensor.admit(count, 0.0, self.fill, shape, now)
+        let throttle_ms = if self.strict {
+            match self.sensor.admit(count, 0.0, self.fill, self.shape, now) {
+                Ok(()) => return Ok(()),
+                Err(wait_ms) => wait_ms,
+            }
         } else {
-            let owed = self.sensor.record(count, Some(self.fill), shape, now);
-            self.throttle(owed, now);
-            Ok(())
+            self.sensor.record(count, Some(self.fill), self.shape, now)
         };
-        taken.map_err(|owed| {
-            self.throttle(owed, now);
+        self.throttle(throttle_ms, now);
+
+        if self.strict {
             let code = ErrorCode::ThrottlingQuotaExceeded;
-            ApiError::new(code, code.message())
-        })
+            return Err(ApiError::new(code, code.message()));
+        }
+        Ok(())
     }
 
+    /// Remembers a throttle time that begins at `now`, unless it is 0.
     fn throttle(&self, throttle_ms: Millis, now: Millis) {
         if throttle_ms > 0 {
             self.throttle_ms.store(throttle_ms, Ordering::Relaxed);

@@ -13,11 +13,12 @@ pub(super) struct Shape {
 
 impl Shape {
     /// The shape for a number of windows and their length in seconds.
-    pub(super) fn new((num, seconds): (i32, i32)) -> Self {
+    pub(super) fn new(num: i32, seconds: i32) -> Self {
         Self { num: i64::from(num.max(1)), window_ms: Millis::from(seconds.max(1)) * 1_000 }
     }
 }
 
+/// The usage in one window, with the times of its first and its last value.
 #[derive(Debug)]
 struct Window {
     began: Millis,
@@ -59,6 +60,7 @@ impl Rate {
         (elapsed + missing * shape.window_ms).max(1)
     }
 
+    /// Drops the windows that are too old to count.
     fn purge(&mut self, shape: Shape, now: Millis) {
         let age = shape.num * shape.window_ms;
         while self.windows.front().is_some_and(|oldest| now - oldest.last >= age) {

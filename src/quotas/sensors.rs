@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::average::Average;
-use crate::limits::Found;
+use crate::limits::Quota;
 use crate::rate::{Rate, Shape};
 use vltava_protocol::bucket::{Bucket, Fill};
 use vltava_protocol::types::Millis;
@@ -27,6 +27,7 @@ const SWEEP_MS: Millis = 60_000;
 /// The user name of the shared sensors. No principal has it.
 const OTHERS: &str = "\0";
 
+/// The measured usage of one client, or of the clients that share a quota.
 #[derive(Debug, Default)]
 pub(super) struct Sensor {
     state: Mutex<State>,
@@ -44,6 +45,7 @@ struct State {
     throttle: Average,
 }
 
+/// A sensor's values for the metrics: its rate per second, and its mean throttle time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reading {
     pub(super) rate: f64,
@@ -116,22 +118,31 @@ pub(super) struct Sensors {
 }
 
 impl Sensors {
-    /// The sensor for a quota, created if necessary; none if the limit is reached and the client has no quota.
-    pub(super) fn get(&self, found: &Found<'_>, now: Millis) -> Option<Arc<Sensor>> {
-        let Found { user, client_id, .. } = *found;
-        if let Some(sensor) = self.shard(user, client_id).get(user).and_then(|it| it.get(client_id))
+    /// Returns the sensor for `quota`, which is created if necessary.
+    ///
+    /// If there are too many sensors, or the client id is too long, a client under a default quota
+    /// gets the sensor that all such clients with its limit share. A client without a quota then
+    /// gets none.
+    pub(super) fn get(&self, quota: &Quota<'_>, now: Millis) -> Option<Arc<Sensor>> {
+        let Quota { user, client_id, .. } = *quota;
+        if let Some(sensor) =
+            self.shard(user, client_id).get(user).and_then(|clients| clients.get(client_id))
         {
             sensor.used.store(now, Ordering::Relaxed);
             return Some(sensor.clone());
         }
+
         if now - self.swept.load(Ordering::Relaxed) >= SWEEP_MS || self.len() >= SENSORS_MAX {
             self.sweep(now);
         }
-        let most = if found.limit.is_some() { 2 * SENSORS_MAX } else { SENSORS_MAX };
-        if found.is_explicit || (self.len() < most && client_id.len() <= CLIENT_ID_BYTES_MAX) {
-            return Some(self.make(user, client_id, now));
+
+        let sensors_max = if quota.limit.is_some() { 2 * SENSORS_MAX } else { SENSORS_MAX };
+        if quota.is_explicit || (self.len() < sensors_max && client_id.len() <= CLIENT_ID_BYTES_MAX)
+        {
+            return Some(self.get_or_create(user, client_id, now));
         }
-        Some(self.make(OTHERS, &found.limit?.to_string(), now))
+        let limit = quota.limit?;
+        Some(self.get_or_create(OTHERS, &limit.to_string(), now))
     }
 
     /// All sensors: user, client id, and values.
@@ -153,12 +164,13 @@ impl Sensors {
         self.count.load(Ordering::Relaxed)
     }
 
+    /// Locks the table that has the sensor of this user and client id.
     fn shard(&self, user: &str, client_id: &str) -> MutexGuard<'_, Table> {
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one((user, client_id));
         self.shards[hash as usize % self.shards.len()].lock()
     }
 
-    fn make(&self, user: &str, client_id: &str, now: Millis) -> Arc<Sensor> {
+    fn get_or_create(&self, user: &str, client_id: &str, now: Millis) -> Arc<Sensor> {
         let mut table = self.shard(user, client_id);
         let clients = table.entry(user.into()).or_default();
         if let Some(sensor) = clients.get(client_id) {
@@ -171,12 +183,14 @@ impl Sensors {
         sensor
     }
 
+    /// Removes the sensors that have been unused for [`IDLE_MS`].
     fn sweep(&self, now: Millis) {
         // At the sensor limit, unused sensors are searched for more often, but at most once a second.
-        let begin = |swept| (now - swept >= 1_000).then_some(now);
-        if self.swept.fetch_update(Ordering::Relaxed, Ordering::Relaxed, begin).is_err() {
+        let claim = |swept| (now - swept >= 1_000).then_some(now);
+        if self.swept.fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim).is_err() {
             return;
         }
+
         for mut table in self.shards.iter().map(Mutex::lock) {
             table.retain(|_, clients| {
                 let before = clients.len();

@@ -30,19 +30,33 @@ impl Quotas {
         let mut families = Vec::new();
         for kind in Kind::ALL.into_iter().filter(|kind| self.enabled(*kind)) {
             let readings = self.sensors[kind as usize].read(self.shape, now);
-            let (prefix, rate, help) = names(kind);
-            let family = |name: &str, help, value: fn(&Reading) -> f64| {
-                let sample = |(user, client_id, reading): &(String, String, Reading)| Sample {
-                    labels: vec![("user", user.clone()), ("client_id", client_id.clone())],
-                    value: value(reading),
-                };
-                let name = format!("kafka_server_{prefix}_{name}");
-                Family::gauges(&name, help, readings.iter().map(sample))
-            };
-            families.push(family(rate, help, |reading| reading.rate));
+            let (prefix, rate_name, rate_help) = names(kind);
+            let rates = samples(&readings, |reading| reading.rate);
+            families.push(Family::gauges(
+                &format!("kafka_server_{prefix}_{rate_name}"),
+                rate_help,
+                rates,
+            ));
+
             let help = "How long a client is throttled on average, in ms.";
-            families.push(family("throttle_time", help, |reading| reading.throttle_ms));
+            let throttle_times = samples(&readings, |reading| reading.throttle_ms);
+            families.push(Family::gauges(
+                &format!("kafka_server_{prefix}_throttle_time"),
+                help,
+                throttle_times,
+            ));
         }
         families
     }
+}
+
+/// A sample of one `value` for each of `readings`, labelled with its user and client id.
+fn samples(
+    readings: &[(String, String, Reading)],
+    value: fn(&Reading) -> f64,
+) -> impl Iterator<Item = Sample> {
+    readings.iter().map(move |(user, client_id, reading)| Sample {
+        labels: vec![("user", user.clone()), ("client_id", client_id.clone())],
+        value: value(reading),
+    })
 }

@@ -175,7 +175,7 @@ fn addresses_are_held_to_their_rate() {
 fn names_that_are_made_up_share_one_sensor_beyond_the_bound() {
     let sensors = Sensors::default();
     let names: Vec<String> = (0..22_000).map(|n| format!("client-{n}")).collect();
-    let found = |n: usize| limits::Found {
+    let found = |n: usize| limits::Quota {
         user: "",
         client_id: &names[n],
         limit: Some(5.0),
@@ -188,7 +188,7 @@ fn names_that_are_made_up_share_one_sensor_beyond_the_bound() {
     let one = sensors.get(&found(21_000), 2);
     let other = sensors.get(&found(21_001), 2);
     assert!(one.zip(other).is_some_and(|(one, other)| Arc::ptr_eq(&one, &other)));
-    let unlimited = limits::Found { limit: None, ..found(21_002) };
+    let unlimited = limits::Quota { limit: None, ..found(21_002) };
     assert!(sensors.get(&unlimited, 2).is_none());
     // The other sensors have been unused for an hour, so their removal makes room.
     assert!(sensors.get(&unlimited, 3_700_000).is_some());
