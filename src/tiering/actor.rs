@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 
+use crate::comparing::Compared;
 use crate::copying::Failure;
 use crate::machine::schedule::Schedule;
 use crate::progress::Failing;
@@ -50,8 +51,11 @@ pub struct Uploader {
     tiering: Arc<Tiering>,
     /// The replicas that are scheduled. Their topics were in the published metadata.
     roles: BTreeMap<TopicIdPartition, Role>,
+    /// When each replica is next compared with its remote segments.
     comparing: Schedule,
+    /// When each leader next uploads a segment.
     copying: Schedule,
+    /// When each partition's remote segments are next expired or purged.
     expiring: Schedule,
     /// The follower replicas whose comparison with their remote segments keeps failing.
     stuck: BTreeMap<TopicIdPartition, Failing>,
@@ -89,33 +93,41 @@ impl Uploader {
         self.interval_ms().clamp(TICK_MS[0], TICK_MS[1])
     }
 
+    /// Updates the replicas' roles, starts the work that is due, and reports problems.
     fn tick(&mut self, ctx: &mut Context<Self>) {
-        let now = self.tiering.passed();
-        self.look_at_replicas(now);
+        let now = self.tiering.monotonic_now();
+        self.update_roles(now);
         self.search_for_deleted(now, ctx);
-        self.begin_turns(ctx);
+        self.start_due_work(ctx);
         self.report(now);
     }
 
-    fn look_at_replicas(&mut self, now: Millis) {
+    /// Compares the node's replicas with their known roles. A replica with a new role is compared
+    /// with its remote segments at once. If a topic that this node led is deleted, its purge is
+    /// scheduled.
+    fn update_roles(&mut self, now: Millis) {
         let tiering = self.tiering.clone();
         let image = self.tiering.node.image.load_full();
         let mut before = std::mem::take(&mut self.roles);
+
         for replica in tiering.node.table.all() {
             let id = replica.id;
-            let Some(role) =
-                role_of(&replica).filter(|_| image.topics.by_id(id.topic_id).is_some())
-            else {
+            let Some(role) = role_of(&replica) else { continue };
+            if image.topics.by_id(id.topic_id).is_none() {
                 continue;
-            };
+            }
+
             self.roles.insert(id, role);
             let old = before.remove(&id);
             if old == Some(role) {
                 continue;
             }
-            if old.is_none_or(|old| {
-                (old.leads.is_some(), old.is_tiered) != (role.leads.is_some(), role.is_tiered)
-            }) {
+
+            // A new leader epoch alone keeps the progress and the schedule.
+            let is_same_work = old.is_some_and(|old| {
+                old.leads.is_some() == role.leads.is_some() && old.is_tiered == role.is_tiered
+            });
+            if !is_same_work {
                 self.forget(&id);
             }
             if role.leads.is_some() {
@@ -123,15 +135,18 @@ impl Uploader {
             }
             self.comparing.hurry(id, now);
         }
+
+        // The replicas that are left in `before` have lost their roles.
         for (id, role) in before {
             let partition = image.topics.partition_by_id(id.topic_id, id.partition);
             // Keeps the role: a deleted topic's replica leaves the partition table before the metadata changes.
-            let leads_on =
+            let still_leads =
                 partition.is_some_and(|partition| partition.leader == tiering.node.node_id);
-            if leads_on && tiering.node.table.get(&id).is_none() {
+            if still_leads && tiering.node.table.get(&id).is_none() {
                 self.roles.insert(id, role);
                 continue;
             }
+
             self.forget(&id);
             if role.leads.is_some() && image.topics.by_id(id.topic_id).is_none() {
                 self.deleted.insert(id);
@@ -140,6 +155,7 @@ impl Uploader {
         }
     }
 
+    /// Drops the progress and all scheduled work of a partition.
     fn forget(&mut self, id: &TopicIdPartition) {
         self.tiering.progress_table.remove(id);
         for schedule in [&mut self.comparing, &mut self.copying, &mut self.expiring] {
@@ -147,115 +163,147 @@ impl Uploader {
         }
     }
 
+    /// Looks for partitions that have long had remote segments but no topic. If the controller
+    /// confirms that their topics are deleted, their purge is scheduled. Only one search runs at a
+    /// time.
     fn search_for_deleted(&mut self, now: Millis, ctx: &mut Context<Self>) {
         if now < self.search_at {
             return;
         }
         self.search_at = now + MISSING_EVERY_MS;
+
         let mut missing = self.tiering.long_missing(&mut self.missing);
         missing.retain(|id| !self.deleted.contains(id));
         if missing.is_empty() {
             return;
         }
+
         self.search_at = Millis::MAX;
         let tiering = self.tiering.clone();
         let confirming = async move { tiering.confirm_deleted(missing).await };
-        ctx.spawn(wrap_future::<_, Self>(confirming).map(|confirmed, uploader, _| {
-            let now = uploader.tiering.passed();
-            uploader.search_at = now + MISSING_EVERY_MS;
-            match confirmed {
-                Ok(deleted) => {
-                    deleted.iter().for_each(|id| uploader.expiring.hurry(*id, now));
-                    uploader.deleted.extend(deleted);
-                }
-                Err(why) if uploader.may_warn("missing") => {
-                    tracing::warn!(
-                        why,
-                        "cannot confirm that a missing topic is deleted; its remote segments are kept for now"
-                    );
-                }
-                Err(_) => {}
-            }
-        }));
+        ctx.spawn(
+            wrap_future::<_, Self>(confirming)
+                .map(|confirmed, uploader, _| uploader.finish_search(confirmed)),
+        );
     }
 
-    fn begin_turns(&mut self, ctx: &mut Context<Self>) {
+    /// Schedules the purge of the partitions whose deletion is `confirmed`, and the next search.
+    fn finish_search(&mut self, confirmed: Result<Vec<TopicIdPartition>, String>) {
+        let now = self.tiering.monotonic_now();
+        self.search_at = now + MISSING_EVERY_MS;
+        match confirmed {
+            Ok(deleted) => {
+                for id in deleted {
+                    self.expiring.hurry(id, now);
+                    self.deleted.insert(id);
+                }
+            }
+            Err(why) if self.may_warn("missing") => {
+                tracing::warn!(
+                    why,
+                    "cannot confirm that a missing topic is deleted; its remote segments are kept for now"
+                );
+            }
+            Err(_) => {}
+        }
+    }
+
+    /// Starts the comparisons, uploads and expiries that are due, as far as their limits allow.
+    fn start_due_work(&mut self, ctx: &mut Context<Self>) {
         let config = self.tiering.tier().config.load_full();
-        let now = self.tiering.passed();
-        let limit = |threads: i32| usize::try_from(threads).unwrap_or(1);
+        let now = self.tiering.monotonic_now();
+        let copying_max =
+            usize::try_from(config.remote_log_manager_copier_thread_pool_size()).unwrap_or(1);
+        let expiring_max =
+            usize::try_from(config.remote_log_manager_expiration_thread_pool_size()).unwrap_or(1);
+
         while let Some(id) = self.comparing.begin(COMPARING_MAX, now) {
             self.compare(id, now, ctx);
         }
-        while let Some(id) =
-            self.copying.begin(limit(config.remote_log_manager_copier_thread_pool_size()), now)
-        {
+        while let Some(id) = self.copying.begin(copying_max, now) {
             self.copy(id, now, ctx);
         }
-        while let Some(id) =
-            self.expiring.begin(limit(config.remote_log_manager_expiration_thread_pool_size()), now)
-        {
+        while let Some(id) = self.expiring.begin(expiring_max, now) {
             self.expire(id, ctx);
         }
+
         let busy = self.copying.running() + self.expiring.running();
         self.tiering.tier().metrics.tiering.tasks_busy.store(busy as u64, Ordering::Relaxed);
     }
 
+    /// Starts the comparison of a replica with its remote segments. A replica that is no longer
+    /// tiered needs none, and gets its purge scheduled instead.
     fn compare(&mut self, id: TopicIdPartition, now: Millis, ctx: &mut Context<Self>) {
-        let Some((role, replica)) =
-            self.roles.get(&id).copied().zip(self.tiering.node.table.get(&id))
-        else {
+        let role = self.roles.get(&id).copied();
+        let (Some(role), Some(replica)) = (role, self.tiering.node.table.get(&id)) else {
             // Retries soon if the role remains: the missing replica may be replaced by another in the same role.
-            let pause_ms = self.roles.contains_key(&id).then(|| self.tick_ms());
-            return self.comparing.end(id, pause_ms, now);
+            let pause_ms = role.is_some().then(|| self.tick_ms());
+            self.comparing.end(id, pause_ms, now);
+            return;
         };
         if !role.is_tiered {
             self.expiring.want(id, now);
-            return self.comparing.end(id, Some(self.interval_ms()), now);
+            self.comparing.end(id, Some(self.interval_ms()), now);
+            return;
         }
+
         let tiering = self.tiering.clone();
         let comparing = async move { (tiering.compare(&replica).await, replica) };
         ctx.spawn(wrap_future::<_, Self>(comparing).map(
             move |(compared, replica), uploader, ctx| {
-                let now = uploader.tiering.passed();
-                let stuck = uploader.stuck.remove(&id);
-                let pause_ms = match compared {
-                    Ok(None) => uploader.tick_ms(),
-                    Ok(Some(compared)) => {
-                        if replica.leads() {
-                            uploader.expiring.want(id, now);
-                        }
-                        match compared.next {
-                            Some(_) => uploader.copying.want(id, now),
-                            None => drop(
-                                uploader
-                                    .tiering
-                                    .progress_table
-                                    .change(&id, |progress| progress.copy_failure = None),
-                            ),
-                        }
-                        uploader.interval_ms()
-                    }
-                    Err(why) if !replica.leads() => {
-                        let why = format!("{}: {why}", replica.name);
-                        uploader.stuck.insert(id, Failing::after(stuck, why, now));
-                        uploader.interval_ms()
-                    }
-                    Err(why) => uploader.copy_failed(&replica, Failure::Passing(why), now),
-                };
-                uploader.comparing.end(id, Some(pause_ms), now);
-                uploader.begin_turns(ctx);
+                uploader.finish_comparison(id, &replica, compared);
+                uploader.start_due_work(ctx);
             },
         ));
     }
 
+    /// Schedules the expiry and the upload that a comparison calls for, and the next comparison.
+    fn finish_comparison(
+        &mut self,
+        id: TopicIdPartition,
+        replica: &Replica,
+        compared: Result<Option<Compared>, String>,
+    ) {
+        let now = self.tiering.monotonic_now();
+        let stuck = self.stuck.remove(&id);
+        let pause_ms = match compared {
+            // The log or the remote log metadata is not ready yet.
+            Ok(None) => self.tick_ms(),
+            Ok(Some(compared)) => {
+                if replica.leads() {
+                    self.expiring.want(id, now);
+                }
+                if compared.next.is_some() {
+                    self.copying.want(id, now);
+                } else {
+                    self.tiering
+                        .progress_table
+                        .change(&id, |progress| progress.copy_failure = None);
+                }
+                self.interval_ms()
+            }
+            Err(why) if !replica.leads() => {
+                let why = format!("{}: {why}", replica.name);
+                self.stuck.insert(id, Failing::after(stuck, why, now));
+                self.interval_ms()
+            }
+            Err(why) => self.copy_failed(replica, Failure::Passing(why), now),
+        };
+        self.comparing.end(id, Some(pause_ms), now);
+    }
+
+    /// Starts the upload of a leader's next segment. After a success the next upload is due at
+    /// once, and after a failure when its backoff has passed.
     fn copy(&mut self, id: TopicIdPartition, now: Millis, ctx: &mut Context<Self>) {
         let Some(replica) = self.tiering.node.table.get(&id) else {
-            return self.copying.end(id, None, now);
+            self.copying.end(id, None, now);
+            return;
         };
+
         let tiering = self.tiering.clone();
         let copying = async move { (tiering.copy_next(&replica).await, replica) };
         ctx.spawn(wrap_future::<_, Self>(copying).map(move |(copied, replica), uploader, ctx| {
-            let now = uploader.tiering.passed();
+            let now = uploader.tiering.monotonic_now();
             let pause_ms = match copied {
                 Ok(false) => None,
                 Ok(true) => {
@@ -268,11 +316,12 @@ impl Uploader {
                 Err(failure) => Some(uploader.copy_failed(&replica, failure, now)),
             };
             uploader.copying.end(id, pause_ms, now);
-            uploader.begin_turns(ctx);
+            uploader.start_due_work(ctx);
         }));
     }
 
-    /// Records a failure, and returns the backoff.
+    /// Records a failed upload, and returns the backoff in milliseconds, which grows with each
+    /// failure.
     fn copy_failed(&mut self, replica: &Replica, failure: Failure, now: Millis) -> Millis {
         let config = self.tiering.tier().config.load_full();
         let max_ms = config.remote_log_manager_task_retry_backoff_max_ms();
@@ -283,6 +332,7 @@ impl Uploader {
             }
             Failure::Lasting(why) => (why, Backoff::new(lasting_ms, lasting_ms)),
         };
+
         if self.may_warn("copy") {
             tracing::warn!(partition = %replica.name, why, "cannot upload a segment to remote storage");
         }
@@ -290,18 +340,25 @@ impl Uploader {
             progress.copy_failure = Some(Failing::after(progress.copy_failure.take(), why, now));
             progress.failures()
         });
+
         let jitter = config.remote_log_manager_task_retry_jitter();
         let backoff = backoff.after(failures.unwrap_or(u32::MAX).saturating_sub(1));
         backoff.jittered_ms(1.0 - jitter..1.0 + jitter, chance())
     }
 
+    /// Starts to delete a partition's remote segments: all of them if its topic is deleted or no
+    /// longer tiered, and otherwise the expired ones. No purge begins while deletions are paused.
     fn expire(&mut self, id: TopicIdPartition, ctx: &mut Context<Self>) {
         let may_purge = !self.tiering.node.table.deletions().is_paused();
         let tiering = self.tiering.clone();
         let is_deleted = may_purge && self.deleted.contains(&id);
+
         let expiring = async move {
-            match tiering.node.table.get(&id) {
-                _ if is_deleted => tiering.purge_deleted(id).await,
+            let replica = tiering.node.table.get(&id);
+            if is_deleted {
+                return tiering.purge_deleted(id).await;
+            }
+            match replica {
                 Some(replica) if replica.is_tiered() => tiering.expire(&replica).await,
                 Some(replica) if may_purge && role_of(&replica).is_some() => {
                     tiering.purge(&replica).await
@@ -310,30 +367,38 @@ impl Uploader {
             }
         };
         ctx.spawn(wrap_future::<_, Self>(expiring).map(move |expired, uploader, ctx| {
-            let now = uploader.tiering.passed();
-let failure = expired.err();
-            if let Some(why) = &failure
-                && uploader.may_warn("delete")
-            {
-                tracing::warn!(topic_id = %id.topic_id, partition = id.partition, why, "cannot delete segments from remote storage");
-            }
-            if is_deleted && failure.is_none() {
-                uploader.deleted.remove(&id);
-            }
-            uploader.tiering.progress_table.change(&id, |progress| {
-                let before = progress.delete_failure.take();
-                progress.delete_failure = failure.map(|why| Failing::after(before, why, now));
-            });
-            let pause_ms = uploader.deleted.contains(&id).then(|| uploader.interval_ms());
-            uploader.expiring.end(id, pause_ms, now);
-            uploader.begin_turns(ctx);
+            uploader.finish_expiry(id, is_deleted, expired.err());
+            uploader.start_due_work(ctx);
         }));
+    }
+
+    /// Records the result of an expiry or purge. The purge of a deleted topic is repeated until it
+    /// succeeds.
+    fn finish_expiry(&mut self, id: TopicIdPartition, is_deleted: bool, failure: Option<String>) {
+        let now = self.tiering.monotonic_now();
+        if let Some(why) = &failure
+            && self.may_warn("delete")
+        {
+            tracing::warn!(topic_id = %id.topic_id, partition = id.partition, why, "cannot delete segments from remote storage");
+        }
+        if is_deleted && failure.is_none() {
+            self.deleted.remove(&id);
+        }
+
+        self.tiering.progress_table.change(&id, |progress| {
+            let before = progress.delete_failure.take();
+            progress.delete_failure = failure.map(|why| Failing::after(before, why, now));
+        });
+        let pause_ms = self.deleted.contains(&id).then(|| self.interval_ms());
+        self.expiring.end(id, pause_ms, now);
     }
 
     fn may_warn(&self, kind: &'static str) -> bool {
         self.tiering.is_time_to_warn(kind, WARNING_MS)
     }
 
+    /// Updates the actor's status line, and the node's problems: uploads that lag, deletions that
+    /// fail, and followers that cannot be compared.
     fn report(&mut self, now: Millis) {
         let copying = self.copying.running();
         let expiring = self.expiring.running();
@@ -341,6 +406,7 @@ let failure = expired.err();
             "{} replicas, {copying} copying, {expiring} expiring",
             self.roles.len()
         ));
+
         let limit_ms = self.interval_ms().saturating_mul(10).clamp(LAG_MS[0], LAG_MS[1]);
         let [lagging, deleting] = self.tiering.progress_table.problems(limit_ms, now);
         let roles = &self.roles;
@@ -352,6 +418,7 @@ let failure = expired.err();
                 failing.why
             )
         });
+
         for (kind, problem) in
             [("copying", lagging), ("deleting", deleting), ("following", following)]
         {
@@ -370,9 +437,13 @@ fn role_of(replica: &Replica) -> Option<Role> {
     let is_tiered = replica.is_tiered();
     let leads = replica.leads().then(|| replica.leader_epoch());
     let purges = leads.is_some() && replica.settings().config.remote.delete_on_disable;
+    if !is_tiered && !purges {
+        return None;
+    }
+
     let is_compared =
-        || replica.open_view().is_some_and(|view| view.highest_remote_offset().is_some());
-    (is_tiered || purges).then(|| Role { leads, is_tiered, is_compared: is_compared() })
+        replica.open_view().is_some_and(|view| view.highest_remote_offset().is_some());
+    Some(Role { leads, is_tiered, is_compared })
 }
 
 impl Actor for Uploader {
@@ -381,10 +452,13 @@ impl Actor for Uploader {
     fn started(&mut self, ctx: &mut Self::Context) {
         self.tiering.progress_table.clear();
         ctx.run_interval(duration(self.tick_ms()), Self::tick);
-        let [sweeper, place, keys] = [(); 3].map(|()| self.tiering.clone());
-        ctx.spawn(wrap_future::<_, Self>(async move { sweeper.keep_sweeping().await }));
-        ctx.spawn(wrap_future::<_, Self>(async move { place.keep_place_note().await }));
-        ctx.spawn(wrap_future::<_, Self>(async move { keys.keep_keys_note().await }));
+
+        let tiering = self.tiering.clone();
+        ctx.spawn(wrap_future::<_, Self>(async move { tiering.keep_sweeping().await }));
+        let tiering = self.tiering.clone();
+        ctx.spawn(wrap_future::<_, Self>(async move { tiering.keep_place_note().await }));
+        let tiering = self.tiering.clone();
+        ctx.spawn(wrap_future::<_, Self>(async move { tiering.keep_keys_note().await }));
     }
 }
 

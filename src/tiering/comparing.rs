@@ -24,24 +24,32 @@ pub(super) struct Compared {
 }
 
 impl Tiering {
-    /// Compares one replica. None while the remote log metadata is not read, or the replica has no working tiered log.
+    /// Compares a replica's log with its remote segments, and tells the log how far it is uploaded.
+    ///
+    /// Returns `None` while the remote log metadata is not read, or the replica has no working
+    /// tiered log. Fails for a follower whose records the remote segments have with other leader
+    /// epochs.
     pub(super) async fn compare(&self, replica: &Arc<Replica>) -> Result<Option<Compared>, String> {
         let is_purging = self.purging.lock().contains(&replica.id);
-        let Some(known) = self.tier().copies(&replica.id).filter(|_| !is_purging) else {
+        let Some(remote) = self.tier().copies(&replica.id) else { return Ok(None) };
+        if is_purging {
             return Ok(None);
-        };
+        }
         let Ok(view) = replica.view().await else { return Ok(None) };
         if view.highest_remote_offset().is_none() {
-            self.restore_epochs(replica, &view, &known).await?;
+            self.restore_epochs(replica, &view, &remote).await?;
         }
+
         // Reads the remote segments in the partition's actor, so that they are not older than the log's last change.
         let tier = self.node.tier.clone();
         let id = replica.id;
-        let settled =
-            replica.with_log(move |log| tier.copies(&id).map(|copies| settle(log, &copies)));
-        let Ok(Some(settled)) = settled.await else { return Ok(None) };
-        let Some(copied) = settled.map_err(|error| error.to_string())? else { return Ok(None) };
-        if !replica.leads() && known.skips(copied..view.log_end_offset(), &view.epochs()) {
+        let applied = replica.with_log(move |log| {
+            tier.copies(&id).map(|copies| apply_remote_segments(log, &copies))
+        });
+        let Ok(Some(applied)) = applied.await else { return Ok(None) };
+        let Some(copied) = applied.map_err(|error| error.to_string())? else { return Ok(None) };
+
+        if !replica.leads() && remote.skips(copied..view.log_end_offset(), &view.epochs()) {
             return Err(format!(
                 "no remote segment has its records from offset {copied} on with the same leader epochs (make it the \
                  leader for a while)"
@@ -63,10 +71,11 @@ impl Tiering {
         let first = view.epochs().earliest();
         let known_from = first.map_or(local_start, |first| first.start_offset.min(local_start));
         let epoch = first.map_or(LeaderEpoch::MAX, |first| first.epoch);
-        let before = copies.before(known_from, epoch);
-        let Some(copy) = before.filter(|_| known_from > view.log_start_offset()) else {
+        let Some(copy) = copies.before(known_from, epoch) else { return Ok(()) };
+        if known_from <= view.log_start_offset() {
             return Ok(());
-        };
+        }
+
         let failed =
             |why: String| format!("the leader epochs of a remote segment cannot be read: {why}");
         let text = self.tier().storage.index(&copies.key(copy), IndexKind::LeaderEpochs).await;
@@ -79,6 +88,7 @@ impl Tiering {
             Err(error) => return Err(failed(error.to_string())),
             Ok(text) => epochs::decode(&text.unwrap_or_default()).map_err(failed)?,
         };
+
         let restored = replica.with_log(move |log| {
             if log.view().epochs().earliest() == first {
                 log.restore_epochs(&older).map_err(|error| error.to_string())
@@ -89,7 +99,8 @@ impl Tiering {
         restored.await.map_err(|code| code.to_string())?
     }
 
-    /// Records a leader's upload lag, and returns the next segment that is due for upload.
+    /// Records a leader's upload lag, and returns the next segment that is due for upload, with the
+    /// offset after it. The log is uploaded up to the offset `copied`.
     fn backlog(
         &self,
         replica: &Replica,
@@ -98,16 +109,19 @@ impl Tiering {
     ) -> Option<(Arc<Segment>, Offset)> {
         let segments = view.segments();
         let settings = replica.settings().clone();
-        let first = segments.partition_point(|one| one.base_offset() <= copied).saturating_sub(1);
+        let first =
+            segments.partition_point(|segment| segment.base_offset() <= copied).saturating_sub(1);
         let is_copying = settings.log.tier.is_some_and(|tier| tier.is_copying)
             && !(settings.is_mirrored && mirrors::may_be_cut(&self.node.image.load(), replica.id));
-        let pairs = segments[first..].windows(2).filter(|_| is_copying);
-        let closed: Vec<_> = pairs
+        let waiting = if is_copying { &segments[first..] } else { &[] };
+        let closed: Vec<_> = waiting
+            .windows(2)
             .map(|pair| Closed {
                 end: pair[1].base_offset(),
                 size: settings.log.counted_size(&pair[0]),
             })
             .collect();
+
         let limits = Limits {
             last_stable_offset: view.last_stable_offset(),
             active_bytes: segments.last().map_or(0, |active| settings.log.counted_size(active)),
@@ -115,23 +129,26 @@ impl Tiering {
         };
         let now = self.tier().clock.now();
         // A segment that cannot be read counts as due, so that its upload reports the error.
-        let age_ms = |at: usize| {
-            segments[first + at]
+        let age_ms = |index: usize| {
+            segments[first + index]
                 .newest_or_modified()
                 .map_or(-1, |newest| now.saturating_sub(newest))
         };
         let due = &closed[..backlog::due(&closed, limits, age_ms)];
+
         let stable = limits.last_stable_offset;
         let committed = view.high_watermark();
+        // The next segment is committed, but an open transaction holds its upload back.
         let is_held = closed.first().is_some_and(|next| stable < next.end && next.end <= committed);
         self.progress_table.change(&replica.id, |progress| {
             let held = progress.held.filter(|(offset, _)| *offset == stable);
-            progress.held = is_held.then(|| held.unwrap_or((stable, self.passed())));
-            progress.copy_lag = (closed.len() as u64, closed.iter().map(|one| one.size).sum());
+            progress.held = is_held.then(|| held.unwrap_or((stable, self.monotonic_now())));
+            progress.copy_lag =
+                (closed.len() as u64, closed.iter().map(|segment| segment.size).sum());
             progress.waiting.note(
                 copied,
                 due.last().map_or(copied, |last| last.end),
-                self.passed(),
+                self.monotonic_now(),
             );
         });
         due.first().map(|next| (segments[first].clone(), next.end))
@@ -140,26 +157,29 @@ impl Tiering {
 
 /// Updates the log from its remote segments, and returns the offset up to which it is uploaded; none if it is not
 /// tiered.
-fn settle(log: &mut Log, copies: &RemoteSegments) -> Result<Option<Offset>, Error> {
+fn apply_remote_segments(log: &mut Log, copies: &RemoteSegments) -> Result<Option<Offset>, Error> {
     if !log.view().is_tiered() {
         return Ok(None);
     }
     let log_start = log.log_start_offset();
     let local_start = log.local_start_offset();
-    let leads_copies = log.view().is_leader() && log_start < local_start;
+    // Only a leader with records that are in remote segments alone decides where its log starts.
+    let leads_remote_only = log.view().is_leader() && log_start < local_start;
+
     // The epoch file of a remote segment may begin too late as well. Older segments would then seem to be of a diverged
     // history, and be deleted.
     let earliest = log.view().epochs().earliest();
     if let Some(first) = earliest
-        && leads_copies
+        && leads_remote_only
     {
         let older = copies.epochs_before(first, log_start);
         if older.earliest().is_some() {
             log.restore_epochs(&older)?;
         }
     }
+
     let epochs = log.view().epochs();
-    if leads_copies {
+    if leads_remote_only {
         // Advances the log start if a former leader deleted remote segments or a crash lost it. That is no command,
         // so followers set aside what they still have.
         let first =
@@ -170,6 +190,7 @@ fn settle(log: &mut Log, copies: &RemoteSegments) -> Result<Option<Offset>, Erro
             log.advance_start(start)?;
         }
     }
+
     let copied = copies.copied_until(local_start..log.log_end_offset(), &epochs);
     log.set_highest_remote_offset(if copied > log.log_start_offset() { copied - 1 } else { -1 });
     Ok(Some(copied))

@@ -24,6 +24,7 @@ use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::remote_log::{RemoteSegment, RemoteSegmentState, RemoteSegments};
 use vltava_runtime::faults;
 
+/// The reason why an encrypted segment must not be uploaded.
 const IN_CLEAR: &str = "the topic is encrypted and the bucket is not";
 
 /// The extra time that an upload may take for each reference to a shared object, which may need a request.
@@ -53,12 +54,13 @@ impl From<StoreError> for Failure {
 }
 
 impl Tiering {
-    /// Uploads the next segment that is due. Returns false if there is none.
+    /// Uploads the leader's next segment that is due, within the quota. Returns `false` if there is
+    /// none.
     pub(super) async fn copy_next(&self, replica: &Arc<Replica>) -> Result<bool, Failure> {
-        let now = self.passed();
-        let waits =
+        let now = self.monotonic_now();
+        let waits_for_store =
             self.progress_table.change(&replica.id, |progress| progress.waits_for_store(now));
-        if waits != Some(false) {
+        if waits_for_store != Some(false) {
             return Ok(false);
         }
         let Some(compared) = self.compare(replica).await.map_err(Failure::Passing)? else {
@@ -68,6 +70,7 @@ impl Tiering {
             self.progress_table.change(&replica.id, |progress| progress.copy_failure = None);
             return Ok(false);
         };
+
         let bytes = replica.settings().log.counted_size(&segment);
         self.wait_for_quota(bytes).await;
         let count =
@@ -78,16 +81,18 @@ impl Tiering {
             Ok(is_finished) => count(RemoteEvent::CopyBytes, if *is_finished { bytes } else { 0 }),
             Err(_) => count(RemoteEvent::CopyError, 1),
         }
+
         if matches!(copied, Err(Failure::Lasting(_) | Failure::Refused(_))) {
-            self.let_expire(replica, &segment, end).await;
+            self.expire_stuck_segment(replica, &segment, end).await;
         }
         copied
     }
 
+    /// Waits until the node's upload quota has no debt, and then charges `bytes` to it.
     async fn wait_for_quota(&self, bytes: u64) {
         loop {
             let config = self.tier().config.load_full();
-            let now = self.passed();
+            let now = self.monotonic_now();
             let windows = Millis::from(config.remote_log_manager_copy_quota_window_num() - 1);
             let seconds =
                 windows * Millis::from(config.remote_log_manager_copy_quota_window_size_seconds());
@@ -95,6 +100,7 @@ impl Tiering {
                 config.remote_log_manager_copy_max_bytes_per_second(),
                 seconds.saturating_mul(1_000),
             );
+
             // As in Kafka a segment is never slowed down: the next one waits.
             let pause_ms = {
                 let mut pace = self.pace.lock();
@@ -111,7 +117,9 @@ impl Tiering {
         }
     }
 
-    /// Uploads one segment. Returns false if this node has lost the right to do so meanwhile.
+    /// Uploads `segment`, which ends at the offset `end`, and records it as finished. Returns
+    /// `false` if this node has lost the right to do so meanwhile; the objects are then deleted
+    /// again.
     async fn copy(
         &self,
         replica: &Replica,
@@ -120,15 +128,16 @@ impl Tiering {
         end: Offset,
     ) -> Result<bool, Failure> {
         let leader_epoch = replica.leader_epoch();
-        let is_there = view.segments().iter().any(|one| Arc::ptr_eq(one, segment));
-        if !is_there || !replica.leads() {
+        let is_in_log = view.segments().iter().any(|listed| Arc::ptr_eq(listed, segment));
+        if !is_in_log || !replica.leads() {
             return Ok(false);
         }
+
         let epochs = view.epochs();
         let start = view.log_start_offset().max(segment.base_offset());
         let original = self.check(replica, segment, end, epochs.clone()).await?;
         let mut copy = RemoteSegment::new(
-            ids::of_cluster(Uuid::random(), &self.node.cluster_id),
+            ids::for_cluster(Uuid::random(), &self.node.cluster_id),
             segment.base_offset()..end,
             epochs_in(&epochs, start, end),
         )
@@ -138,20 +147,24 @@ impl Tiering {
         copy.changed_at = self.tier().clock.now();
         copy.txn_index_empty =
             original.transactions.is_empty() || faults::is_planted("copy-without-aborted");
+
         let names = RemoteSegments::new(&replica.name.topic, replica.id);
-        self.progress_table.change(&replica.id, |progress| progress.attempted_at = self.passed());
+        self.progress_table
+            .change(&replica.id, |progress| progress.attempted_at = self.monotonic_now());
         let master = if original.is_encrypted {
-            segment.master_for_copy(&replica.settings().log)
+            segment
+                .master_for_copy(&replica.settings().log)
+                .map_err(|error| Failure::Passing(error.to_string()))?
         } else {
-            Ok(None)
+            None
         };
-        let master = master.map_err(|error| Failure::Passing(error.to_string()))?;
         let uploaded = self.upload(&names, &mut copy, original, master).await;
-        // A former leader's log may have been truncated while its file was read.
+
+        // A former leader's log may have been truncated while its file was read. A mirror may even
+        // have other records under the same epochs after a cut, but that raises its leader epoch.
         let is_valid = replica.leads()
             && replica.is_tiered()
-            // A mirror may have other records under the same epochs after a cut, which raises its leader epoch.
-&& (replica.leader_epoch() == leader_epoch || !replica.settings().is_mirrored)
+            && (replica.leader_epoch() == leader_epoch || !replica.settings().is_mirrored)
             && copy.agrees_until(start, &view.epochs()) >= end;
         if (uploaded.is_err() && !faults::is_planted("failed-copy-finished")) || !is_valid {
             self.progress_table.change(&replica.id, |progress| progress.given_up.insert(copy.id));
@@ -160,11 +173,14 @@ impl Tiering {
             }
             return uploaded.map(|()| false);
         }
+
         self.mark(names.partition(), [&copy], RemoteSegmentState::Finished)
             .await
             .map_err(Failure::Passing)?;
-        let state =
-            self.tier().copies(&replica.id).map(|all| all.get(copy.id).map(|known| known.state));
+        let state = self
+            .tier()
+            .copies(&replica.id)
+            .map(|copies| copies.get(copy.id).map(|recorded| recorded.state));
         if matches!(state, Some(None | Some(RemoteSegmentState::Deleting))) {
             // The remote segment was deleted before all its objects were written, so remove them.
             drop(self.tier().storage.delete(&[names.key(&copy)]).await);
@@ -174,7 +190,8 @@ impl Tiering {
         Ok(true)
     }
 
-    /// Reads the whole segment, on the blocking pool.
+    /// Reads and checks the whole segment on the blocking pool, and returns what its upload needs.
+    /// An encrypted segment is refused if the bucket is not encrypted.
     async fn check(
         &self,
         replica: &Replica,
@@ -182,11 +199,12 @@ impl Tiering {
         end: Offset,
         epochs: Epochs,
     ) -> Result<Original, Failure> {
-        let (settings, is_bucket_plain) =
-            (replica.settings().log.clone(), !self.tier().storage.is_encrypted());
+        let settings = replica.settings().log.clone();
+        let is_bucket_plain = !self.tier().storage.is_encrypted();
         if is_bucket_plain && settings.encryption_key.is_some() {
             return Err(Failure::Lasting(IN_CLEAR.to_owned()));
         }
+
         let checked = segment.clone();
         let interval = settings.index_interval_bytes;
         let checking = vltava_runtime::blocking::spawn_blocking(move || {
@@ -206,7 +224,8 @@ impl Tiering {
         }
     }
 
-    /// Records the upload as started, and writes its objects.
+    /// Records the upload as started, writes its objects within a deadline, and adds the store's
+    /// custom metadata to `copy`. `master` is the master key, if the segment is encrypted.
     async fn upload(
         &self,
         names: &RemoteSegments,
@@ -215,13 +234,16 @@ impl Tiering {
         master: Option<Arc<str>>,
     ) -> Result<(), Failure> {
         self.announce(names.partition(), copy).await.map_err(Failure::Passing)?;
+
         let failures =
             self.progress_table.change(&names.partition().1, |progress| progress.failures());
-        let stored = original.references.as_ref().and_then(|_| original.file.len().ok());
-        let resolving_ms = (stored.unwrap_or(0) / reference::SIZE as u64) as Millis * REFERENCE_MS;
+        let stored_bytes =
+            if original.references.is_some() { original.file.len().unwrap_or(0) } else { 0 };
+        let resolving_ms = (stored_bytes / reference::SIZE as u64) as Millis * REFERENCE_MS;
         let deadline = duration(deadline_ms(original.size, failures.unwrap_or(0)) + resolving_ms);
+
         let feed = original.references.map(|references| self.tier().diskless.feed(references));
-        let new = SegmentUpload {
+        let upload = SegmentUpload {
             key: names.key(copy),
             end_offset: copy.end_offset,
             max_timestamp: copy.max_timestamp,
@@ -236,13 +258,14 @@ impl Tiering {
             leader_epoch_checkpoint: original.epochs.into(),
             transactions: (!copy.txn_index_empty).then(|| Bytes::from(original.transactions)),
         };
+
         let masters = Vec::from_iter(master.as_deref().map(str::to_owned));
-        let copied = timeout(deadline, self.tier().storage.copy_fed(new, feed, master))
+        let copied = timeout(deadline, self.tier().storage.copy_fed(upload, feed, master))
             .await
             .map_err(|_| Failure::Passing(format!("the upload timed out after {deadline:?}")))?;
-        let note = copied?.custom_metadata;
-        copy.set_custom_metadata(with_masters(note.as_ref(), &masters).as_deref());
-        let len = note.map_or(0, |note| note.len());
+        let metadata = copied?.custom_metadata;
+        copy.set_custom_metadata(with_masters(metadata.as_ref(), &masters).as_deref());
+        let len = metadata.map_or(0, |metadata| metadata.len());
         let max = self.tier().config.load().remote_log_metadata_custom_metadata_max_bytes();
         if len > usize::try_from(max).unwrap_or(0) {
             Err(Failure::Lasting(format!(
@@ -255,20 +278,24 @@ impl Tiering {
 
     /// Moves the log start past a segment that cannot be uploaded, once it is the first and beyond `retention.ms` or
     /// `retention.bytes`. Otherwise it would keep all later ones on the disk forever.
-    async fn let_expire(&self, replica: &Replica, segment: &Segment, end: Offset) {
+    async fn expire_stuck_segment(&self, replica: &Replica, segment: &Segment, end: Offset) {
         let settings = replica.settings().log.clone();
         let age_ms = segment
             .newest_or_modified()
             .map_or(0, |newest| self.confirmed_time().saturating_sub(newest));
         let base = segment.base_offset();
         let segments = replica.open_view().map(|view| view.segments()).unwrap_or_default();
-        let later = segments.iter().filter(|one| one.base_offset() > base);
-        let later_bytes: u64 = later.map(|one| settings.counted_size(one)).sum();
+        let later_bytes: u64 = segments
+            .iter()
+            .filter(|later| later.base_offset() > base)
+            .map(|later| settings.counted_size(later))
+            .sum();
         let is_due = (0..age_ms).contains(&settings.retention_ms)
             || u64::try_from(settings.retention_bytes).is_ok_and(|limit| later_bytes >= limit);
         if !settings.delete || !is_due || self.node.table.deletions().is_paused() {
             return;
         }
+
         let expiring = replica.with_log(move |log| {
             let is_first = log.view().is_leader() && log.log_start_offset() >= base;
             is_first.then(|| log.delete_records(end))

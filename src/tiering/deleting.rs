@@ -5,16 +5,15 @@
 //! has deleted the topic: controllers that were started from old disk snapshots lack topics too.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::Tiering;
 use crate::machine::ids::is_of_cluster;
 use vltava_metrics::RemoteEvent;
 use vltava_objects::archive::Error as StoreError;
-use vltava_protocol::types::{METADATA_TOPIC, Millis, REMOTE_LOG_TOPIC, TopicIdPartition};
+use vltava_protocol::types::{METADATA_TOPIC, Millis, Offset, REMOTE_LOG_TOPIC, TopicIdPartition};
 use vltava_protocol::wire::messages::describe_quorum::{
-    DescribeQuorumRequest, PartitionData, TopicData,
+    DescribeQuorumRequest, DescribeQuorumResponse, PartitionData, TopicData,
 };
 use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::remote_log::{Catalog, RemoteSegment, RemoteSegmentState, RemoteSegments};
@@ -29,16 +28,23 @@ const MISSING_MS: Millis = 10_000;
 const UNPROVEN_WARNING_MS: Millis = 6 * 3_600_000;
 
 /// Marks a partition as being purged until it is dropped.
-struct Purging<'a>(&'a Tiering, TopicIdPartition);
+struct Purging<'a> {
+    tiering: &'a Tiering,
+    id: TopicIdPartition,
+}
 
 impl Drop for Purging<'_> {
     fn drop(&mut self) {
-        self.0.purging.lock().remove(&self.1);
+        self.tiering.purging.lock().remove(&self.id);
     }
 }
 
 impl Tiering {
-    /// Deletes the `doomed` segments of `copies`. A failure does not stop the others, and is retried in the next run.
+    /// Deletes the `doomed` segments of `copies`: marks them all as being deleted, deletes their
+    /// objects, and records them as gone.
+    ///
+    /// A failed deletion does not stop the others, unless the store is unavailable. It is returned
+    /// as the error, and retried in the next run.
     pub(super) async fn delete(
         &self,
         copies: &RemoteSegments,
@@ -46,32 +52,36 @@ impl Tiering {
     ) -> Result<(), String> {
         let partition = copies.partition();
         let mut failure = None;
-        for some in doomed.chunks(AT_ONCE) {
-            let unmarked = some.iter().filter(|copy| copy.state != RemoteSegmentState::Deleting);
+        for chunk in doomed.chunks(AT_ONCE) {
+            let unmarked = chunk.iter().filter(|copy| copy.state != RemoteSegmentState::Deleting);
             self.mark(partition, unmarked, RemoteSegmentState::Deleting).await?;
         }
-        for some in doomed.chunks(AT_ONCE) {
-            let keys: Vec<_> = some.iter().map(|copy| copies.key(copy)).collect();
+
+        for chunk in doomed.chunks(AT_ONCE) {
+            let keys: Vec<_> = chunk.iter().map(|copy| copies.key(copy)).collect();
             let results = self.tier().storage.delete(&keys).await;
-            let deleted: Vec<_> = some
+            let deleted: Vec<_> = chunk
                 .iter()
                 .zip(&results)
                 .filter(|(_, result)| result.is_ok())
                 .map(|(copy, _)| copy.clone())
                 .collect();
+
             let metrics = &self.tier().metrics.tiering;
-            metrics.count(partition.0, RemoteEvent::DeleteRequest, some.len() as u64);
+            metrics.count(partition.0, RemoteEvent::DeleteRequest, chunk.len() as u64);
             metrics.count(
                 partition.0,
                 RemoteEvent::DeleteError,
-                (some.len() - deleted.len()) as u64,
+                (chunk.len() - deleted.len()) as u64,
             );
             self.mark(partition, &deleted, RemoteSegmentState::Gone).await?;
             self.progress_table.change(&partition.1, |progress| progress.deleted(&deleted));
+
             let error = results.into_iter().find_map(Result::err);
-            let is_away = deleted.is_empty() && matches!(error, Some(StoreError::Unavailable(_)));
+            let is_unavailable =
+                deleted.is_empty() && matches!(error, Some(StoreError::Unavailable(_)));
             failure = error.or(failure);
-            if is_away {
+            if is_unavailable {
                 break;
             }
         }
@@ -80,27 +90,29 @@ impl Tiering {
 
     /// Deletes all remote segments of a leader whose topic is not tiered any more.
     pub(super) async fn purge(&self, replica: &Replica) -> Result<(), String> {
-        let Some(copies) = self.tier().copies(&replica.id).filter(|all| all.iter().len() > 0)
+        let Some(copies) = self.tier().copies(&replica.id).filter(|copies| copies.iter().len() > 0)
         else {
             return Ok(());
         };
+
         self.purging.lock().insert(replica.id);
-        let _purging = Purging(self, replica.id);
+        let _purging = Purging { tiering: self, id: replica.id };
         // Waits until the log has tiering turned off: only then does its start move past the remote segments.
         let is_off = replica.with_log(|log| !log.view().is_tiered()).await == Ok(true);
         if !is_off || !replica.still_leads().await {
             return Ok(());
         }
+
         let doomed: Vec<_> = copies.iter().cloned().collect();
         self.progress_table
             .change(&replica.id, |progress| progress.delete_lag = crate::progress::count(&doomed));
         self.delete(&copies, &doomed).await
     }
 
-    /// Deletes the remote segments of a partition whose topic is missing: all if its removal was seen, else those
-    /// marked for deletion.
+    /// Deletes the remote segments of a partition whose topic is missing: all of them if this node
+    /// has seen the topic's removal, and otherwise only those that are marked for deletion.
     pub(super) async fn purge_deleted(&self, id: TopicIdPartition) -> Result<(), String> {
-        let Some(copies) = self.tier().copies(&id).filter(|all| all.iter().len() > 0) else {
+        let Some(copies) = self.tier().copies(&id).filter(|copies| copies.iter().len() > 0) else {
             return Ok(());
         };
         let is_removed = self.node.image.load().removals.has(id.topic_id);
@@ -110,6 +122,7 @@ impl Tiering {
             .cloned()
             .collect();
         self.delete(&copies, &doomed).await?;
+
         let storage = &self.tier().storage;
         let topic = copies.partition().0;
         if doomed.len() < copies.iter().len() {
@@ -138,38 +151,45 @@ impl Tiering {
         Ok(())
     }
 
-    /// The partitions that have had remote segments but no topic for long, in the catalogs whose partitions this broker
-    /// leads. `missing` records since when.
+    /// Returns the partitions that have had remote segments but no topic for [`MISSING_MS`]. Only
+    /// the catalogs whose partitions this broker leads are searched.
+    ///
+    /// `missing` has the time since when each such partition is known, and is updated.
     pub(super) fn long_missing(
         &self,
         missing: &mut BTreeMap<TopicIdPartition, Millis>,
     ) -> Vec<TopicIdPartition> {
         let image = self.node.image.load();
-        let now = self.passed();
+        let now = self.monotonic_now();
         let before = std::mem::take(missing);
+
         let Some(topic) = image.topics.by_name(REMOTE_LOG_TOPIC) else { return Vec::new() };
         for (number, _) in
-            topic.partitions.iter().filter(|(_, one)| one.leader == self.node.node_id)
+            topic.partitions.iter().filter(|(_, partition)| partition.leader == self.node.node_id)
         {
             self.tier().with_catalog(number, |catalog: &Catalog| {
-                let is_missing = |all: &&Arc<RemoteSegments>| {
-                    image.topics.by_id(all.partition().1.topic_id).is_none()
-                };
-                let is_ours = |all: &&Arc<RemoteSegments>| {
-                    all.iter().any(|copy| is_of_cluster(copy.id, &self.node.cluster_id))
-                };
-                let ids =
-                    catalog.iter().filter(is_missing).filter(is_ours).map(|all| all.partition().1);
-                // Ignores a record in the wrong metadata partition: the record that ends it would go to the right one.
-                let ids = ids.filter(|id| self.tier().catalog_of(id) == number);
-                missing.extend(ids.map(|id| (id, before.get(&id).copied().unwrap_or(now))));
+                for copies in catalog.iter() {
+                    let (_, id) = copies.partition();
+                    // A record in the wrong metadata partition is ignored: the record that ends it
+                    // would go to the right one.
+                    if image.topics.by_id(id.topic_id).is_none()
+                        && copies.iter().any(|copy| is_of_cluster(copy.id, &self.node.cluster_id))
+                        && self.tier().catalog_of(&id) == number
+                    {
+                        missing.insert(id, before.get(&id).copied().unwrap_or(now));
+                    }
+                }
             });
         }
+
         missing.iter().filter(|(_, since)| now - **since >= MISSING_MS).map(|(id, _)| *id).collect()
     }
 
-    /// Those of `missing` whose topics are surely deleted: they are still missing when this node has all the metadata
-    /// that the active controller has now. A node that lags may simply not have heard of a new topic.
+    /// Returns those of `missing` whose topics are surely deleted: they are still missing when this
+    /// node has all the metadata that the active controller has now. A node that lags may simply
+    /// not have heard of a new topic.
+    ///
+    /// Without partitions, it just waits until this node has caught up.
     pub(super) async fn confirm_deleted(
         &self,
         mut missing: Vec<TopicIdPartition>,
@@ -180,31 +200,34 @@ impl Tiering {
             ..Default::default()
         };
         let request = DescribeQuorumRequest { topics: vec![topic], ..Default::default() };
-        let response = self.node.forwarders.ask(self.node.node_id, &request).await;
-        let response = response.map_err(|code| code.to_string())?;
-        let quorum = response
-            .topics
-            .iter()
-            .flat_map(|topic| &topic.partitions)
-            .find(|one| one.error_code == 0);
-        let end = quorum
-            .and_then(|quorum| {
-                let leader = quorum
-                    .current_voters
-                    .iter()
-                    .find(|voter| voter.replica_id == quorum.leader_id)?;
-                Some(leader.log_end_offset.max(quorum.high_watermark))
-                    .filter(|_| quorum.high_watermark > 0)
-            })
-            .ok_or_else(|| {
-                format!("DescribeQuorum has failed ({})", crate::reading::code(response.error_code))
-            })?;
-        let has_all = || self.node.image.load().provenance.offset + 1 >= end;
-        if !poll_until(Duration::from_secs(5), has_all).await {
+        let response = self
+            .node
+            .forwarders
+            .ask(self.node.node_id, &request)
+            .await
+            .map_err(|code| code.to_string())?;
+        let end = metadata_log_end(&response).ok_or_else(|| {
+            format!("DescribeQuorum has failed ({})", crate::reading::code(response.error_code))
+        })?;
+
+        let is_caught_up = || self.node.image.load().provenance.offset + 1 >= end;
+        if !poll_until(Duration::from_secs(5), is_caught_up).await {
             return Err("this node's metadata lags".to_owned());
         }
         let image = self.node.image.load();
         missing.retain(|id| image.topics.by_id(id.topic_id).is_none());
         Ok(missing)
     }
+}
+
+/// The end of the metadata log on the quorum's leader; none unless the quorum has committed
+/// anything.
+fn metadata_log_end(response: &DescribeQuorumResponse) -> Option<Offset> {
+    let quorum = response
+        .topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .find(|partition| partition.error_code == 0)?;
+    let leader = quorum.current_voters.iter().find(|voter| voter.replica_id == quorum.leader_id)?;
+    (quorum.high_watermark > 0).then_some(leader.log_end_offset.max(quorum.high_watermark))
 }

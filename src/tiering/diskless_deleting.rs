@@ -44,6 +44,7 @@ type Stamps = BTreeMap<NodeId, Stamp>;
 /// The result of one sweep of the shared objects.
 #[derive(Default)]
 struct Round {
+    /// What all brokers' reports need.
     census: Census,
     /// The objects that this sweep has found unneeded, but has not deleted yet.
     unneeded: BTreeSet<ObjectId>,
@@ -59,15 +60,19 @@ impl Tiering {
         let mut failures = 0u32;
         let interval_ms = self.tier().config.load().diskless_sweep_interval_ms();
         let mut pause_ms = EARLY_MS[0];
-        let mut swept_at = self.passed();
+        let mut swept_at = self.monotonic_now();
         let mut has_begun = false;
         let mut stamps = Stamps::new();
         // An error is ignored: the ledger is then created with this broker's first report.
         drop(self.begin_ledger().await);
+
         loop {
             sleep(duration(pause_ms.min(interval_ms))).await;
-            let is_due = self.passed() - swept_at >= interval_ms;
-            has_begun = has_begun || self.node.table.all().iter().any(|one| one.is_diskless());
+            let is_due = self.monotonic_now() - swept_at >= interval_ms;
+            has_begun =
+                has_begun || self.node.table.all().iter().any(|replica| replica.is_diskless());
+            // The pause doubles up to the interval. Without a diskless replica it stays short, to
+            // notice the first one soon, but only the regular sweeps run.
             pause_ms = pause_ms.saturating_mul(2);
             if !has_begun {
                 pause_ms = pause_ms.min(EARLY_MS[1]);
@@ -75,7 +80,8 @@ impl Tiering {
                     continue;
                 }
             }
-            let why = match self.sweep_shared(&last, &mut stamps).await {
+
+            let problem = match self.sweep_shared(&last, &mut stamps).await {
                 Ok(round) => {
                     last = round;
                     failures = 0;
@@ -86,8 +92,10 @@ impl Tiering {
                     (failures >= FAILURES_MAX).then(|| not_deleted(&why))
                 }
             };
-            self.set_problem("sweeping", why);
-            swept_at = if is_due { self.passed() } else { swept_at };
+            self.set_problem("sweeping", problem);
+            if is_due {
+                swept_at = self.monotonic_now();
+            }
         }
     }
 
@@ -101,81 +109,98 @@ impl Tiering {
         self.tier().set_node_problem(kind, text);
     }
 
-    /// Runs one sweep. `before` is the result of the last one. Error: the reason why nothing more can be deleted.
+    /// Runs one sweep: publishes this broker's report, reads those of the others, and deletes the
+    /// objects that neither this sweep nor the one `before` has found a need for.
+    ///
+    /// The error says why nothing more can be deleted.
     async fn sweep_shared(&self, before: &Round, stamps: &mut Stamps) -> Result<Round, String> {
         let diskless = &self.tier().diskless;
         let storage = &self.tier().storage;
         // Reads the first unsettled upload before the logs, so they have all references to this run's earlier objects.
         let unsettled = diskless.first_unsettled();
-        let mut own = self.own_report().await;
+        let mut own_report = self.own_report().await;
         let folders = match self.shared_folders().await {
             // Without diskless topics a failed listing is ignored: tiered storage alone needs no permission to list.
-            Err(_) if assigned(&self.node.image.load()).is_empty() => Ok(Vec::new()),
+            Err(_) if diskless_replicas(&self.node.image.load()).is_empty() => Ok(Vec::new()),
             listed => listed.map_err(text),
         };
-        if own.replicas.is_empty() && folders.as_ref().is_ok_and(Vec::is_empty) {
+
+        if own_report.replicas.is_empty() && folders.as_ref().is_ok_and(Vec::is_empty) {
             self.report_unknown(&Round::default(), before, &Ledger::default());
             return Ok(Round::default());
         }
-        own.needs.join(&self.needs_of_strays().await?);
+
+        own_report.needs.join(&self.needs_of_strays().await?);
         // Other brokers need this broker's report even if listing the folders has failed.
-        self.publish(&mut own, unsettled).await?;
+        self.publish(&mut own_report, unsettled).await?;
         let folders = folders?;
+
         // Catches up with the controller: a broker that has just started may not know all topics yet.
         self.confirm_deleted(Vec::new()).await?;
         let image = self.node.image.load_full();
-        let assigned = assigned(&image);
-        let mut reports = self.reports(&image, &assigned).await.map_err(text)?;
+        let diskless_replicas = diskless_replicas(&image);
+        let mut reports = self.reports(&image, &diskless_replicas).await.map_err(text)?;
         let mut needs = needs_of_living(&reports, stamps);
-        needs.join(&own.needs);
-        reports.insert(self.node.node_id, own);
-        let ledger = self.learn(&needs, unsettled.run).await?;
-        let late = |(node, id, _): Assigned| {
+        needs.join(&own_report.needs);
+        reports.insert(self.node.node_id, own_report);
+
+        let ledger = self.cover_referred(&needs, unsettled.run).await?;
+        let describe_late_report = |(node, id, _): Assigned| {
             let topic = image.topics.name(id.topic_id).map_or("", |name| name);
             format!("broker {node} has no current report on {topic}-{}", id.partition)
         };
-        let census = Census::of(&assigned, &reports).map_err(late)?;
-        let is_confirmed =
-            !before.unneeded.is_empty() && census.confirms(&before.census).map_err(late)?;
+        let census = Census::new(&diskless_replicas, &reports).map_err(describe_late_report)?;
+        let is_confirmed = !before.unneeded.is_empty()
+            && census.confirms(&before.census).map_err(describe_late_report)?;
+
+        // A broker sweeps its own objects, and those of brokers that have left the cluster for
+        // good.
         let may_sweep = |node: NodeId| {
             let is_gone = image.cluster.broker(node).is_none()
-                && assigned.iter().all(|(holder, ..)| *holder != node);
+                && diskless_replicas.iter().all(|(holder, ..)| *holder != node);
             is_gone || node == self.node.node_id
         };
         let mut round = Round { census, ..Round::default() };
         for folder in folders.iter().filter(|(_, first)| may_sweep(first.node)) {
-            self.look_into(folder, (&ledger, unsettled), &mut round).await.map_err(text)?;
+            self.find_unneeded(folder, &ledger, unsettled, &mut round).await.map_err(text)?;
         }
+
         self.report_unknown(&round, before, &ledger);
         if is_confirmed && !self.node.table.deletions().is_paused() {
             let doomed: Vec<_> = round
                 .unneeded
                 .intersection(&before.unneeded)
-                .map(|one| diskless.path_of(*one))
+                .map(|object| diskless.path_of(*object))
                 .collect();
             diskless.count_deleted(storage.delete_shared(&doomed).await.map_err(text)?);
-            round.unneeded.retain(|one| !before.unneeded.contains(one));
+            round.unneeded.retain(|object| !before.unneeded.contains(object));
         }
-        self.shorten(&ledger, unsettled.run).await?;
+        self.shorten_ledger(&ledger, unsettled.run).await?;
         Ok(round)
     }
 
-    /// Records the objects that any broker's logs refer to, and gives the ledger. So a broker with a new disk learns
-    /// its earlier runs, and all learn those of one that may never come back.
-    async fn learn(&self, needs: &Needs, own_run: Uuid) -> Result<Ledger, String> {
-        let referred: Vec<_> = needs.newest().filter(|one| one.run != own_run).collect();
-        let learning = self.change_ledger(move |ledger| {
-            referred.into_iter().for_each(|object| ledger.cover_referred(object));
+    /// Adds the objects that any broker's logs refer to to the ledger, and returns it. So a broker
+    /// with a new disk learns its earlier runs, and all learn those of a broker that may never come
+    /// back.
+    async fn cover_referred(&self, needs: &Needs, own_run: Uuid) -> Result<Ledger, String> {
+        let referred: Vec<_> = needs.newest().filter(|object| object.run != own_run).collect();
+        self.change_ledger(move |ledger| {
+            for object in referred {
+                ledger.cover_referred(object);
+            }
             ledger.clone()
-        });
-        learning.await
+        })
+        .await
     }
 
-    /// Adds the unneeded objects of a folder to the sweep's result.
-    async fn look_into(
+    /// Lists a folder, and adds its objects that no log needs to `round`: as unneeded if `ledger`
+    /// covers them, and otherwise as unknown. `unsettled` is the first upload of this process that
+    /// may still get a reference. It and all later ones are left alone.
+    async fn find_unneeded(
         &self,
         (folder, first): &Folder,
-        (ledger, unsettled): (&Ledger, ObjectId),
+        ledger: &Ledger,
+        unsettled: ObjectId,
         round: &mut Round,
     ) -> Result<(), archive::Error> {
         let needs = &round.census.needs;
@@ -188,6 +213,7 @@ impl Tiering {
             // Otherwise each sweep would list it again. After a failure the next one does.
             drop(self.tier().storage.remove_shared_folder(folder).await);
         }
+
         for name in names {
             let Ok(number) = name.parse() else { continue };
             let object = ObjectId { number, ..*first };
@@ -204,9 +230,12 @@ impl Tiering {
         Ok(())
     }
 
+    /// Reports the objects that the ledger does not cover. A few of a known run, as a crash leaves
+    /// them, are only logged when they change. More are a problem of the node.
     fn report_unknown(&self, round: &Round, before: &Round, ledger: &Ledger) {
         let count: u64 = round.unknown.values().sum();
         self.tier().diskless.set_unknown(count);
+
         let runs = round.unknown.keys().take(NAMED_MAX).map(|(_, run)| run.to_string());
         let text = format!(
             "{count} shared objects stay, because this cluster has not recorded them. A crash leaves a few; a later \
@@ -224,7 +253,7 @@ impl Tiering {
     }
 
     /// Removes broker runs (process incarnations) without objects from the ledger, if it is long.
-    async fn shorten(&self, ledger: &Ledger, own_run: Uuid) -> Result<(), String> {
+    async fn shorten_ledger(&self, ledger: &Ledger, own_run: Uuid) -> Result<(), String> {
         if ledger.writers().len() <= RUNS_MAX {
             return Ok(());
         }
@@ -237,7 +266,8 @@ impl Tiering {
         Ok(())
     }
 
-    /// The folders that this broker may have to sweep.
+    /// Lists the folders that this broker may have to sweep: its own, and, if it is the live broker
+    /// with the lowest id, those of unregistered brokers.
     async fn shared_folders(&self) -> Result<Vec<Folder>, archive::Error> {
         let image = self.node.image.load_full();
         let mut nodes = vec![self.node.node_id];
@@ -252,6 +282,7 @@ impl Tiering {
                 }
             }
         }
+
         self.report_unswept(&image, &down);
         let mut folders = Vec::new();
         for node in nodes {
@@ -263,8 +294,10 @@ impl Tiering {
     /// Reports the brokers with objects that are `down` and have no diskless replica, so that no sweep misses them.
     /// Their objects stay: they may come back with logs that were set aside.
     fn report_unswept(&self, image: &Image, down: &[NodeId]) {
-        let is_empty = |node: &&NodeId| assigned(image).iter().all(|(holder, ..)| holder != *node);
-        let lines = down.iter().filter(is_empty).take(NAMED_MAX).map(|node| {
+        let without_replicas = down
+            .iter()
+            .filter(|node| diskless_replicas(image).iter().all(|(holder, ..)| holder != *node));
+        let lines = without_replicas.take(NAMED_MAX).map(|node| {
             format!(
                 "the shared objects of broker {node} are not deleted while it is down: start it, or run vltava \
                  cluster unregister --id {node}"
@@ -273,12 +306,14 @@ impl Tiering {
         self.set_problem("unswept objects", lines.reduce(|all, line| format!("{all}; {line}")));
     }
 
+    /// Lists the folders of the objects that the broker `node` has written.
     async fn folders_of(&self, node: NodeId) -> Result<Vec<Folder>, archive::Error> {
-        let above = format!("{}/{node}", self.node.cluster_id);
-        let names = self.tier().storage.list_shared(&above).await?.folders;
-        let folder =
-            |name: &String| Some((format!("{above}/{name}"), ObjectId::of_folder(node, name)?));
-        Ok(names.iter().filter_map(folder).collect())
+        let parent = format!("{}/{node}", self.node.cluster_id);
+        let names = self.tier().storage.list_shared(&parent).await?.folders;
+        Ok(names
+            .iter()
+            .filter_map(|name| Some((format!("{parent}/{name}"), ObjectId::of_folder(node, name)?)))
+            .collect())
     }
 }
 
@@ -299,22 +334,22 @@ fn text(error: archive::Error) -> String {
 }
 
 /// All replicas of diskless topics.
-fn assigned(image: &Image) -> Vec<Assigned> {
-    let mut all = Vec::new();
+fn diskless_replicas(image: &Image) -> Vec<Assigned> {
+    let mut replicas = Vec::new();
     for topic in image.topics.iter() {
-        if !image
+        let is_diskless = image
             .configs
             .value(ResourceType::TOPIC, &topic.name, DISKLESS_ENABLE)
-            .is_some_and(is_true)
-        {
+            .is_some_and(is_true);
+        if !is_diskless {
             continue;
         }
         for (partition, state) in topic.partitions.iter() {
             let id = TopicIdPartition { topic_id: topic.id, partition };
-            all.extend(state.replicas.iter().map(|node| (*node, id, state.leader_epoch)));
+            replicas.extend(state.replicas.iter().map(|node| (*node, id, state.leader_epoch)));
         }
     }
-    all
+    replicas
 }
 
 #[cfg(test)]

@@ -17,19 +17,23 @@ impl Tiering {
         self.node.table.deletions().confirmed_time(&self.tier().clock)
     }
 
-    /// Applies remote retention once to a partition that this node leads.
+    /// Applies remote retention once to a partition that this node leads: moves the log start, and
+    /// deletes the remote segments before it. Then sweeps up orphaned objects, and rewraps keys.
     pub(super) async fn expire(&self, replica: &Replica) -> Result<(), String> {
         let Some((view, copies)) = replica.open_view().zip(self.tier().copies(&replica.id)) else {
             return Ok(());
         };
         let Some(leader) = self.leader(replica, &view, &copies) else { return Ok(()) };
-        let begun = self.passed();
+
+        let begun = self.monotonic_now();
         let mut plan = expiry::plan(&copies, &leader, self.confirmed_time());
         if self.node.table.deletions().is_paused() {
             plan.log_start = leader.log_start;
             plan.doomed = Vec::new();
         }
-        let planning_ms = self.passed() - begun;
+        let planning_ms = self.monotonic_now() - begun;
+
+        // An upload that another leader has left unfinished goes only if it really is incomplete.
         for copy in std::mem::take(&mut plan.doomed) {
             let is_abandoned = copy.state == RemoteSegmentState::Started
                 && copy.end_offset >= plan.log_start
@@ -38,6 +42,7 @@ impl Tiering {
                 plan.doomed.push(copy);
             }
         }
+
         let config = replica.settings().config.clone();
         self.progress_table.change(&replica.id, |progress| {
             let stored = copies.iter().filter(|copy| copy.state != RemoteSegmentState::Started);
@@ -50,6 +55,7 @@ impl Tiering {
                 percent(view.size(), config.local_retention().1),
             ];
         });
+
         // Confirm the leadership first: a former leader may have outdated settings.
         let has_work = !plan.doomed.is_empty() || plan.log_start > leader.log_start;
         if has_work && replica.still_leads().await {
@@ -62,6 +68,7 @@ impl Tiering {
             moved.map_err(|error| error.to_string())?;
             self.delete(&copies, &plan.doomed).await?;
         }
+
         self.sweep(replica, leader.copied).await;
         self.rekey(replica).await
     }
@@ -81,27 +88,34 @@ impl Tiering {
         copies: &RemoteSegments,
     ) -> Option<Leader> {
         let (leads, epoch) = view.leadership();
-        let highest = view.highest_remote_offset().filter(|_| leads)?;
+        if !leads {
+            return None;
+        }
+        let highest = view.highest_remote_offset()?;
         let log_start = view.log_start_offset();
         let settings = replica.settings().log.clone();
         let copied = (highest + 1).max(log_start);
+
         let segments = view.segments();
         let only_local = segments.iter().filter(|segment| segment.base_offset() > highest);
         // Skips local segments below the log start: they only wait for their removal.
-        let first = segments.iter().rfind(|segment| segment.base_offset() <= log_start);
-        let first = first.map_or(0, |first| first.base_offset());
+        let first_base = segments
+            .iter()
+            .rfind(|segment| segment.base_offset() <= log_start)
+            .map_or(0, |first| first.base_offset());
         let given_up = self.progress_table.change(&replica.id, |progress| {
             progress.given_up.retain(|id| copies.get(*id).is_some());
             progress.given_up.clone()
         });
+
         Some(Leader {
             epoch,
             epochs: view.epochs(),
             log_start,
             copied: copied.min(view.high_watermark()),
             only_local_bytes: only_local
-                .filter(|one| one.base_offset() >= first)
-                .map(|one| settings.counted_size(one))
+                .filter(|segment| segment.base_offset() >= first_base)
+                .map(|segment| settings.counted_size(segment))
                 .sum(),
             retention: if settings.delete {
                 (settings.retention_ms, settings.retention_bytes)
@@ -112,11 +126,12 @@ impl Tiering {
         })
     }
 
-    /// Deletes old remains of uploads that no record mentions, if they begin below `copied`. It lists only the objects
+    /// Deletes old remains of uploads that no record mentions, if they begin below the offset
+    /// `copied`. Does so once in `remote.log.orphan.sweep.interval.ms`, and lists only the objects
     /// under the id of this topic.
     async fn sweep(&self, replica: &Replica, copied: Offset) {
         let every_ms = self.tier().config.load().remote_log_orphan_sweep_interval_ms();
-        let now = self.passed();
+        let now = self.monotonic_now();
         let is_due = self.progress_table.change(&replica.id, |progress| {
             // The first sweep is at a random time, so that partitions differ, and a node that often restarts sweeps
             // too.
@@ -124,20 +139,25 @@ impl Tiering {
                 .sweep_at
                 .get_or_insert_with(|| now.saturating_add((every_ms as f64 * chance()) as Millis));
             let is_due = every_ms >= 0 && *due <= now;
-            *due = if is_due { now.saturating_add(every_ms) } else { *due };
+            if is_due {
+                *due = now.saturating_add(every_ms);
+            }
             is_due
         });
         if is_due != Some(true) || self.node.table.deletions().is_paused() {
             return;
         }
+
         let storage = &self.tier().storage;
         let id = replica.id;
         let listed = match storage.list(&replica.name.topic, id.topic_id, id.partition).await {
             Ok(listed) => listed,
             Err(error) => {
-                return tracing::warn!(partition = %replica.name, %error, "cannot list remote storage; skipping the sweep for orphaned objects");
+                tracing::warn!(partition = %replica.name, %error, "cannot list remote storage; skipping the sweep for orphaned objects");
+                return;
             }
         };
+
         let Some(copies) = self.tier().copies(&id) else { return };
         let before = self.confirmed_time().saturating_sub(every_ms.saturating_mul(2));
         let (remains, whole) = expiry::orphans(listed, &copies, before, copied);
@@ -146,7 +166,7 @@ impl Tiering {
                 "remote storage has segments that the remote log metadata does not know: they are kept");
         }
         if !remains.is_empty() {
-            let keys: Vec<_> = remains.into_iter().map(|one| one.key).collect();
+            let keys: Vec<_> = remains.into_iter().map(|listed| listed.key).collect();
             let swept =
                 storage.delete(&keys).await.iter().filter(|deleted| deleted.is_ok()).count();
             self.tier().metrics.tiering.swept.fetch_add(swept as u64, Ordering::Relaxed);

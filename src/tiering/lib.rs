@@ -131,15 +131,16 @@ impl Tiering {
     /// All metrics of tiered storage.
     pub fn page(&self) -> Page {
         let config = self.tier().config.load();
-        let now = self.passed();
+        let now = self.monotonic_now();
         let tasks = config.remote_log_manager_copier_thread_pool_size()
             + config.remote_log_manager_expiration_thread_pool_size();
         let metrics = &self.tier().metrics.tiering;
         let image = self.node.image.load();
         metrics.keep_topics(|topic| image.topics.by_name(topic).is_some());
+
         let mut page = metrics.page(now, config.remote_log_reader_threads(), tasks);
         page.extend(self.progress_table.page(now));
-        page.families.extend(progress::of_node(self.tier()));
+        page.families.extend(progress::node_families(self.tier()));
         page.families.extend(self.tier().diskless.families());
         page
     }
@@ -150,8 +151,9 @@ impl Tiering {
 
     /// Whether a kind of warning is logged now: at most once in `every_ms`.
     fn is_time_to_warn(&self, kind: &'static str, every_ms: Millis) -> bool {
-        let (mut warned_at, now) = (self.warned_at.lock(), self.passed());
-        let is_time = warned_at.get(kind).is_none_or(|at| now - at >= every_ms);
+        let mut warned_at = self.warned_at.lock();
+        let now = self.monotonic_now();
+        let is_time = warned_at.get(kind).is_none_or(|last| now - last >= every_ms);
         if is_time {
             warned_at.insert(kind, now);
         }
@@ -159,11 +161,12 @@ impl Tiering {
     }
 
     /// The monotonic time, for backoffs and deadlines.
-    fn passed(&self) -> Millis {
+    fn monotonic_now(&self) -> Millis {
         self.tier().clock.monotonic()
     }
 }
 
+/// A duration of `ms` milliseconds; 0 if that is negative.
 fn duration(ms: Millis) -> std::time::Duration {
     std::time::Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }

@@ -19,7 +19,9 @@ use vltava_protocol::types::{Millis, TopicIdPartition};
 use vltava_replicas::remote_log::{RemoteSegment, RemoteSegmentState};
 use vltava_runtime::blocking::spawn_blocking;
 
+/// The file with the ledger.
 const LEDGER: &str = "diskless-runs";
+/// The file that records the objects' location in the store.
 const PLACE: &str = "remote-storage-place";
 /// How often the file that records the objects' location in the store is checked against the replicas.
 const PLACE_EVERY: Duration = Duration::from_millis(500);
@@ -37,6 +39,7 @@ pub struct Notes {
     ledger: Mutex<Option<Ledger>>,
     /// The text of the file that records the objects' location in the store, as last read or written.
     place: Mutex<String>,
+    /// What the logs that were set aside need, as far as they were read.
     strays: Mutex<Strays>,
 }
 
@@ -48,21 +51,27 @@ impl Notes {
         dirs: Vec<PathBuf>,
         storage: &Archive,
     ) -> Result<Self, String> {
-        let (ledger, place, strays) = Default::default();
-        let notes = Self { files, dirs, ledger, place, strays };
-        let found = notes.read(PLACE).next().unwrap_or_default();
-        let found = String::from_utf8_lossy(&found).into_owned();
-        storage.check_place(&found).map_err(|why| {
+        let notes = Self {
+            files,
+            dirs,
+            ledger: Mutex::default(),
+            place: Mutex::default(),
+            strays: Mutex::default(),
+        };
+        let place = notes.read(PLACE).next().unwrap_or_default();
+        let place = String::from_utf8_lossy(&place).into_owned();
+        storage.check_place(&place).map_err(|why| {
             format!(
                 "the key.prefix, bucket, endpoint or directory of remote storage has changed, and {why}. Go back to \
                  the place that the file {PLACE} in the log directories names, or copy the objects to the new one. To \
                  give up their records, delete that file in each log directory"
             )
         })?;
-        *notes.place.lock() = found;
+        *notes.place.lock() = place;
         Ok(notes)
     }
 
+    /// The content of a note file in each log directory where it can be read.
     fn read(&self, name: &str) -> impl Iterator<Item = Vec<u8>> {
         self.dirs.iter().filter_map(move |dir| self.files.read(&dir.join(name)).ok())
     }
@@ -79,34 +88,45 @@ impl Notes {
 
     /// Keeps a copy of each ledger that cannot be decoded.
     fn spare_ledgers(&self) -> io::Result<()> {
-        self.dirs.iter().map(|dir| dir.join(LEDGER)).try_for_each(|path| {
-            let unreadable = self.files.read(&path).ok().filter(|it| Ledger::decode(it).is_none());
-            unreadable.map_or(Ok(()), |bytes| spare_unreadable(&*self.files, &path, &bytes))
-        })
+        for path in self.dirs.iter().map(|dir| dir.join(LEDGER)) {
+            if let Ok(bytes) = self.files.read(&path)
+                && Ledger::decode(&bytes).is_none()
+            {
+                spare_unreadable(&*self.files, &path, &bytes)?;
+            }
+        }
+        Ok(())
     }
 
-    /// Changes the ledger. The change counts only once it is durable.
+    /// Changes the ledger, which is read on first use. The change counts only once it is durable.
     fn change_ledger<T>(&self, change: impl FnOnce(&mut Ledger) -> T) -> Result<T, String> {
-        let mut held = self.ledger.lock();
-        if held.is_none() {
+        let mut guard = self.ledger.lock();
+        if guard.is_none() {
             self.spare_ledgers().map_err(|error| format!("{LEDGER} cannot be copied: {error}"))?;
         }
-        let known = held.get_or_insert_with(|| {
-            let all = self.read(LEDGER).filter_map(|bytes| Ledger::decode(&bytes));
-            all.reduce(|one, other| one.common(&other)).unwrap_or_default()
+        let stored = guard.get_or_insert_with(|| {
+            // Only what all log directories agree on counts.
+            self.read(LEDGER)
+                .filter_map(|bytes| Ledger::decode(&bytes))
+                .reduce(|merged, other| merged.common(&other))
+                .unwrap_or_default()
         });
-        let mut changed = known.clone();
+
+        let mut changed = stored.clone();
         let outcome = change(&mut changed);
-        if changed != *known {
+        if changed != *stored {
             self.write(LEDGER, &changed.encode())?;
-            *known = changed;
+            *stored = changed;
         }
         Ok(outcome)
     }
 
+    /// Writes the file that records the objects' location.
     fn set_place(&self, text: String) -> Result<(), String> {
         let mut place = self.place.lock();
-        self.write(PLACE, &text).map(|()| *place = text)
+        self.write(PLACE, &text)?;
+        *place = text;
+        Ok(())
     }
 }
 
@@ -127,10 +147,9 @@ impl Tiering {
         let notes = self.node.notes.clone();
         let table = self.node.table.clone();
         let reading = spawn_blocking(move || {
-            notes
-                .strays
-                .lock()
-                .needs((&*notes.files, &notes.dirs), |at| Some(table.find(at)?.is_diskless()))
+            notes.strays.lock().needs(&*notes.files, &notes.dirs, |partition| {
+                Some(table.find(partition)?.is_diskless())
+            })
         });
         reading.await.map_err(|error| error.to_string())?
     }
@@ -141,15 +160,16 @@ impl Tiering {
         let mut is_caught_up = false;
         loop {
             tokio::time::sleep(PLACE_EVERY).await;
-            let note = self.place_note(&mut copy);
-            let Some(note) = note.filter(|note| *note != *self.node.notes.place.lock()) else {
+            let Some(note) = self.place_note(&mut copy) else { continue };
+            if note == *self.node.notes.place.lock() {
                 continue;
-            };
+            }
             if !is_caught_up {
                 // A broker that has just started may not know all topics yet.
                 is_caught_up = self.confirm_deleted(Vec::new()).await.is_ok();
                 continue;
             }
+
             let notes = self.node.notes.clone();
             // A failed write of the location file is retried at the next check.
             drop(spawn_blocking(move || notes.set_place(note)).await);
@@ -164,9 +184,10 @@ impl Tiering {
             let interval_ms = self.tier().config.load().remote_log_manager_task_interval_ms();
             tokio::time::sleep(duration(interval_ms.min(KEYS_EVERY_MS))).await;
             is_caught_up = is_caught_up || self.confirm_deleted(Vec::new()).await.is_ok();
-            let note =
-                self.keys_note().filter(|note| is_caught_up && Some(note) != written.as_ref());
-            if let Some(note) = note {
+            if let Some(note) = self.keys_note()
+                && is_caught_up
+                && written.as_ref() != Some(&note)
+            {
                 let notes = self.node.notes.clone();
                 let writing = spawn_blocking(move || notes.write(KEYS, &note).ok().map(|()| note));
                 written = writing.await.ok().flatten();
@@ -182,8 +203,11 @@ impl Tiering {
         if unsettled.number > 0 {
             outcome = notes.change_ledger(|ledger| ledger.cover_before(unsettled));
         }
+
         let has_place = !notes.place.lock().is_empty();
-        if let Some(note) = self.place_note(&mut None).filter(|note| !has_place && !note.is_empty())
+        if let Some(note) = self.place_note(&mut None)
+            && !has_place
+            && !note.is_empty()
         {
             outcome = outcome.and(notes.set_place(note));
         }
@@ -198,8 +222,11 @@ impl Tiering {
         let is_finished = |copy: &&RemoteSegment| copy.state == RemoteSegmentState::Finished;
         copy.take_if(|key| {
             let id = TopicIdPartition { topic_id: key.topic_id, partition: key.partition };
-            self.tier().copies(&id).is_none_or(|all| all.get(key.id).filter(is_finished).is_none())
+            self.tier()
+                .copies(&id)
+                .is_none_or(|copies| copies.get(key.id).filter(is_finished).is_none())
         });
+
         let replicas = self.node.table.all();
         if copy.is_none() {
             let mut candidates = Vec::new();
@@ -210,6 +237,7 @@ impl Tiering {
             }
             *copy = candidates.into_iter().max_by_key(|(rank, _)| *rank).map(|(_, key)| key);
         }
+
         let is_diskless = replicas.iter().any(|replica| replica.is_diskless());
         let cluster_id = is_diskless.then_some(self.node.cluster_id.as_str());
         Some(self.tier().storage.place_note(cluster_id, copy.as_ref()))

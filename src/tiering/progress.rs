@@ -11,9 +11,10 @@ use vltava_protocol::types::{
 };
 use vltava_replicas::remote_log::{RemoteSegment, Tier};
 
-/// After this many failed uploads that cannot even be deleted, the store counts as down, and the next attempt waits
-/// this many ms: each attempt adds three records to `__remote_log_metadata`.
-const GIVEN_UP_MAX: (usize, Millis) = (3, 10 * 60_000);
+/// After this many failed uploads that cannot even be deleted, the store counts as down.
+const GIVEN_UP_MAX: usize = 3;
+/// How long the next upload then waits: each attempt adds three records to `__remote_log_metadata`.
+const STORE_DOWN_PAUSE_MS: Millis = 10 * 60_000;
 
 /// A number of segments, and their bytes.
 type Amount = (u64, u64);
@@ -26,7 +27,9 @@ pub(super) fn count(copies: &[RemoteSegment]) -> Amount {
 /// A series of consecutive failures.
 #[derive(Clone, Debug)]
 pub(super) struct Failing {
+    /// The number of failures.
     pub(super) times: u32,
+    /// The monotonic time of the first failure.
     pub(super) since: Millis,
     /// The reason for the last failure.
     pub(super) why: String,
@@ -38,6 +41,11 @@ impl Failing {
         let (times, since) = before.map_or((0, now), |before| (before.times, before.since));
         Self { times: times.saturating_add(1), since, why }
     }
+
+    /// Whether the failures have gone on for `limit_ms`.
+    fn has_lasted(&self, limit_ms: Millis, now: Millis) -> bool {
+        now - self.since >= limit_ms
+    }
 }
 
 /// The progress of one partition.
@@ -45,6 +53,7 @@ impl Failing {
 pub(super) struct Progress {
     /// The closed segments that are not uploaded yet.
     pub(super) copy_lag: Amount,
+    /// How long the oldest due segment has waited.
     pub(super) waiting: Waiting,
     /// The first offset of the open transaction that keeps the next segment from being uploaded, and since when.
     pub(super) held: Option<(Offset, Millis)>,
@@ -75,8 +84,8 @@ impl Progress {
     /// Whether the next upload must wait. Never after a success: a store may accept objects and refuse deletions.
     pub(super) fn waits_for_store(&self, now: Millis) -> bool {
         self.copy_failure.is_some()
-            && self.given_up.len() >= GIVEN_UP_MAX.0
-            && now - self.attempted_at < GIVEN_UP_MAX.1
+            && self.given_up.len() >= GIVEN_UP_MAX
+            && now - self.attempted_at < STORE_DOWN_PAUSE_MS
     }
 
     /// Records that remote segments are deleted.
@@ -90,7 +99,7 @@ impl Progress {
 
 /// Kafka's gauges, as sums over the partitions of a topic; and the longest wait among them.
 #[rustfmt::skip]
-const OF_TOPICS: &[Column] = &[
+const TOPIC_COLUMNS: &[Column] = &[
     ("kafka_server_brokertopicmetrics_remotecopylagsegments", "Closed segments that are not in remote storage yet."),
     ("kafka_server_brokertopicmetrics_remotecopylagbytes", "Bytes of closed segments that are not in remote storage yet."),
     ("kafka_server_brokertopicmetrics_remotedeletelagsegments", "Remote segments that wait for their deletion."),
@@ -102,14 +111,17 @@ const OF_TOPICS: &[Column] = &[
 ];
 
 #[rustfmt::skip]
-const OF_PARTITIONS: &[Column] = &[
+const PARTITION_COLUMNS: &[Column] = &[
     ("kafka_log_remote_remotelogmanager_retentionsizeinpercent", "The local and remote size together, in percent of retention.bytes."),
     ("kafka_log_remote_remotelogmanager_localretentionsizeinpercent", "The local size, in percent of local.retention.bytes."),
 ];
 
+/// The name and the progress of each partition.
+type Partitions = BTreeMap<TopicIdPartition, (TopicPartition, Progress)>;
+
 /// The progress of all partitions.
 #[derive(Debug, Default)]
-pub(super) struct ProgressTable(Mutex<BTreeMap<TopicIdPartition, (TopicPartition, Progress)>>);
+pub(super) struct ProgressTable(Mutex<Partitions>);
 
 impl ProgressTable {
     /// Adds a partition that this broker leads, unless it is already in the progress table.
@@ -136,55 +148,20 @@ impl ProgressTable {
 
     /// The messages about uploads and deletions that have made no progress for `limit_ms`, if there are any.
     pub(super) fn problems(&self, limit_ms: Millis, now: Millis) -> [Option<String>; 2] {
-        let all = self.0.lock();
-        let is_long = |failing: &Option<Failing>| {
-            failing.as_ref().is_some_and(|one| now - one.since >= limit_ms)
-        };
-        let why = |failing: &Option<Failing>| {
-            failing.as_ref().map(|one| format!(": {}", one.why)).unwrap_or_default()
-        };
-        let lags = |progress: &Progress| {
-            progress.waiting.for_ms(now) >= limit_ms || is_long(&progress.copy_failure)
-        };
-        let lagging: Vec<_> = all.values().filter(|(_, progress)| lags(progress)).collect();
-        let longest = lagging.iter().max_by_key(|(_, progress)| progress.waiting.for_ms(now));
-        let copying = longest.map(|(name, progress)| {
-            let bytes: u64 = lagging.iter().map(|(_, progress)| progress.copy_lag.1).sum();
-            let count = lagging.len();
-let seconds = progress.waiting.for_ms(now) / 1_000;
-            format!(
-                "copying to remote storage lags: local segments stay, and the disk fills. {bytes} bytes of {count} \
-                 partitions wait, {name} for {seconds} s{}",
-                why(&progress.copy_failure)
-            )
-        });
-        let copying = copying.or_else(|| {
-            all.values().find_map(|(name, progress)| {
-                let (offset, since) = progress.held?;
-                (now - since >= TRANSACTION_TIMEOUT_MAX_MS).then(|| {
-                    format!(
-                        "copying to remote storage lags: local segments stay, and the disk fills. {name} waits for \
-                         the transaction that begins at offset {offset}"
-                    )
-                })
-            })
-        });
-        let deleting = all.values().find(|(_, progress)| is_long(&progress.delete_failure)).map(
-            |(name, progress)| {
-                format!(
-                    "segments cannot be deleted from remote storage, such as those of {name}{}",
-                    why(&progress.delete_failure)
-                )
-            },
-        );
-        [copying, deleting]
+        let partitions = self.0.lock();
+        let copying = upload_lag_problem(&partitions, limit_ms, now)
+            .or_else(|| open_transaction_problem(&partitions, now));
+        [copying, deletion_problem(&partitions, limit_ms, now)]
     }
 
+    /// The metrics of the partitions, and their sums for each topic and for the node.
     pub(super) fn page(&self, now: Millis) -> Page {
-        let (all, mut partitions) = (self.0.lock(), Table::new(OF_PARTITIONS));
+        let table = self.0.lock();
+        let mut partitions = Table::new(PARTITION_COLUMNS);
+        // The sums are in the order of `TOPIC_COLUMNS`. The last column is a maximum instead.
         let mut total = [0; 8];
         let mut by_topic = BTreeMap::<&str, [u64; 8]>::new();
-        for (name, progress) in all.values() {
+        for (name, progress) in table.values() {
             let Progress { copy_lag, delete_lag, stored, planning_ms, .. } = *progress;
             let summed = [
                 copy_lag.0,
@@ -196,25 +173,89 @@ let seconds = progress.waiting.for_ms(now) / 1_000;
                 planning_ms.unsigned_abs(),
             ];
             for sums in [&mut total, by_topic.entry(&name.topic).or_default()] {
-                sums.iter_mut().zip(summed).for_each(|(sum, value)| *sum += value);
+                for (sum, value) in sums.iter_mut().zip(summed) {
+                    *sum += value;
+                }
                 sums[7] = sums[7].max(progress.waiting.for_ms(now).unsigned_abs() / 1_000);
             }
             let percents = progress.percents.map(|percent| Some(percent as f64));
             partitions.add(&[("topic", &name.topic), ("partition", &name.partition)], percents);
         }
-        let mut topics = Table::new(OF_TOPICS);
+
+        let mut topics = Table::new(TOPIC_COLUMNS);
         let cells = |sums: [u64; 8]| sums.map(|sum| Some(sum as f64));
         topics.add(&[], cells(total));
-        by_topic
-            .into_iter()
-            .for_each(|(topic, sums)| topics.add(&[("topic", &topic)], cells(sums)));
+        for (topic, sums) in by_topic {
+            topics.add(&[("topic", &topic)], cells(sums));
+        }
         Page { families: Vec::new(), tables: vec![topics, partitions] }
     }
 }
 
+/// The message about partitions whose uploads have waited or failed for `limit_ms`, if there are
+/// any. It names the one that has waited longest.
+fn upload_lag_problem(partitions: &Partitions, limit_ms: Millis, now: Millis) -> Option<String> {
+    let lagging: Vec<_> = partitions
+        .values()
+        .filter(|(_, progress)| {
+            progress.waiting.for_ms(now) >= limit_ms
+                || progress
+                    .copy_failure
+                    .as_ref()
+                    .is_some_and(|failing| failing.has_lasted(limit_ms, now))
+        })
+        .collect();
+    let (name, longest) =
+        lagging.iter().max_by_key(|(_, progress)| progress.waiting.for_ms(now))?;
+
+    let bytes: u64 = lagging.iter().map(|(_, progress)| progress.copy_lag.1).sum();
+    let count = lagging.len();
+    let seconds = longest.waiting.for_ms(now) / 1_000;
+    let why = longest
+        .copy_failure
+        .as_ref()
+        .map(|failing| format!(": {}", failing.why))
+        .unwrap_or_default();
+    Some(format!(
+        "copying to remote storage lags: local segments stay, and the disk fills. {bytes} bytes of {count} \
+         partitions wait, {name} for {seconds} s{why}"
+    ))
+}
+
+/// The message about a partition whose next upload has waited for an open transaction for longer
+/// than any transaction may last.
+fn open_transaction_problem(partitions: &Partitions, now: Millis) -> Option<String> {
+    for (name, progress) in partitions.values() {
+        if let Some((offset, since)) = progress.held
+            && now - since >= TRANSACTION_TIMEOUT_MAX_MS
+        {
+            return Some(format!(
+                "copying to remote storage lags: local segments stay, and the disk fills. {name} waits for \
+                 the transaction that begins at offset {offset}"
+            ));
+        }
+    }
+    None
+}
+
+/// The message about a partition whose deletions have failed for `limit_ms`.
+fn deletion_problem(partitions: &Partitions, limit_ms: Millis, now: Millis) -> Option<String> {
+    for (name, progress) in partitions.values() {
+        if let Some(failing) = &progress.delete_failure
+            && failing.has_lasted(limit_ms, now)
+        {
+            return Some(format!(
+                "segments cannot be deleted from remote storage, such as those of {name}: {}",
+                failing.why
+            ));
+        }
+    }
+    None
+}
+
 /// The metrics of the store and its cache, and the number of problems.
 #[rustfmt::skip]
-pub(super) fn of_node(tier: &Tier) -> Vec<Family> {
+pub(super) fn node_families(tier: &Tier) -> Vec<Family> {
     let store = tier.storage.statistics();
     let gauges = [
         ("vltava_remote_troubles", "Kinds of problems that `vltava status --actors` reports about tiered storage.", tier.problems().len() as u64),
@@ -244,7 +285,7 @@ mod tests {
         let mut progress = Progress { given_up, ..Progress::default() };
         assert!(!progress.waits_for_store(1));
         progress.copy_failure = Some(Failing::after(None, String::new(), 0));
-        assert!(progress.waits_for_store(1) && !progress.waits_for_store(GIVEN_UP_MAX.1));
+        assert!(progress.waits_for_store(1) && !progress.waits_for_store(STORE_DOWN_PAUSE_MS));
     }
 
     #[test]

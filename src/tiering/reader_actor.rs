@@ -18,9 +18,7 @@ use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::topics::TopicImage;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{
-    Millis, NodeId, Offset, PartitionId, REMOTE_LOG_TOPIC, TopicId, TopicIdPartition,
-};
+use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId, REMOTE_LOG_TOPIC, TopicId};
 use vltava_protocol::wire::messages::create_topics::CreateTopicsRequest;
 use vltava_replicas::remote_log::Catalog;
 use vltava_runtime::supervision::DeathWatch;
@@ -29,8 +27,10 @@ use vltava_runtime::supervision::DeathWatch;
 const TICK: Duration = Duration::from_millis(250);
 /// A fetch of remote log metadata that returned nothing new in less than this time is not repeated at once.
 const QUICK_MS: Millis = 100;
-/// How long a partition may be unread before that is a problem, and how often it is logged.
-const PROBLEM_MS: [Millis; 2] = [30_000, 60_000];
+/// How long a partition may be unread before that is a problem.
+const STALLED_MS: Millis = 30_000;
+/// How often that problem is logged.
+const WARNING_MS: Millis = 60_000;
 /// How long a catalog that no replica needs is kept: it is still used to clean up after a deleted topic.
 const UNWANTED_MS: Millis = 10 * 60_000;
 /// The backoff between attempts to create `__remote_log_metadata`.
@@ -54,8 +54,10 @@ pub struct MetadataReader {
     tiering: Arc<Tiering>,
     /// The id of the `__remote_log_metadata` topic from which the catalogs were read.
     topic_id: Option<TopicId>,
-    /// The metadata partitions that this broker must read, and the image from which they were computed.
-    wanted: (BTreeSet<PartitionId>, Option<Arc<Image>>),
+    /// The metadata partitions that this broker must read.
+    wanted: BTreeSet<PartitionId>,
+    /// The image from which `wanted` was computed.
+    wanted_from: Option<Arc<Image>>,
     followed: BTreeMap<PartitionId, Followed>,
     /// The brokers with a request in flight.
     busy: BTreeSet<NodeId>,
@@ -63,7 +65,9 @@ pub struct MetadataReader {
     create_at: Millis,
     /// When `__remote_log_metadata` was last usable, or else when the actor started.
     usable_at: Millis,
+    /// The last error, as the end of the sentence that the topic cannot be read.
     error: String,
+    /// When that problem was last logged.
     logged_at: Option<Millis>,
     watch: DeathWatch,
 }
@@ -72,10 +76,11 @@ impl MetadataReader {
     /// An actor that has read nothing.
     pub fn new(tiering: Arc<Tiering>, watch: DeathWatch) -> Self {
         Self {
-            usable_at: tiering.passed(),
+            usable_at: tiering.monotonic_now(),
             tiering,
             topic_id: None,
-            wanted: Default::default(),
+            wanted: BTreeSet::new(),
+            wanted_from: None,
             followed: BTreeMap::new(),
             busy: BTreeSet::new(),
             create_at: 0,
@@ -85,16 +90,18 @@ impl MetadataReader {
         }
     }
 
+    /// Creates the topic if it is missing, and otherwise reads the partitions that this broker
+    /// needs.
     fn tick(&mut self, ctx: &mut Context<Self>) {
         let image = self.tiering.node.image.load_full();
-        let now = self.tiering.passed();
+        let now = self.tiering.monotonic_now();
         let partitions = self.tiering.node.settings.partitions as usize;
         match image.topics.by_name(REMOTE_LOG_TOPIC) {
             None => self.create(&image, now, ctx),
             Some(topic) if topic.partitions.len() != partitions => {
-                let found = topic.partitions.len();
+                let actual = topic.partitions.len();
                 self.error = format!(
-                    "it has {found} partitions, and remote.log.metadata.topic.num.partitions is {partitions}"
+                    "it has {actual} partitions, and remote.log.metadata.topic.num.partitions is {partitions}"
                 );
             }
             Some(topic) => {
@@ -115,23 +122,28 @@ impl MetadataReader {
         if now < self.create_at {
             return;
         }
+
         self.create_at = Millis::MAX;
         let tiering = self.tiering.clone();
         let creating = async move {
             let node = &tiering.node;
             let topics = vec![crate::settings::topic(&tiering.node.settings)];
             let request = CreateTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() };
-            let response = node.forwarders.ask(node.node_id, &request).await;
-            let result =
-                response.map_err(|code| code.to_string())?.topics.pop().unwrap_or_default();
+            let mut response = node
+                .forwarders
+                .ask(node.node_id, &request)
+                .await
+                .map_err(|code| code.to_string())?;
+            let result = response.topics.pop().unwrap_or_default();
             match reading::code(result.error_code) {
                 ErrorCode::None | ErrorCode::TopicAlreadyExists => Ok(()),
                 code => Err(result.error_message.unwrap_or_else(|| code.to_string())),
             }
         };
+
         ctx.spawn(wrap_future::<_, Self>(creating).map(
             |created: Result<(), String>, reader, _| {
-                reader.create_at = reader.tiering.passed() + CREATE_PAUSE_MS;
+                reader.create_at = reader.tiering.monotonic_now() + CREATE_PAUSE_MS;
                 if let Err(why) = created {
                     reader.error = format!("it cannot be created: {why}");
                 }
@@ -139,35 +151,39 @@ impl MetadataReader {
         ));
     }
 
-    /// Creates and drops catalogs according to the cluster metadata.
+    /// Creates a catalog, from its snapshot if there is one, for each metadata partition that this
+    /// broker needs by `image`. Drops those that have not been needed for [`UNWANTED_MS`], and all
+    /// of them if the `topic` was created anew.
     fn follow(&mut self, image: &Arc<Image>, topic: &TopicImage, now: Millis) {
         let tiering = &self.tiering;
-        let (wanted, known) = &mut self.wanted;
         if self.topic_id.replace(topic.id) != Some(topic.id) {
             self.followed.clear();
             tiering.tier().change_catalogs(BTreeMap::clear);
         }
-        let is_same = |known: &Arc<Image>| {
-            known.topics.is_same(&image.topics) && known.configs.is_same(&image.configs)
-        };
-        if !known.as_ref().is_some_and(is_same) {
-            *wanted = needed(tiering, image, topic);
-            *known = Some(image.clone());
+
+        let is_up_to_date = self.wanted_from.as_ref().is_some_and(|earlier| {
+            earlier.topics.is_same(&image.topics) && earlier.configs.is_same(&image.configs)
+        });
+        if !is_up_to_date {
+            self.wanted = needed_partitions(tiering, image, topic);
+            self.wanted_from = Some(image.clone());
         }
-        for number in wanted.iter().copied() {
+
+        for number in self.wanted.iter().copied() {
             let followed = self.followed.entry(number).or_insert_with(|| {
                 let (files, dir) = &tiering.node.snapshots;
-                let catalog = snapshot::read(&**files, dir, (topic.id, number)).unwrap_or_default();
+                let catalog = snapshot::read(&**files, dir, topic.id, number).unwrap_or_default();
                 let stored_offset = catalog.next_offset;
-                tiering.tier().change_catalogs(|all| all.insert(number, catalog));
+                tiering.tier().change_catalogs(|catalogs| catalogs.insert(number, catalog));
                 Followed { wanted_at: now, read_at: now, stored_offset }
             });
             followed.wanted_at = now;
         }
+
         self.followed.retain(|number, followed| {
             let stays = now - followed.wanted_at < UNWANTED_MS;
             if !stays {
-                tiering.tier().change_catalogs(|all| all.remove(number));
+                tiering.tier().change_catalogs(|catalogs| catalogs.remove(number));
             }
             stays
         });
@@ -184,86 +200,70 @@ impl MetadataReader {
                 self.error = ErrorCode::LeaderNotAvailable.to_string();
                 continue;
             };
-            let read_request = |catalog: &Catalog| ReadRequest {
-                number,
-                leader_epoch: partition.leader_epoch,
-                offset: catalog.next_offset,
-                needs_end: catalog.needed_offset.is_none(),
-            };
-            if !self.busy.contains(&leader) {
-                by_leader
-                    .entry(leader)
-                    .or_default()
-                    .extend(self.tiering.tier().with_catalog(number, read_request));
+            if self.busy.contains(&leader) {
+                continue;
             }
-        }
-        for (leader, read_requests) in by_leader {
-            self.busy.insert(leader);
-            let tiering = self.tiering.clone();
-            let topic_id = topic.id;
-            let begun = self.tiering.passed();
-            let asking = async move {
-                reading::ask(&tiering.node.readers, leader, topic_id, read_requests).await
-            };
-            ctx.spawn(wrap_future::<_, Self>(asking).map(move |news, reader, ctx| {
-                let now = reader.tiering.passed();
-                let mut goes_on = false;
-                for (number, news) in news {
-                    goes_on |= reader.topic_id == Some(topic_id) && reader.take(number, news, now);
-                }
-                if goes_on || now - begun >= QUICK_MS {
-                    reader.busy.remove(&leader);
-                    return reader.ask_idle(ctx);
-                }
-                ctx.run_later(TICK, move |reader, ctx| {
-                    reader.busy.remove(&leader);
-                    reader.ask_idle(ctx);
+
+            let request =
+                self.tiering.tier().with_catalog(number, |catalog: &Catalog| ReadRequest {
+                    number,
+                    leader_epoch: partition.leader_epoch,
+                    offset: catalog.next_offset,
+                    needs_end: catalog.needed_offset.is_none(),
                 });
-            }));
+            by_leader.entry(leader).or_default().extend(request);
+        }
+
+        for (leader, read_requests) in by_leader {
+            self.ask(leader, topic.id, read_requests, ctx);
         }
     }
 
+    /// Sends `read_requests` to `leader`, applies its answers, and asks again. A quick answer
+    /// without anything new is followed by a pause, so that errors cause no busy loop.
+    fn ask(
+        &mut self,
+        leader: NodeId,
+        topic_id: TopicId,
+        read_requests: Vec<ReadRequest>,
+        ctx: &mut Context<Self>,
+    ) {
+        self.busy.insert(leader);
+        let tiering = self.tiering.clone();
+        let begun = self.tiering.monotonic_now();
+        let asking = async move {
+            reading::ask(&tiering.node.readers, leader, topic_id, read_requests).await
+        };
+
+        ctx.spawn(wrap_future::<_, Self>(asking).map(move |answers, reader, ctx| {
+            let now = reader.tiering.monotonic_now();
+            let mut has_changed = false;
+            for (number, news) in answers {
+                has_changed |= reader.topic_id == Some(topic_id) && reader.apply(number, news, now);
+            }
+
+            let ask_again = move |reader: &mut Self, ctx: &mut Context<Self>| {
+                reader.busy.remove(&leader);
+                reader.ask_idle(ctx);
+            };
+            if has_changed || now - begun >= QUICK_MS {
+                ask_again(reader, ctx);
+            } else {
+                ctx.run_later(TICK, ask_again);
+            }
+        }));
+    }
+
     /// Applies a leader's response for a partition, and returns whether its catalog has changed.
-    fn take(&mut self, number: PartitionId, news: News, now: Millis) -> bool {
-        let (tier, Some(followed)) = (self.tiering.tier(), self.followed.get_mut(&number)) else {
-            return false;
-        };
-        let change = |change: &dyn Fn(&mut Catalog) -> bool| {
-            tier.change_catalogs(|all| all.get_mut(&number).is_some_and(change))
-        };
+    fn apply(&mut self, number: PartitionId, news: News, now: Millis) -> bool {
+        let Some(followed) = self.followed.get_mut(&number) else { return false };
         match news {
-            News::End(end) => change(&|catalog| *catalog.needed_offset.get_or_insert(end) == end),
-            // Ignore these records: the catalog has been reset since they were requested.
-            News::Records(from, _)
-                if tier.with_catalog(number, |one| one.next_offset) < Some(from) =>
-            {
-                false
-            }
-            News::Records(_, bytes) => {
-                let decoded = reading::decode(&bytes);
-                let is_complete = tier.with_catalog(number, Catalog::is_complete) == Some(true);
-                match &decoded.error {
-                    Some(error) => self.error.clone_from(error),
-                    // A leader may answer fetches but never report its end offset. That is no progress: nothing is
-                    // uploaded or deleted then.
-                    None if bytes.is_empty() && !is_complete => {}
-                    None => followed.read_at = now,
-                }
-                let has_grown = !bytes.is_empty()
-                    && change(&|catalog| {
-                        let before = catalog.next_offset;
-                        decoded.records.iter().for_each(|(at, record)| catalog.apply(*at, record));
-                        catalog.next_offset = catalog.next_offset.max(decoded.next_offset);
-                        catalog.next_offset > before
-                    });
-                if has_grown {
-                    self.store(number);
-                }
-                has_grown
-            }
+            News::End(end) => self
+                .change_catalog(number, |catalog| *catalog.needed_offset.get_or_insert(end) == end),
+            News::Records(from, bytes) => self.apply_records(number, from, &bytes, now),
             News::OutOfRange(start) => {
                 followed.stored_offset = 0;
-                change(&|catalog| {
+                self.change_catalog(number, |catalog| {
                     restart(number, catalog, start);
                     false
                 })
@@ -275,49 +275,112 @@ impl MetadataReader {
         }
     }
 
+    /// Applies the batches that were fetched from the offset `from`, and returns whether the
+    /// catalog has advanced.
+    fn apply_records(
+        &mut self,
+        number: PartitionId,
+        from: Offset,
+        bytes: &[u8],
+        now: Millis,
+    ) -> bool {
+        let tier = self.tiering.tier();
+        // Ignore these records: the catalog has been reset since they were requested.
+        if tier.with_catalog(number, |catalog| catalog.next_offset) < Some(from) {
+            return false;
+        }
+
+        let decoded = reading::decode(bytes);
+        let is_complete = tier.with_catalog(number, Catalog::is_complete) == Some(true);
+        // A leader may answer fetches but never report its end offset. That is no progress: nothing
+        // is uploaded or deleted then.
+        let is_progress = !bytes.is_empty() || is_complete;
+        if let Some(error) = &decoded.error {
+            self.error.clone_from(error);
+        } else if is_progress && let Some(followed) = self.followed.get_mut(&number) {
+            followed.read_at = now;
+        }
+        if bytes.is_empty() {
+            return false;
+        }
+
+        let has_grown = self.change_catalog(number, |catalog| {
+            let before = catalog.next_offset;
+            for (offset, record) in &decoded.records {
+                catalog.apply(*offset, record);
+            }
+            catalog.next_offset = catalog.next_offset.max(decoded.next_offset);
+            catalog.next_offset > before
+        });
+        if has_grown {
+            self.store(number);
+        }
+        has_grown
+    }
+
+    /// Changes the catalog of a metadata partition, and returns the result of `change`; `false` if
+    /// there is no such catalog.
+    fn change_catalog(&self, number: PartitionId, change: impl Fn(&mut Catalog) -> bool) -> bool {
+        self.tiering
+            .tier()
+            .change_catalogs(|catalogs| catalogs.get_mut(&number).is_some_and(&change))
+    }
+
     /// Writes a catalog's snapshot file, if enough records were applied since the last snapshot.
     fn store(&mut self, number: PartitionId) {
-        let Some((followed, topic_id)) = self.followed.get_mut(&number).zip(self.topic_id) else {
-            return;
-        };
-        let due = |catalog: &Catalog| {
-            let new = catalog.next_offset - followed.stored_offset;
-            let copies =
-                || catalog.iter().map(|copies| copies.iter().len() as Offset).sum::<Offset>();
-            (catalog.is_complete() && new >= SNAPSHOT_RECORDS && new >= copies())
-                .then(|| catalog.clone())
-        };
-        let Some(catalog) = self.tiering.tier().with_catalog(number, due).flatten() else { return };
+        let Some(followed) = self.followed.get_mut(&number) else { return };
+        let Some(topic_id) = self.topic_id else { return };
+        let due = self.tiering.tier().with_catalog(number, |catalog: &Catalog| {
+            is_snapshot_due(catalog, followed.stored_offset).then(|| catalog.clone())
+        });
+        let Some(catalog) = due.flatten() else { return };
+
         followed.stored_offset = catalog.next_offset;
         let (files, dir) = self.tiering.node.snapshots.clone();
         drop(vltava_runtime::blocking::spawn_blocking(move || {
-            if let Err(error) = snapshot::write(&*files, &dir, (topic_id, number), &catalog) {
+            if let Err(error) = snapshot::write(&*files, &dir, topic_id, number, &catalog) {
                 tracing::warn!(number, %error, "cannot write a snapshot of {REMOTE_LOG_TOPIC}; the next start will read more of the topic");
             }
         }));
     }
 
+    /// Updates the actor's status line, and the node's problem if a partition has long been unread.
     fn report(&mut self, now: Millis) {
         let tier = self.tiering.tier();
-        let is_ready =
-            |number: &&PartitionId| tier.with_catalog(**number, Catalog::is_complete) == Some(true);
-        let ready = self.followed.keys().filter(is_ready).count();
-        let all = self.followed.len();
-        self.watch.detail(format!("{ready} of {all} partitions are read to their end"));
-        let oldest =
-            self.followed.values().map(|one| one.read_at).fold(self.usable_at, Millis::min);
-        let problem = (now - oldest >= PROBLEM_MS[0]).then(|| {
+        let ready = self
+            .followed
+            .keys()
+            .filter(|&&number| tier.with_catalog(number, Catalog::is_complete) == Some(true))
+            .count();
+        let total = self.followed.len();
+        self.watch.detail(format!("{ready} of {total} partitions are read to their end"));
+
+        let oldest = self
+            .followed
+            .values()
+            .map(|followed| followed.read_at)
+            .fold(self.usable_at, Millis::min);
+        let problem = (now - oldest >= STALLED_MS).then(|| {
             let error = &self.error;
             format!("tiered storage is stalled, because {REMOTE_LOG_TOPIC} cannot be read: {error}")
         });
         if let Some(text) = &problem
-            && self.logged_at.is_none_or(|at| now - at >= PROBLEM_MS[1])
+            && self.logged_at.is_none_or(|logged_at| now - logged_at >= WARNING_MS)
         {
             self.logged_at = Some(now);
             tracing::warn!("{text}");
         }
         tier.set_node_problem("metadata", problem);
     }
+}
+
+/// Whether `catalog` is read to its end, and has enough records after `stored_offset` to be worth a
+/// new snapshot: see [`SNAPSHOT_RECORDS`].
+fn is_snapshot_due(catalog: &Catalog, stored_offset: Offset) -> bool {
+    let new_records = catalog.next_offset - stored_offset;
+    catalog.is_complete()
+        && new_records >= SNAPSHOT_RECORDS
+        && new_records >= catalog.iter().map(|copies| copies.iter().len() as Offset).sum::<Offset>()
 }
 
 /// Recovers from an out-of-range fetch, after the partition has turned out to start at `start`.
@@ -334,21 +397,35 @@ fn restart(number: PartitionId, catalog: &mut Catalog, start: Offset) {
 }
 
 /// The partitions of `__remote_log_metadata` that this broker leads, or that have the metadata of its replicas.
-fn needed(tiering: &Tiering, image: &Image, topic: &TopicImage) -> BTreeSet<PartitionId> {
-    let me = tiering.node.node_id;
-    let led = topic.partitions.iter().filter(|(_, partition)| partition.leader == me);
-    let mut needed: BTreeSet<_> = led.map(|(number, _)| number).collect();
-    for (name, own) in image.configs.of_kind(ResourceType::TOPIC) {
+fn needed_partitions(
+    tiering: &Tiering,
+    image: &Image,
+    topic: &TopicImage,
+) -> BTreeSet<PartitionId> {
+    let node_id = tiering.node.node_id;
+    let mut numbers: BTreeSet<_> = topic
+        .partitions
+        .iter()
+        .filter(|(_, partition)| partition.leader == node_id)
+        .map(|(number, _)| number)
+        .collect();
+
+    for (name, settings) in image.configs.of_kind(ResourceType::TOPIC) {
         let Some(topic) = image.topics.by_name(name) else { continue };
-        let is_set =
-            |key: &str| own.get(key).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
-        if is_set("remote.storage.enable") || is_set("remote.log.delete.on.disable") {
-            let here = topic.partitions.iter().filter(|(_, partition)| partition.is_replica(me));
-            let ids = here.map(|(partition, _)| TopicIdPartition { topic_id: topic.id, partition });
-            needed.extend(ids.map(|id| tiering.tier().catalog_of(&id)));
+        let is_set = |key: &str| {
+            settings.get(key).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+        };
+        if !is_set("remote.storage.enable") && !is_set("remote.log.delete.on.disable") {
+            continue;
+        }
+
+        for (id, partition) in topic.registrations() {
+            if partition.is_replica(node_id) {
+                numbers.insert(tiering.tier().catalog_of(&id));
+            }
         }
     }
-    needed
+    numbers
 }
 
 impl Actor for MetadataReader {

@@ -23,9 +23,11 @@ const UNPACKED_MAX: usize = 64 << 20;
 /// A partition that is to be read.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReadRequest {
+    /// The partition of the metadata topic.
     pub(super) number: PartitionId,
     /// The leader epoch. It fences a former leader, which may lack records that this broker has relied on.
     pub(super) leader_epoch: LeaderEpoch,
+    /// The offset to fetch from.
     pub(super) offset: Offset,
     /// Whether the partition's end offset is still unknown and must be requested.
     pub(super) needs_end: bool,
@@ -40,10 +42,12 @@ pub(super) enum News {
     Records(Offset, Bytes),
     /// The requested offset is out of range. Holds the partition's start offset.
     OutOfRange(Offset),
+    /// The request has failed for this partition.
     Failed(ErrorCode),
 }
 
-/// Makes one round of requests to `leader`.
+/// Makes one round of requests to `leader`: asks for the end offsets that are still unknown, and
+/// then fetches records from all partitions. A partition may so get two results.
 pub(super) async fn ask(
     peers: &Peers,
     leader: NodeId,
@@ -52,27 +56,38 @@ pub(super) async fn ask(
 ) -> Vec<(PartitionId, News)> {
     let leader = Peer(peers, leader);
     let mut news = Vec::new();
-    let target = |one: &ReadRequest| {
-        Target::new(REMOTE_LOG_TOPIC, one.number).with_id(topic_id).in_epoch(one.leader_epoch)
+    let target = |request: &ReadRequest| {
+        Target::new(REMOTE_LOG_TOPIC, request.number)
+            .with_id(topic_id)
+            .in_epoch(request.leader_epoch)
     };
-    let new: Vec<_> = read_requests.iter().filter(|one| one.needs_end).map(target).collect();
-    for (number, end) in internal_topic::offsets(&leader, &new, LATEST).await {
+    let without_end: Vec<_> =
+        read_requests.iter().filter(|request| request.needs_end).map(target).collect();
+    for (number, end) in internal_topic::offsets(&leader, &without_end, LATEST).await {
         news.push((number, end.map_or_else(|error| News::Failed(error.into()), News::End)));
     }
-    let wait_ms = if news.iter().any(|(_, one)| matches!(one, News::End(_))) { 0 } else { WAIT_MS };
-    let wanted: Vec<_> = read_requests.iter().map(|one| (target(one), one.offset)).collect();
+
+    // A catalog that has just learned its end may be complete, so that news must not wait for a
+    // fetch.
+    let wait_ms =
+        if news.iter().any(|(_, result)| matches!(result, News::End(_))) { 0 } else { WAIT_MS };
+    let wanted: Vec<_> =
+        read_requests.iter().map(|request| (target(request), request.offset)).collect();
     for (number, read) in internal_topic::read(&leader, &wanted, BYTES_MAX, wait_ms).await {
-        let Some(asked) = read_requests.iter().find(|one| one.number == number) else { continue };
-        let found = match read {
+        let Some(asked) = read_requests.iter().find(|request| request.number == number) else {
+            continue;
+        };
+        let result = match read {
             Ok(Read::Batches(batches)) => News::Records(asked.offset, batches),
             Ok(Read::OutOfRange(start)) => News::OutOfRange(start),
             Err(error) => News::Failed(error.into()),
         };
-        news.push((number, found));
+        news.push((number, result));
     }
     news
 }
 
+/// The error with this number; `UNKNOWN_SERVER_ERROR` if this release does not know it.
 pub(super) fn code(number: i16) -> ErrorCode {
     ErrorCode::from_code(number).unwrap_or(ErrorCode::UnknownServerError)
 }

@@ -15,27 +15,31 @@ const AT_ONCE: usize = 100;
 
 /// The master key that a topic's remote segments should have: none if the setting is lost, and `Some(None)` if it is
 /// off.
-fn wanted(replica: &Replica) -> Option<Option<String>> {
+fn wanted_master(replica: &Replica) -> Option<Option<String>> {
     let settings = replica.settings().log.clone();
     let key = settings.encryption_key.as_deref().map(str::to_owned);
     (key.is_some() || settings.encryption_off).then_some(key)
 }
 
+/// The master keys that a remote segment may need, by its metadata.
 fn masters_of(copy: &RemoteSegment) -> Vec<String> {
     masters_in(copy.custom_metadata())
 }
 
-fn naming(copy: &RemoteSegment, masters: &[String]) -> RemoteSegment {
+/// Returns `copy` with metadata that names these `masters`.
+fn with_master_names(copy: &RemoteSegment, masters: &[String]) -> RemoteSegment {
     let mut named = copy.clone();
     named.set_custom_metadata(with_masters(copy.custom_metadata(), masters).as_deref());
     named
 }
 
 impl Tiering {
-    /// One rewrap round on a leader. Unencrypted segments stay so, and those whose key is destroyed stay as they are.
+    /// Rewraps those remote segments of a leader that do not have the topic's present master key.
+    /// Unencrypted segments stay so, and those whose key is destroyed stay as they are.
     pub(super) async fn rekey(&self, replica: &Replica) -> Result<(), String> {
         let storage = &self.tier().storage;
-        let (Some(master), Some(copies)) = (wanted(replica), self.tier().copies(&replica.id))
+        let (Some(master), Some(copies)) =
+            (wanted_master(replica), self.tier().copies(&replica.id))
         else {
             return Ok(());
         };
@@ -43,41 +47,49 @@ impl Tiering {
         if !storage.is_encrypted() || !target.iter().all(|name| storage.has_master(name)) {
             return Ok(());
         }
-        let is_due = |copy: &&RemoteSegment| {
-            let masters = masters_of(copy);
-            copy.state == RemoteSegmentState::Finished
-                && masters != target
-                && masters.iter().any(|name| storage.has_master(name))
-        };
-        let due: Vec<_> = copies.iter().filter(is_due).collect();
-        for some in due.chunks(AT_ONCE) {
+
+        let due: Vec<_> = copies
+            .iter()
+            .filter(|copy| {
+                let masters = masters_of(copy);
+                copy.state == RemoteSegmentState::Finished
+                    && masters != target
+                    && masters.iter().any(|name| storage.has_master(name))
+            })
+            .collect();
+        for chunk in due.chunks(AT_ONCE) {
             // Confirm the leadership first: a former leader may have outdated settings.
-            if !replica.still_leads().await || wanted(replica).as_ref() != Some(&master) {
+            if !replica.still_leads().await || wanted_master(replica).as_ref() != Some(&master) {
                 break;
             }
-            self.rekey_some(&copies, some, &target).await?;
+            self.rekey_chunk(&copies, chunk, &target).await?;
         }
         Ok(())
     }
 
-    async fn rekey_some(
+    /// Rewraps the segments in `chunk` for `target`, which has the new master key, or none. Stops
+    /// at the first error of the store, and records the segments that are done by then.
+    async fn rekey_chunk(
         &self,
         copies: &RemoteSegments,
-        some: &[&RemoteSegment],
+        chunk: &[&RemoteSegment],
         target: &[String],
     ) -> Result<(), String> {
-        let with_both = |copy: &&RemoteSegment| {
+        // Until a segment is rewrapped, it may need the old key as well as the new one.
+        let mut announced = Vec::new();
+        for copy in chunk {
             let masters = masters_of(copy);
-            let new = target.first()?;
-            (!masters.contains(new)).then(|| naming(copy, &[&masters[..], target].concat()))
-        };
-        let announced: Vec<_> = some.iter().filter_map(with_both).collect();
+            if target.first().is_some_and(|new| !masters.contains(new)) {
+                announced.push(with_master_names(copy, &[&masters[..], target].concat()));
+            }
+        }
         self.mark(copies.partition(), &announced, RemoteSegmentState::Finished).await?;
+
         let mut done = Vec::new();
         let mut failure = None;
-        for copy in some {
+        for copy in chunk {
             match self.tier().storage.rewrap(&copies.key(copy), target.first().cloned()).await {
-                Ok(()) => done.push(naming(copy, target)),
+                Ok(()) => done.push(with_master_names(copy, target)),
                 // A missing or damaged segment is reported when it is read.
                 Err(StoreError::NotFound(_) | StoreError::Damaged(_)) => {}
                 Err(error) => {
@@ -87,6 +99,7 @@ impl Tiering {
                 }
             }
         }
+
         self.mark(copies.partition(), &done, RemoteSegmentState::Finished).await?;
         failure.map_or(Ok(()), Err)
     }

@@ -28,31 +28,40 @@ impl Tiering {
             return Ok(());
         }
         let node = self.node.node_id;
-        let found = self.report_of(node).await.map_err(|error| error.to_string())?;
-        self.change_ledger(move |ledger| ledger.begin(node, found.map(|report| report.stamp))).await
+        let stored = self.report_of(node).await.map_err(|error| error.to_string())?;
+        self.change_ledger(move |ledger| ledger.begin(node, stored.map(|report| report.stamp)))
+            .await
     }
 
-    /// Adds the shared objects before `unsettled`, and the referenced ones, to the ledger; then uploads the report.
+    /// Adds the shared objects before `unsettled`, and those that `report` needs, to the ledger.
+    /// Then gives the report its next stamp, and uploads it.
+    ///
+    /// Fails without an upload if the store has a report of this broker that these disks have not
+    /// written.
     pub(super) async fn publish(
         &self,
-        own: &mut Report,
+        report: &mut Report,
         unsettled: ObjectId,
     ) -> Result<(), String> {
-        let found = self
-            .report_of(unsettled.node)
-            .await
-            .map_err(|error| error.to_string())?
-            .map(|report| report.stamp)
-            .filter(|_| is_guarded());
-        let referred: Vec<_> = own.needs.newest().filter(|one| one.run != unsettled.run).collect();
+        let stored_report =
+            self.report_of(unsettled.node).await.map_err(|error| error.to_string())?;
+        let stored_stamp = match stored_report {
+            Some(stored) if is_guarded() => Some(stored.stamp),
+            _ => None,
+        };
+
+        let referred: Vec<_> =
+            report.needs.newest().filter(|object| object.run != unsettled.run).collect();
         let is_synced = self.sync_references().await;
         let adopted = self.adopted_runs();
         let stamp = self.change_ledger(move |ledger| {
             if is_synced {
                 ledger.cover_before(unsettled);
-                referred.into_iter().for_each(|object| ledger.cover_referred(object));
+                for object in referred {
+                    ledger.cover_referred(object);
+                }
             }
-            ledger.next_report((unsettled.node, unsettled.run), found, &adopted)
+            ledger.next_report(unsettled.node, unsettled.run, stored_stamp, &adopted)
         });
         let stamp = stamp.await?.map_err(|run| {
             format!(
@@ -64,9 +73,10 @@ impl Tiering {
             )
         });
         self.set_problem("foreign report", stamp.as_ref().err().map(|why| not_deleted(why)));
-        own.stamp = stamp?;
+        report.stamp = stamp?;
+
         let path = self.report_path(unsettled.node);
-        let written = self.tier().storage.put_shared(&path, own.encode().into()).await;
+        let written = self.tier().storage.put_shared(&path, report.encode().into()).await;
         written.map_err(|error| error.to_string())
     }
 
@@ -127,14 +137,17 @@ impl Tiering {
         let nodes: BTreeSet<NodeId> = assigned.iter().map(|(node, ..)| *node).collect();
         let mut reports = BTreeMap::new();
         for node in nodes.into_iter().filter(|node| *node != self.node.node_id) {
-            let report = self.report_of(node).await?;
-            let report = report.filter(|report| report.incarnation == incarnation(image, node));
-            reports.extend(report.map(|report| (node, report)));
+            if let Some(report) = self.report_of(node).await?
+                && report.incarnation == incarnation(image, node)
+            {
+                reports.insert(node, report);
+            }
         }
         Ok(reports)
     }
 }
 
+/// The id of the broker's registered process; zero if it is not registered.
 fn incarnation(image: &Image, node: NodeId) -> Uuid {
     image.cluster.broker(node).map_or(Uuid::ZERO, |broker| broker.incarnation_id)
 }
@@ -144,6 +157,7 @@ pub(super) fn is_guarded() -> bool {
     !faults::is_planted("unknown-run-swept")
 }
 
+/// The text of the node's problem when a sweep has failed for this reason.
 pub(super) fn not_deleted(why: &str) -> String {
     format!("shared objects of diskless topics are not deleted: {why}")
 }
@@ -152,20 +166,24 @@ pub(super) fn not_deleted(why: &str) -> String {
 /// be read, or the epoch has changed meanwhile.
 async fn needs_of(replica: &Replica) -> Option<((LeaderEpoch, Offset), Needs)> {
     // Read the log's state in the partition's actor, so that no append of an earlier epoch is in progress.
-    let seen = replica.with_log(|log| {
+    let state = replica.with_log(|log| {
         (log.view().leader_epoch(), log.view().high_watermark(), log.view().segments())
     });
-    let (epoch, committed, segments) = seen.await.ok()?;
-    let spared = usize::from(faults::is_planted("needed-object-swept"));
+    let (epoch, committed, segments) = state.await.ok()?;
+
+    let skipped = usize::from(faults::is_planted("needed-object-swept"));
     let reading = spawn_blocking(move || -> Result<Needs, Error> {
         // The objects of deleted segments may go after this report, so those segments must never come back.
-        segments.first().map_or(Ok(()), |first| first.sync_directory())?;
+        if let Some(first) = segments.first() {
+            first.sync_directory()?;
+        }
         let mut needs = Needs::default();
-        for segment in segments.iter().rev().skip(spared) {
+        for segment in segments.iter().rev().skip(skipped) {
             segment.add_needs(&mut needs)?;
         }
         Ok(needs)
     });
+
     match reading.await.ok()? {
         Ok(needs) => (replica.leader_epoch() == epoch).then_some(((epoch, committed), needs)),
         Err(error) => {

@@ -23,13 +23,15 @@ fn path(dir: &Path, number: PartitionId) -> PathBuf {
     dir.join(format!("remote-log-metadata-{number}.snapshot"))
 }
 
-/// Writes the catalog of the partition `number`.
+/// Writes the catalog of the partition `number` of the metadata topic, whose id is `topic_id`.
 pub(super) fn write(
     files: &dyn Files,
     dir: &Path,
-    (topic_id, number): (TopicId, PartitionId),
+    topic_id: TopicId,
+    number: PartitionId,
     catalog: &Catalog,
 ) -> io::Result<()> {
+    // The crc is filled in at the end.
     let mut bytes = vec![0, 0, 0, 0, VERSION];
     bytes.extend(topic_id.as_bytes());
     bytes.extend(catalog.next_offset.to_be_bytes());
@@ -42,6 +44,7 @@ pub(super) fn write(
             bytes.extend_from_slice(&record);
         }
     }
+
     let crc = checksum(&bytes[4..]);
     bytes[..4].copy_from_slice(&crc.to_be_bytes());
     replace(files, &path(dir, number), &bytes, Durability::Content)
@@ -51,16 +54,24 @@ pub(super) fn write(
 pub(super) fn read(
     files: &dyn Files,
     dir: &Path,
-    (topic_id, number): (TopicId, PartitionId),
+    topic_id: TopicId,
+    number: PartitionId,
 ) -> Option<Catalog> {
     let mut bytes = Bytes::from(files.read(&path(dir, number)).ok()?);
-    let is_sound = bytes.try_get_u32().ok()? == checksum(&bytes)
+    let is_valid = bytes.try_get_u32().ok()? == checksum(&bytes)
         && bytes.try_get_u8().ok()? == VERSION
         && bytes.try_get_u128().ok()?.to_be_bytes() == *topic_id.as_bytes();
-    let mut catalog = is_sound.then(Catalog::default)?;
+    if !is_valid {
+        return None;
+    }
+
+    let mut catalog = Catalog::default();
     catalog.next_offset = bytes.try_get_i64().ok()?;
     while !bytes.is_empty() {
-        let len = Some(bytes.try_get_u32().ok()? as usize).filter(|len| *len <= bytes.len())?;
+        let len = bytes.try_get_u32().ok()? as usize;
+        if len > bytes.len() {
+            return None;
+        }
         match RemoteLogRecord::decode(bytes.split_to(len)).ok()? {
             RemoteLogRecord::RemoteLogSegmentMetadata(record) => catalog.restore(&record),
             _ => return None,
@@ -81,7 +92,7 @@ mod tests {
     fn a_catalog_comes_back_unless_the_file_is_damaged_or_of_another_topic() {
         let files = MemoryFiles::new();
         let dir = Path::new("/data");
-        let topic = (Uuid::random(), 7);
+        let topic_id = Uuid::random();
         files.create_dir(dir).expect("there is room");
         let id = TopicIdPartition { topic_id: Uuid::random(), partition: 1 };
         let epochs = vec![EpochEntry { epoch: 2, start_offset: 5 }];
@@ -91,12 +102,12 @@ mod tests {
         let mut catalog = Catalog::default();
         catalog.restore(&copy.record(("t", id), 1));
         catalog.next_offset = 42;
-        write(&files, dir, topic, &catalog).expect("there is room");
-        let found = read(&files, dir, topic).expect("it is sound");
+        write(&files, dir, topic_id, 7, &catalog).expect("there is room");
+        let found = read(&files, dir, topic_id, 7).expect("it is sound");
         assert_eq!(found.get(&id).and_then(|copies| copies.get(copy.id)), Some(&copy));
         assert!(found.next_offset == 42 && !found.is_complete());
-        assert!(read(&files, dir, (Uuid::random(), 7)).is_none());
+        assert!(read(&files, dir, Uuid::random(), 7).is_none());
         files.flip_bit(&path(dir, 7), 400).expect("it is that long");
-        assert!(read(&files, dir, topic).is_none());
+        assert!(read(&files, dir, topic_id, 7).is_none());
     }
 }

@@ -21,39 +21,20 @@ const SEGMENT_BYTES_MAX: u64 = 16 << 20;
 pub(super) struct Strays(BTreeMap<PathBuf, Needs>);
 
 impl Strays {
-    /// The shared objects that all stray logs in the log directories refer to. Blocks on the disks. Also fails if a log
-    /// is neither a replica's nor set aside yet: `is_diskless` gives none for it.
+    /// Returns the shared objects that the stray logs and the folders of cut records in the log
+    /// directories `dirs` refer to. Blocks on the disks.
+    ///
+    /// `is_diskless` gives `None` for a partition of which this node has no replica. Such a log is
+    /// not set aside yet, and makes the call fail.
     pub(super) fn needs(
         &mut self,
-        (files, dirs): (&dyn Files, &[PathBuf]),
+        files: &dyn Files,
+        dirs: &[PathBuf],
         is_diskless: impl Fn(&TopicPartition) -> Option<bool>,
     ) -> Result<Needs, String> {
-        let mut present = Vec::new();
-        for dir in dirs {
-            // An offline directory can be skipped: its replicas block the sweep anyway.
-            for entry in files.list(dir).unwrap_or_default().iter().filter(|entry| entry.is_dir) {
-                let path = dir.join(&entry.name);
-                match names::directory(&entry.name) {
-                    Directory::Stray(_) => present.push(path.clone()),
-                    Directory::Partition(at) if at.topic != METADATA_TOPIC => {
-                        match is_diskless(&at) {
-                            None => {
-                                return Err(format!("the directory {at} belongs to no replica"));
-                            }
-                            Some(false) => continue,
-                            Some(true) => {}
-                        }
-                    }
-                    _ => continue,
-                }
-                let inside =
-                    files.list(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-                let cuts =
-                    inside.iter().filter(|it| it.is_dir && it.name.starts_with(Kind::Aside.name()));
-                present.extend(cuts.map(|folder| path.join(&folder.name)));
-            }
-        }
+        let mut present = find_set_aside(files, dirs, is_diskless)?;
         self.0.retain(|path, _| present.contains(path));
+
         present.sort();
         for path in present {
             if self.0.contains_key(&path) {
@@ -67,12 +48,51 @@ impl Strays {
             }
             self.0.insert(path, needs);
         }
-        let mut all = Needs::default();
-        self.0.values().for_each(|needs| all.join(needs));
-        Ok(all)
+
+        let mut total = Needs::default();
+        for needs in self.0.values() {
+            total.join(needs);
+        }
+        Ok(total)
     }
 }
 
+/// Lists the stray directories, and the folders of cut records in them and in diskless logs.
+fn find_set_aside(
+    files: &dyn Files,
+    dirs: &[PathBuf],
+    is_diskless: impl Fn(&TopicPartition) -> Option<bool>,
+) -> Result<Vec<PathBuf>, String> {
+    let mut paths = Vec::new();
+    for dir in dirs {
+        // An offline directory can be skipped: its replicas block the sweep anyway.
+        for entry in files.list(dir).unwrap_or_default().iter().filter(|entry| entry.is_dir) {
+            let path = dir.join(&entry.name);
+            match names::directory(&entry.name) {
+                Directory::Stray(_) => paths.push(path.clone()),
+                Directory::Partition(partition) if partition.topic != METADATA_TOPIC => {
+                    let Some(is_diskless) = is_diskless(&partition) else {
+                        return Err(format!("the directory {partition} belongs to no replica"));
+                    };
+                    if !is_diskless {
+                        continue;
+                    }
+                }
+                _ => continue,
+            }
+
+            let inside =
+                files.list(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+            let cuts = inside
+                .iter()
+                .filter(|entry| entry.is_dir && entry.name.starts_with(Kind::Aside.name()));
+            paths.extend(cuts.map(|folder| path.join(&folder.name)));
+        }
+    }
+    Ok(paths)
+}
+
+/// The shared objects that the segments in `dir` refer to. Damaged references are skipped.
 fn needs_in(files: &dyn Files, dir: &Path) -> io::Result<Needs> {
     let mut needs = Needs::default();
     let mut entries = files.list(dir)?;
@@ -81,7 +101,9 @@ fn needs_in(files: &dyn Files, dir: &Path) -> io::Result<Needs> {
         let path = dir.join(&entry.name);
         if files.len(&path)? <= SEGMENT_BYTES_MAX {
             for batch in split(&files.read(&path)?).map_while(Result::ok) {
-                Reference::of(&batch).into_iter().flatten().for_each(|one| needs.add(one.object));
+                if let Ok(Some(reference)) = Reference::of(&batch) {
+                    needs.add(reference.object);
+                }
             }
         }
     }

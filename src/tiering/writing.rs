@@ -45,15 +45,22 @@ impl Tiering {
         copies: impl IntoIterator<Item = &'a RemoteSegment>,
         state: RemoteSegmentState,
     ) -> Result<(), String> {
-        let me = self.node.node_id;
+        let node_id = self.node.node_id;
         let now = self.tier().clock.now();
-        let updates = copies.into_iter().map(|copy| copy.update(partition, state, me, now));
-        let records: Vec<_> =
-            updates.map(RemoteLogRecord::RemoteLogSegmentMetadataUpdate).collect();
-        if records.is_empty() { Ok(()) } else { self.write(partition.1, &records).await }
+        let records: Vec<_> = copies
+            .into_iter()
+            .map(|copy| copy.update(partition, state, node_id, now))
+            .map(RemoteLogRecord::RemoteLogSegmentMetadataUpdate)
+            .collect();
+        if records.is_empty() {
+            return Ok(());
+        }
+        self.write(partition.1, &records).await
     }
 
-    /// Writes records and waits until they are read back. After an error they may or may not be there.
+    /// Writes the metadata `records` of the partition `id` as one batch, and waits until this
+    /// broker has read them back. Retriable errors are retried until the timeout. After an error
+    /// the records may or may not be there.
     async fn write(&self, id: TopicIdPartition, records: &[RemoteLogRecord]) -> Result<(), String> {
         let number = self.tier().catalog_of(&id);
         let mut batch = BatchBuilder::new();
@@ -62,6 +69,7 @@ impl Tiering {
             batch.append(self.tier().clock.now(), None, Some(&value));
         }
         let batch = batch.build();
+
         let mut last_error = ErrorCode::RequestTimedOut;
         let writing = async {
             let mut backoff = BACKOFF;
@@ -78,11 +86,13 @@ impl Tiering {
             self.tier().until_read(number, base_offset + records.len() as Offset - 1).await;
             Ok(())
         };
+
         let written =
             timeout(duration(self.node.settings.wait_ms), writing).await.unwrap_or(Err(last_error));
         written.map_err(|code| format!("{REMOTE_LOG_TOPIC}-{number} cannot be written: {code}"))
     }
 
+    /// Sends a batch to the leader of the metadata partition `number`, and returns its base offset.
     async fn produce(&self, number: PartitionId, batch: Bytes) -> Result<Offset, ErrorCode> {
         let topic = self
             .node
@@ -94,7 +104,7 @@ impl Tiering {
             .ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let leader = topic.partition(number).and_then(|partition| partition.leader());
         let leader = Peer(&self.node.writers, leader.ok_or(ErrorCode::LeaderNotAvailable)?);
-        let at = Target::new(REMOTE_LOG_TOPIC, number).with_id(topic.id);
-        Ok(produce::send(&leader, at, batch, REPLICATION_MS).await?)
+        let target = Target::new(REMOTE_LOG_TOPIC, number).with_id(topic.id);
+        Ok(produce::send(&leader, target, batch, REPLICATION_MS).await?)
     }
 }

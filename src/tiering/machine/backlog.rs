@@ -7,6 +7,7 @@ use vltava_protocol::types::{Millis, Offset};
 pub(crate) struct Closed {
     /// The first offset of the next segment.
     pub(crate) end: Offset,
+    /// The segment's size in bytes.
     pub(crate) size: u64,
 }
 
@@ -24,19 +25,29 @@ pub(crate) struct Limits {
 /// need the disk.
 pub(crate) fn due(closed: &[Closed], limits: Limits, age_ms: impl Fn(usize) -> Millis) -> usize {
     let (lag_ms, lag_bytes) = limits.lag;
-    let mut newer = limits.active_bytes + closed.iter().map(|segment| segment.size).sum::<u64>();
-    let is_due = |(at, segment): &(usize, &Closed)| {
-        newer -= segment.size;
-        let by_size = u64::try_from(lag_bytes).is_ok_and(|lag| newer >= lag);
+    let mut newer_bytes =
+        limits.active_bytes + closed.iter().map(|segment| segment.size).sum::<u64>();
+
+    for (index, segment) in closed.iter().enumerate() {
+        newer_bytes -= segment.size;
+        if segment.end > limits.last_stable_offset {
+            return index;
+        }
+        if u64::try_from(lag_bytes).is_ok_and(|lag| newer_bytes >= lag) {
+            continue;
+        }
+
         // A timestamp in the future must not delay a segment's upload for ever.
-        let by_time = || lag_ms == 0 || (lag_ms > 0 && !(0..lag_ms).contains(&age_ms(*at)));
-        segment.end <= limits.last_stable_offset && (by_size || by_time())
-    };
-    closed.iter().enumerate().take_while(is_due).count()
+        let is_old_enough = lag_ms == 0 || (lag_ms > 0 && !(0..lag_ms).contains(&age_ms(index)));
+        if !is_old_enough {
+            return index;
+        }
+    }
+    closed.len()
 }
 
-/// The longest wait for an upload. A busy partition always has a segment that is due, so one particular segment is
-/// timed.
+/// The longest wait for an upload. A busy partition always has a segment that is due, so one
+/// particular segment is timed: this holds its end offset, and the time since when it is due.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Waiting(Option<(Offset, Millis)>);
 

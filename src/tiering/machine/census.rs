@@ -17,7 +17,9 @@ use vltava_protocol::types::{LeaderEpoch, NodeId, Offset, TopicIdPartition, Uuid
 use vltava_protocol::wire::records::checksum;
 
 const VERSION: u8 = 0;
+/// The size of a report before its replicas.
 const HEAD_BYTES: usize = 45;
+/// The size of one replica in a report.
 const REPLICA_BYTES: usize = 32;
 
 /// Identifies a report: the id of a broker's run (one process lifetime), and the report's number in that run.
@@ -35,7 +37,7 @@ pub(crate) struct Report {
     pub(crate) needs: Needs,
 }
 
-fn uuid(bytes: &mut &[u8]) -> Uuid {
+fn take_uuid(bytes: &mut &[u8]) -> Uuid {
     Uuid::from_bytes(bytes.get_u128().to_be_bytes())
 }
 
@@ -62,17 +64,19 @@ impl Report {
     /// Decodes a report; none if the bytes are damaged, or of another version.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (mut body, crc) = bytes.split_last_chunk::<4>()?;
-        let is_sound = checksum(body) == u32::from_be_bytes(*crc) && body.len() >= HEAD_BYTES;
-        if !is_sound || body.get_u8() != VERSION {
+        let is_valid = checksum(body) == u32::from_be_bytes(*crc) && body.len() >= HEAD_BYTES;
+        if !is_valid || body.get_u8() != VERSION {
             return None;
         }
-        let incarnation = uuid(&mut body);
-        let stamp = (uuid(&mut body), body.get_u64());
+
+        let incarnation = take_uuid(&mut body);
+        let stamp = (take_uuid(&mut body), body.get_u64());
         let len = (body.get_u32() as usize).checked_mul(REPLICA_BYTES)?;
         let (replicas, needs) = body.split_at_checked(len)?;
-        let replicas = replicas.chunks(REPLICA_BYTES).map(|mut one| {
-            let id = TopicIdPartition { topic_id: uuid(&mut one), partition: one.get_i32() };
-            (id, (one.get_i32(), one.get_i64()))
+        let replicas = replicas.chunks(REPLICA_BYTES).map(|mut fields| {
+            let id =
+                TopicIdPartition { topic_id: take_uuid(&mut fields), partition: fields.get_i32() };
+            (id, (fields.get_i32(), fields.get_i64()))
         });
         Some(Self {
             incarnation,
@@ -104,14 +108,16 @@ pub(crate) struct Census {
 
 impl Census {
     /// Combines the reports. The error is a replica without a report from the present epoch, which may need any object.
-    pub(crate) fn of(
+    pub(crate) fn new(
         assigned: &[Assigned],
         reports: &BTreeMap<NodeId, Report>,
     ) -> Result<Self, Assigned> {
         let mut census = Self::default();
         for &(node, id, epoch) in assigned {
             let reported = reports.get(&node).and_then(|report| report.replicas.get(&id));
-            let Some(&(_, committed)) = reported.filter(|(of, _)| *of == epoch) else {
+            let Some(&(_, committed)) =
+                reported.filter(|(reported_epoch, _)| *reported_epoch == epoch)
+            else {
                 return Err((node, id, epoch));
             };
             let first = Reach { epoch, lowest: (committed, node), highest: committed };
@@ -119,25 +125,27 @@ impl Census {
             reach.lowest = reach.lowest.min(first.lowest);
             reach.highest = reach.highest.max(committed);
         }
+
         for report in reports.values() {
             census.needs.join(&report.needs);
         }
         Ok(census)
     }
 
-    /// Whether objects that neither this census nor the one `before` needs may be deleted. False if a leader has
-    /// changed, so that this one must count as the first. The error is a replica whose report is still too old.
+    /// Whether objects that neither this census nor the one `before` needs may be deleted. `false`
+    /// if a leader has changed, so that this census must count as the first. The error is a replica
+    /// that has not yet reported the highest high watermark of the earlier census.
     pub(crate) fn confirms(&self, before: &Self) -> Result<bool, Assigned> {
-        let both = || {
-            self.partitions
-                .iter()
-                .filter_map(|(id, now)| Some((*id, now, before.partitions.get(id)?)))
-        };
-        if both().any(|(_, now, then)| now.epoch != then.epoch) {
+        let mut in_both = self
+            .partitions
+            .iter()
+            .filter_map(|(id, now)| Some((*id, now, before.partitions.get(id)?)));
+        if in_both.clone().any(|(_, now, then)| now.epoch != then.epoch) {
             return Ok(false);
         }
-        match both().find(|(_, now, then)| now.lowest.0 < then.highest) {
-            Some((id, now, _)) => Err((now.lowest.1, id, now.epoch)),
+
+        match in_both.find(|(_, now, then)| now.lowest.0 < then.highest) {
+            Some((id, Reach { lowest: (_, node), epoch, .. }, _)) => Err((*node, id, *epoch)),
             None => Ok(true),
         }
     }
@@ -163,7 +171,7 @@ mod tests {
     }
 
     fn census(epoch: LeaderEpoch, reports: [Report; 2]) -> Result<Census, Assigned> {
-        Census::of(&[(1, ID, epoch), (2, ID, epoch)], &(1..).zip(reports).collect())
+        Census::new(&[(1, ID, epoch), (2, ID, epoch)], &(1..).zip(reports).collect())
     }
 
     #[test]

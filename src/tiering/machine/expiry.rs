@@ -18,7 +18,9 @@ const UNFINISHED_MS: Millis = 10 * 60_000;
 /// The state of a partition's leader that decides which remote segments expire.
 #[derive(Clone, Debug)]
 pub(crate) struct Leader {
+    /// The epoch in which this node leads.
     pub(crate) epoch: LeaderEpoch,
+    /// The leader epochs of the log.
     pub(crate) epochs: Epochs,
     pub(crate) log_start: Offset,
     /// The committed records below this offset are uploaded.
@@ -35,28 +37,33 @@ pub(crate) struct Leader {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub(crate) log_start: Offset,
+    /// The remote segments to delete.
     pub(crate) doomed: Vec<RemoteSegment>,
     /// The bytes of the whole log before the round.
     pub(crate) total_bytes: u64,
 }
 
-/// Decides which of a partition's remote segments expire.
+/// Decides which of a partition's remote segments expire, by `retention.ms` and `retention.bytes`,
+/// and which others can go because they are unfinished or of a diverged history.
 pub(crate) fn plan(copies: &RemoteSegments, leader: &Leader, now: Millis) -> Plan {
-    let chain = copies.chain(leader.log_start, &leader.epochs);
-    let links: Vec<_> = chain
+    // The segments that have the log's records, each with its end and the bytes that count.
+    let chain: Vec<_> = copies
+        .chain(leader.log_start, &leader.epochs)
         .take_while(|(_, offsets)| offsets.end <= leader.copied)
         .enumerate()
-        .map(|(at, (copy, offsets))| {
+        .map(|(index, (copy, offsets))| {
             // The first segment counts in full, like a local segment in which the log starts.
-            let from = if at == 0 { copy.start_offset } else { offsets.start };
-            (copy, offsets.end, share(copy, offsets.end - from))
+            let from = if index == 0 { copy.start_offset } else { offsets.start };
+            (copy, offsets.end, estimate_bytes(copy, offsets.end - from))
         })
         .collect();
-    let total_bytes = leader.only_local_bytes + links.iter().map(|link| link.2).sum::<u64>();
-    let limit = u64::try_from(leader.retention.1).unwrap_or(u64::MAX);
-    let mut excess = total_bytes.saturating_sub(limit);
+    let total_bytes =
+        leader.only_local_bytes + chain.iter().map(|(_, _, bytes)| bytes).sum::<u64>();
+
+    let (_, retention_bytes) = leader.retention;
+    let mut excess = total_bytes.saturating_sub(u64::try_from(retention_bytes).unwrap_or(u64::MAX));
     let mut log_start = leader.log_start;
-    for (copy, end, bytes) in links {
+    for (copy, end, bytes) in chain {
         // A segment is deleted by size only if the remaining log is still at least `retention.bytes` large.
         if !is_too_old(copy, leader, now) && (excess == 0 || excess < bytes) {
             break;
@@ -64,24 +71,28 @@ pub(crate) fn plan(copies: &RemoteSegments, leader: &Leader, now: Millis) -> Pla
         excess = excess.saturating_sub(bytes);
         log_start = end;
     }
+
     let doomed = copies.iter().filter(|copy| is_doomed(copy, copies, leader, log_start, now));
     Plan { log_start, doomed: doomed.cloned().collect(), total_bytes }
 }
 
 /// The estimated bytes of `offsets` offsets of a remote segment.
-fn share(copy: &RemoteSegment, offsets: Offset) -> u64 {
-    let all = i128::from(copy.end_offset - copy.start_offset) + 1;
-    (i128::from(copy.size) * i128::from(offsets) / all) as u64
+fn estimate_bytes(copy: &RemoteSegment, offsets: Offset) -> u64 {
+    let total_offsets = i128::from(copy.end_offset - copy.start_offset) + 1;
+    (i128::from(copy.size) * i128::from(offsets) / total_offsets) as u64
 }
 
+/// Whether the newest record of a remote segment is beyond `retention.ms`.
 fn is_too_old(copy: &RemoteSegment, leader: &Leader, now: Millis) -> bool {
-    let limit_ms = leader.retention.0;
+    let (limit_ms, _) = leader.retention;
     limit_ms >= 0 && now.saturating_sub(copy.max_timestamp) > limit_ms
 }
 
+/// Whether `copy`, one of the partition's remote segments `copies`, is to be deleted once the log
+/// starts at `log_start`.
 fn is_doomed(
     copy: &RemoteSegment,
-    all: &RemoteSegments,
+    copies: &RemoteSegments,
     leader: &Leader,
     log_start: Offset,
     now: Millis,
@@ -95,6 +106,7 @@ fn is_doomed(
     if last < log_start {
         return true;
     }
+
     match copy.state {
         RemoteSegmentState::Deleting | RemoteSegmentState::Gone => true,
         // The upload may finish before this leader's deletion record arrives, so delete it only if nothing can need it.
@@ -104,7 +116,7 @@ fn is_doomed(
             // finished this upload.
             let offsets = copy.start_offset.max(log_start)..leader.copied;
             leader.given_up.contains(&copy.id)
-                || (is_old && all.copied_until(offsets, &leader.epochs) > copy.end_offset)
+                || (is_old && copies.copied_until(offsets, &leader.epochs) > copy.end_offset)
         }
         // A segment of a diverged history stays for as long as its records would have, or until the log start is past
         // its epochs and its beginning. A leader that has lost its disk knows none of the epochs, and the remote
@@ -128,9 +140,10 @@ pub(crate) fn orphans(
     copied: Offset,
 ) -> (Vec<Listed>, Vec<Listed>) {
     let known: BTreeSet<_> = copies.iter().map(|copy| copy.id).collect();
-    let unknown =
-        listed.into_iter().filter(|one| one.modified < before && !known.contains(&one.key.id));
-    unknown.partition(|one| !one.is_complete && one.key.start_offset < copied)
+    let unknown = listed
+        .into_iter()
+        .filter(|stored| stored.modified < before && !known.contains(&stored.key.id));
+    unknown.partition(|stored| !stored.is_complete && stored.key.start_offset < copied)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use vltava_protocol::wire::records::checksum;
 const RANDOM_BYTES: usize = 12;
 
 /// The id of a new remote segment in this cluster, made of a random one.
-pub(crate) fn of_cluster(random: Uuid, cluster_id: &str) -> Uuid {
+pub(crate) fn for_cluster(random: Uuid, cluster_id: &str) -> Uuid {
     let mut bytes = *random.as_bytes();
     let sum = checksum(&[&bytes[..RANDOM_BYTES], cluster_id.as_bytes()].concat());
     bytes[RANDOM_BYTES..].copy_from_slice(&sum.to_be_bytes());
@@ -19,7 +19,7 @@ pub(crate) fn of_cluster(random: Uuid, cluster_id: &str) -> Uuid {
 
 /// Whether a Vltava broker of this cluster has uploaded the segment.
 pub(crate) fn is_of_cluster(id: Uuid, cluster_id: &str) -> bool {
-    of_cluster(id, cluster_id) == id
+    for_cluster(id, cluster_id) == id
 }
 
 #[cfg(test)]
@@ -28,7 +28,7 @@ mod tests {
 
     #[test]
     fn an_id_tells_its_cluster() {
-        let id = of_cluster(Uuid::random(), "ours");
+        let id = for_cluster(Uuid::random(), "ours");
         assert!(is_of_cluster(id, "ours") && !is_of_cluster(id, "theirs"));
         assert!(!is_of_cluster(Uuid::ONE, "ours"));
     }

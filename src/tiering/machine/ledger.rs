@@ -51,6 +51,7 @@ impl Ledger {
         self.cover_before(ObjectId { number: object.number.saturating_add(1), ..object });
     }
 
+    /// Whether the logs have all references to `object` that there will ever be.
     pub(crate) fn covers(&self, object: ObjectId) -> bool {
         self.runs.get(&(object.node, object.run)).is_some_and(|run| object.number < run.objects)
     }
@@ -59,41 +60,46 @@ impl Ledger {
         self.runs.contains_key(&(node, run))
     }
 
+    /// Whether the ledger is initialised: see [`Ledger::begin`].
     pub(crate) const fn has_begun(&self) -> bool {
         self.has_reported
     }
 
-    /// Initialises a new ledger: accepts the report `found` in the object store as the last one written before these
+    /// Initialises a new ledger: accepts the report `in_store` as the last one written before these
     /// disks were in use. Does nothing if the ledger is initialised.
-    pub(crate) fn begin(&mut self, node: NodeId, found: Option<Stamp>) {
+    pub(crate) fn begin(&mut self, node: NodeId, in_store: Option<Stamp>) {
         if !std::mem::replace(&mut self.has_reported, true)
-            && let Some((writer, round)) = found
+            && let Some((writer, round)) = in_store
         {
             self.runs.entry((node, writer)).or_default().round = round;
         }
     }
 
-    /// The stamp for the next report of `run`, which will replace the one that was `found` in the store. Fails, leaving
-    /// the ledger unchanged, if that one was not written from these disks and is not `adopted`.
+    /// Returns the stamp for the next report of `run`, which will replace the report `in_store`.
+    ///
+    /// Fails with that report's run, and leaves the ledger unchanged, if it was not written from
+    /// these disks and is not `adopted`.
     pub(crate) fn next_report(
         &mut self,
-        (node, run): (NodeId, Uuid),
-        found: Option<Stamp>,
+        node: NodeId,
+        run: Uuid,
+        in_store: Option<Stamp>,
         adopted: &[Uuid],
     ) -> Result<Stamp, Uuid> {
-        if let Some((writer, round)) = found {
-            let is_own = self.runs.get(&(node, writer)).is_some_and(|known| round <= known.round);
+        if let Some((writer, round)) = in_store {
+            let is_own = self.runs.get(&(node, writer)).is_some_and(|entry| round <= entry.round);
             if !is_own && self.has_reported && !adopted.contains(&writer) {
                 return Err(writer);
             }
-            // Record the found report: it stays in the store if the next write fails.
-            let known = self.runs.entry((node, writer)).or_default();
-            known.round = known.round.max(round);
+            // Record that report: it stays in the store if the next write fails.
+            let entry = self.runs.entry((node, writer)).or_default();
+            entry.round = entry.round.max(round);
         }
+
         self.has_reported = true;
-        let own = self.runs.entry((node, run)).or_default();
-        own.round = own.round.saturating_add(1);
-        Ok((run, own.round))
+        let current = self.runs.entry((node, run)).or_default();
+        current.round = current.round.saturating_add(1);
+        Ok((run, current.round))
     }
 
     /// The node id of each broker run in the ledger.
@@ -102,8 +108,8 @@ impl Ledger {
     }
 
     /// Removes a broker's runs from the ledger, except those in `kept`.
-    pub(crate) fn forget_runs(&mut self, of: NodeId, kept: &[Uuid]) {
-        self.runs.retain(|(node, run), _| *node != of || kept.contains(run));
+    pub(crate) fn forget_runs(&mut self, broker: NodeId, kept: &[Uuid]) {
+        self.runs.retain(|(node, run), _| *node != broker || kept.contains(run));
     }
 
     /// The intersection of two ledgers. One of a broker's disks may be older than the others.
@@ -120,6 +126,7 @@ impl Ledger {
         self
     }
 
+    /// Encodes the ledger as the module's header shows.
     pub(crate) fn encode(&self) -> String {
         let mut text = format!("{VERSION} {}\n", self.has_reported);
         for ((node, run), Run { objects, round }) in &self.runs {
@@ -136,12 +143,13 @@ impl Ledger {
         if u32::from_str_radix(crc.trim_end(), 16).ok()? != checksum(body.as_bytes()) {
             return None;
         }
+
         let mut lines = body.lines().map(|line| line.split(' ').collect::<Vec<_>>());
         let [VERSION, has_reported] = lines.next()?[..] else { return None };
         let runs = lines.map(|words| {
             let [node, run, objects, round] = words[..] else { return None };
-            let known = Run { objects: objects.parse().ok()?, round: round.parse().ok()? };
-            Some(((node.parse().ok()?, run.parse().ok()?), known))
+            let entry = Run { objects: objects.parse().ok()?, round: round.parse().ok()? };
+            Some(((node.parse().ok()?, run.parse().ok()?), entry))
         });
         Some(Self { runs: runs.collect::<Option<_>>()?, has_reported: has_reported.parse().ok()? })
     }
@@ -175,9 +183,9 @@ mod tests {
     fn a_report_from_a_later_state_of_the_disks_is_not_replaced() {
         let mut ledger = Ledger::default();
         let before_upgrade = Some((Uuid::ONE, 70));
-        assert_eq!(ledger.next_report((1, FIRST), before_upgrade, &[]), Ok((FIRST, 1)));
-        assert_eq!(ledger.next_report((1, FIRST), before_upgrade, &[]), Ok((FIRST, 2)));
-        let mut check = |found, adopted| ledger.next_report((1, SECOND), Some(found), adopted);
+        assert_eq!(ledger.next_report(1, FIRST, before_upgrade, &[]), Ok((FIRST, 1)));
+        assert_eq!(ledger.next_report(1, FIRST, before_upgrade, &[]), Ok((FIRST, 2)));
+        let mut check = |found, adopted| ledger.next_report(1, SECOND, Some(found), adopted);
         assert_eq!(check((FIRST, 3), &[]), Err(FIRST));
         assert_eq!(check((Uuid::ZERO, 1), &[]), Err(Uuid::ZERO));
         assert_eq!(check((FIRST, 2), &[]), Ok((SECOND, 1)));
@@ -189,15 +197,15 @@ mod tests {
         let mut ledger = Ledger::default();
         ledger.begin(1, Some((Uuid::ONE, 70)));
         ledger.begin(1, Some((FIRST, 1)));
-        assert_eq!(ledger.next_report((1, SECOND), Some((FIRST, 1)), &[]), Err(FIRST));
-        assert_eq!(ledger.next_report((1, SECOND), Some((Uuid::ONE, 70)), &[]), Ok((SECOND, 1)));
+        assert_eq!(ledger.next_report(1, SECOND, Some((FIRST, 1)), &[]), Err(FIRST));
+        assert_eq!(ledger.next_report(1, SECOND, Some((Uuid::ONE, 70)), &[]), Ok((SECOND, 1)));
     }
 
     #[test]
     fn a_ledger_is_read_back_unless_it_is_damaged() {
         let mut ledger = Ledger::default();
         ledger.cover_referred(object(FIRST, 2));
-        ledger.next_report((1, SECOND), None, &[]).expect("there is no other");
+        ledger.next_report(1, SECOND, None, &[]).expect("there is no other");
         let mut bytes = ledger.encode().into_bytes();
         assert_eq!(Ledger::decode(&bytes), Some(ledger));
         assert!((0..bytes.len()).all(|len| Ledger::decode(&bytes[..len]).is_none()));

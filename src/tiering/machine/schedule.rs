@@ -8,18 +8,21 @@ use vltava_protocol::types::{Millis, TopicIdPartition};
 /// The partitions that are scheduled, and those that are running.
 #[derive(Debug, Default)]
 pub(crate) struct Schedule {
+    /// The scheduled partitions, in the order of their times.
     queue: BTreeSet<(Millis, TopicIdPartition)>,
+    /// The same entries, by partition.
     due: BTreeMap<TopicIdPartition, Millis>,
     /// The partitions being worked on, each with whether it must run again immediately afterwards.
     running: BTreeMap<TopicIdPartition, bool>,
 }
 
 impl Schedule {
-    /// Schedules a partition at `at`, unless it is scheduled or running: a backoff is not cut short.
-    pub(crate) fn want(&mut self, id: TopicIdPartition, at: Millis) {
+    /// Schedules a partition for `time`, unless it is scheduled or running: a backoff is not cut
+    /// short.
+    pub(crate) fn want(&mut self, id: TopicIdPartition, time: Millis) {
         if !self.running.contains_key(&id) && !self.due.contains_key(&id) {
-            self.due.insert(id, at);
-            self.queue.insert((at, id));
+            self.due.insert(id, time);
+            self.queue.insert((time, id));
         }
     }
 
@@ -52,7 +55,8 @@ impl Schedule {
     /// Ends a run. The next one is scheduled after `pause_ms`, if that is given.
     pub(crate) fn end(&mut self, id: TopicIdPartition, pause_ms: Option<Millis>, now: Millis) {
         let is_hurried = self.running.remove(&id) == Some(true);
-        if let Some(pause_ms) = if is_hurried { Some(0) } else { pause_ms } {
+        let pause_ms = if is_hurried { Some(0) } else { pause_ms };
+        if let Some(pause_ms) = pause_ms {
             self.want(id, now.saturating_add(pause_ms));
         }
     }
