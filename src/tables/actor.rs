@@ -17,7 +17,7 @@ use vltava_network::http::Workers;
 use vltava_network::transport::Admission;
 use vltava_objects::lake::Lake;
 use vltava_protocol::tables::CLIENT_ID;
-use vltava_protocol::types::{TopicId, TopicIdPartition};
+use vltava_protocol::types::TopicId;
 use vltava_replicas::coordinator_runtime::peers::Peers;
 use vltava_replicas::partition::replica::Replica;
 use vltava_requests::api::context::Context;
@@ -33,18 +33,46 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The parts that all writers of a broker use.
 pub(crate) struct Shared {
     pub(crate) catalog: Catalog<Arc<Context>>,
+    /// Connections to the brokers that lead the partitions.
     pub(crate) peers: Peers,
+    /// A permit for each writer that may be in its turn: see [`TURNS_MAX`].
     pub(crate) turns: Semaphore,
+    /// A permit for each writer that may build a file: see [`BUFFER_BYTES`].
     pub(crate) buffers: Semaphore,
 }
 
 impl Shared {
+    /// The broker's state.
     pub(crate) const fn context(&self) -> &Arc<Context> {
         &self.catalog.entries
     }
+
+    /// The parts for the writers of the broker with this `context`.
+    fn new(context: &Arc<Context>, lake: Lake, remote: Option<Arc<Remote>>) -> Self {
+        let connections = Arc::new(Pool::new(Settings {
+            client_id: CLIENT_ID.to_owned(),
+            connect_timeout_ms: 2_000,
+            request_timeout_ms: 30_000,
+            in_flight_max: TURNS_MAX,
+            route: context.schemas.route.clone(),
+            ..Settings::default()
+        }));
+        let buffers = context.config.load().iceberg_buffer_bytes() / BUFFER_BYTES;
+        Self {
+            catalog: Catalog { entries: context.clone(), lake, remote },
+            peers: Peers {
+                config: context.config.clone(),
+                image: context.image.clone(),
+                connections,
+            },
+            turns: Semaphore::new(TURNS_MAX),
+            buffers: Semaphore::new((buffers as usize).clamp(1, TURNS_MAX)),
+        }
+    }
 }
 
-/// Runs the work of a writer that has a buffer. On the blocking pool, each of its threads would keep that much memory.
+/// Runs the CPU-heavy `work` of a writer that has a buffer, on threads of its own. On the blocking
+/// pool, each of that pool's threads would keep a buffer's worth of memory.
 pub(crate) async fn compute<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T> {
@@ -53,7 +81,7 @@ pub(crate) async fn compute<T: Send + 'static>(
     Ok(done.ok_or("the work on a file has failed: see the broker's log")?)
 }
 
-/// A writer, which ends when this is dropped. It may end at any point of its turn.
+/// A running writer, which is aborted when this is dropped. It may end at any point of its turn.
 struct Running {
     context: Arc<Context>,
     topic_id: TopicId,
@@ -69,72 +97,72 @@ impl Drop for Running {
 
 /// The partitions of a topic that this broker leads. After its deletion, only they know where it ended.
 fn led_replicas(context: &Context, topic: &TopicImage) -> Vec<Arc<Replica>> {
-    let led = topic.partitions.iter().filter(|(_, it)| it.leader == context.node_id);
-    led.filter_map(|(partition, _)| {
-        context.partitions.get(&TopicIdPartition { topic_id: topic.id, partition })
-    })
-    .collect()
+    topic
+        .registrations()
+        .filter(|(_, partition)| partition.leader == context.node_id)
+        .filter_map(|(id, _)| context.partitions.get(&id))
+        .collect()
 }
 
-/// Runs for as long as the node does. A writer that has panicked begins again by itself, and disturbs no other.
+/// Keeps one writer running for each topic with a table whose partition 0 this broker leads, and
+/// notes what the table lacks when such a topic is deleted.
+///
+/// Runs for as long as the node does. A writer that has panicked is started again, and disturbs no
+/// other.
 pub async fn run(
     context: Arc<Context>,
     mut admission: watch::Receiver<Admission>,
     lake: Lake,
     remote: Option<Arc<Remote>>,
 ) {
-    // Until then the metadata may be old, and name tables that were turned off since.
-    let _ = admission.wait_for(|now| *now == Admission::Serve).await;
-    let connections = Arc::new(Pool::new(Settings {
-        client_id: CLIENT_ID.to_owned(),
-        connect_timeout_ms: 2_000,
-        request_timeout_ms: 30_000,
-        in_flight_max: TURNS_MAX,
-        route: context.schemas.route.clone(),
-        ..Settings::default()
-    }));
-    let buffers = context.config.load().iceberg_buffer_bytes() / BUFFER_BYTES;
-    let shared = Rc::new(Shared {
-        catalog: Catalog { entries: context.clone(), lake, remote },
-        peers: Peers { config: context.config.clone(), image: context.image.clone(), connections },
-        turns: Semaphore::new(TURNS_MAX),
-        buffers: Semaphore::new((buffers as usize).clamp(1, TURNS_MAX)),
-    });
+    // Until the broker serves, the metadata may be old, and name tables that were turned off since.
+    let _ = admission.wait_for(|state| *state == Admission::Serve).await;
+    let shared = Rc::new(Shared::new(&context, lake, remote));
+
     let mut shown = context.shown.subscribe();
     let mut before = Arc::<Image>::default();
-    let mut topics = BTreeSet::new();
+    let mut topic_names = BTreeSet::new();
     let mut writers: BTreeMap<TopicId, Running> = BTreeMap::new();
+    // The replicas that this broker led in the last image, by topic.
     let mut replicas: Vec<(TopicId, Vec<Arc<Replica>>)> = Vec::new();
-    let mut others = JoinSet::new();
-    others.spawn_local(idle::run(shared.clone()));
+    let mut other_tasks = JoinSet::new();
+    other_tasks.spawn_local(idle::run(shared.clone()));
+
     loop {
         let image = context.image();
-        while others.try_join_next().is_some() {}
-        for (id, led) in replicas
-            .drain(..)
-            .filter(|(id, led)| !led.is_empty() && image.topics.name(*id).is_none())
-        {
-            let ends =
-                led.iter().map(|it| (it.id.partition, it.shared_view().last_stable_offset()));
-            others.spawn_local(idle::note_lack(shared.clone(), id, ends.collect()));
+        while other_tasks.try_join_next().is_some() {}
+        for (id, led) in replicas.drain(..) {
+            let is_deleted = image.topics.name(id).is_none();
+            if is_deleted && !led.is_empty() {
+                let ends = led.iter().map(|replica| {
+                    (replica.id.partition, replica.shared_view().last_stable_offset())
+                });
+                other_tasks.spawn_local(idle::note_lack(shared.clone(), id, ends.collect()));
+            }
         }
-        topics.extend(image.configs.topics_unlike(&before.configs));
-        topics.retain(|name| tables::mode(&image, name).is_some());
-        let all = topics.iter().filter_map(|name| image.topics.by_name(name));
-        replicas.extend(all.clone().map(|topic| (topic.id, led_replicas(&context, topic))));
-        let led =
-            all.filter(|topic| topic.partition(0).is_some_and(|it| it.leader == context.node_id));
-        let led = BTreeSet::from_iter(led.map(|topic| topic.id));
-        writers.retain(|id, running| led.contains(id) && !running.task.is_finished());
-        for topic_id in led {
+
+        // Only a topic whose settings have changed can have got a table.
+        topic_names.extend(image.configs.topics_unlike(&before.configs));
+        topic_names.retain(|name| tables::mode(&image, name).is_some());
+        let mut to_write = BTreeSet::new();
+        for topic in topic_names.iter().filter_map(|name| image.topics.by_name(name)) {
+            replicas.push((topic.id, led_replicas(&context, topic)));
+            if topic.partition(0).is_some_and(|first| first.leader == context.node_id) {
+                to_write.insert(topic.id);
+            }
+        }
+
+        writers.retain(|id, running| to_write.contains(id) && !running.task.is_finished());
+        for topic_id in to_write {
             writers.entry(topic_id).or_insert_with(|| Running {
                 context: context.clone(),
                 topic_id,
                 task: task::spawn(writer::run(shared.clone(), topic_id)),
             });
         }
+
         before = image;
-        if !topics.is_empty() {
+        if !topic_names.is_empty() {
             tokio::time::sleep(PAUSE).await;
         }
         // Cannot fail: the context owns the channel's sender.

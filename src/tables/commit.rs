@@ -1,7 +1,8 @@
 //! The commit that leads from one version of a table to the next.
 //!
-//! The writer's newest files are in one open manifest, which each commit writes again, until it is full or its day is
-//! over. A table of last values has one manifest of data and one of deletions, which are always open.
+//! The writer's newest files are in one *open* manifest, which each commit writes again, until it
+//! is full or its day is over. A table of last values has one manifest of data and one of
+//! deletions, which are always open.
 
 use std::collections::BTreeSet;
 
@@ -19,6 +20,7 @@ use vltava_protocol::types::Millis;
 /// The time of a commit.
 #[derive(Clone, Copy)]
 pub(crate) struct Moment {
+    /// The wall-clock time.
     pub(crate) now: Millis,
     /// The time by which things expire; none while nothing may be deleted.
     pub(crate) expiry: Option<Millis>,
@@ -27,18 +29,24 @@ pub(crate) struct Moment {
 /// The content of a commit.
 #[derive(Clone, Default)]
 pub(crate) struct Change {
-    /// Iceberg's name for its kind.
+    /// Iceberg's name for the kind of commit: `append`, `overwrite`, `replace` or `delete`.
     pub(crate) operation: &'static str,
+    /// The writers' state after the commit.
     pub(crate) mark: Mark,
+    /// The table's columns after the commit.
     pub(crate) layout: Layout,
-    /// At most one file of data, and any of deletions.
+    /// The new files: at most one of data, and any number of deletions.
     pub(crate) added: Vec<DataFile>,
+    /// The files that leave the table.
     pub(crate) removed: Vec<DataFile>,
-    /// The addresses of the manifests of data that become one, with these changes. None means the open one.
+    /// The addresses of the manifests of data that are merged into one, with these changes. If
+    /// empty, the open manifest is rewritten.
     pub(crate) manifests: Vec<String>,
+    /// The table properties to set.
     pub(crate) properties: Properties,
-    /// The ids of snapshots, and the names of branches and tags.
+    /// The ids of the snapshots that expire.
     pub(crate) expired: Vec<i64>,
+    /// The names of the branches and tags that expire.
     pub(crate) expired_refs: Vec<String>,
 }
 
@@ -50,48 +58,56 @@ impl<E: Entries> Table<'_, E> {
         Change { operation: "replace", mark, layout, ..Change::default() }
     }
 
-    /// Commits a change of this version, and reads the table again. After a failure the commit may have happened.
-    pub(crate) async fn commit(&mut self, change: &Change, at: Moment) -> Result<()> {
-        let commit = self.prepare(change, at.now).await?;
+    /// Commits a change on top of this version, reads the table again, and deletes the metadata
+    /// files that have left its log. After a failure the commit may still have happened.
+    pub(crate) async fn commit(&mut self, change: &Change, moment: Moment) -> Result<()> {
+        let commit = self.prepare(change, moment.now).await?;
         self.catalog.commit(&self.name, &self.entry, &self.metadata, &commit).await?;
+
         let next = Self::open(self.catalog, &self.name).await?;
         if next.mark.folder != self.mark.folder
             || next.mark.sequence < commit.snapshot.sequence_number
         {
             return Err("the catalog has accepted a commit, and does not show it".into());
         }
+
         let earlier = std::mem::replace(self, next).metadata.metadata_log;
-        if at.expiry.is_some() && !self.entry.is_external {
-            let urls = earlier.into_iter().map(|it| it.metadata_file);
+        if moment.expiry.is_some() && !self.entry.is_external {
+            let urls = earlier.into_iter().map(|entry| entry.metadata_file);
             // A file that stays is found by the next expiry, which also reports the reason.
             let _ = self.folder.delete(urls.filter(|url| !self.has_metadata_file(url))).await;
         }
         Ok(())
     }
 
-    /// Writes the manifests and the list of the next snapshot.
+    /// Writes the manifests and the manifest list of the next snapshot, and returns the commit that
+    /// adds it.
     async fn prepare(&self, change: &Change, now: Millis) -> Result<Commit> {
         let snapshot_id = i128::from_be_bytes(entropy()) as i64 & i64::MAX;
         let sequence = self.metadata.last_sequence_number.saturating_add(1);
         let mut schema = change.layout.schema.clone();
         let is_evolved = schema != self.layout.schema;
         if is_evolved {
-            let ids = self.metadata.schemas.iter().map(|it| it.schema_id);
+            let ids = self.metadata.schemas.iter().map(|schema| schema.schema_id);
             schema.schema_id = ids.fold(0, i32::max).saturating_add(1);
         }
+
         let mut manifests = self.manifests().await?;
-        let numbers = (snapshot_id, sequence);
         for content in [DELETES, DATA] {
-            let files = self.take_files(&mut manifests, content, change, numbers).await?;
+            let files =
+                self.take_files(&mut manifests, content, change, snapshot_id, sequence).await?;
             if !files.is_empty() {
                 let url = self.folder.new_url(self.mark.sequence, ".avro");
-                let (new, bytes) = Manifest::write(url, numbers, (&schema, &self.spec), &files)?;
-                self.folder.put(&new.manifest_path, bytes).await?;
-                manifests.insert(0, new);
+                let (manifest, bytes) =
+                    Manifest::write(url, snapshot_id, sequence, &schema, &self.spec, &files)?;
+                self.folder.put(&manifest.manifest_path, bytes).await?;
+                manifests.insert(0, manifest);
             }
         }
+
         let manifest_list = self.folder.new_url(self.mark.sequence, ".list.avro");
         self.folder.put(&manifest_list, manifest::write_list(&manifests)?).await?;
+
         let parent = self.metadata.current();
         let mut properties = change.properties.clone();
         properties
@@ -99,7 +115,7 @@ impl<E: Entries> Table<'_, E> {
         Ok(Commit {
             snapshot: Snapshot {
                 snapshot_id,
-                parent_snapshot_id: parent.map(|it| it.snapshot_id),
+                parent_snapshot_id: parent.map(|parent| parent.snapshot_id),
                 sequence_number: sequence,
                 timestamp_ms: now.max(self.metadata.last_updated_ms),
                 manifest_list,
@@ -113,41 +129,50 @@ impl<E: Entries> Table<'_, E> {
         })
     }
 
-    /// Takes those of the `manifests` with this content out that a change touches, and returns their files after it.
+    /// Removes from `manifests` those with this `content` that `change` touches, and returns their
+    /// files as the new manifest must list them: the removed ones marked as deleted, and the added
+    /// ones last. The new snapshot has `snapshot_id` and `sequence`.
     async fn take_files(
         &self,
         manifests: &mut Vec<Manifest>,
         content: i32,
         change: &Change,
-        (snapshot_id, sequence): (i64, i64),
+        snapshot_id: i64,
+        sequence: i64,
     ) -> Result<Vec<Listed>> {
-        let [added, removed] = [&change.added, &change.removed]
-            .map(|all| all.iter().filter(move |it| it.content == content));
-        let is_named = |it: &mut Manifest| {
-            it.content == content && change.manifests.contains(&it.manifest_path)
-        };
-        let mut taken = Vec::from_iter(manifests.extract_if(.., is_named));
-        if let Some(file) = added.clone().chain(removed.clone()).next()
-            && taken.is_empty()
+        let added = change.added.iter().filter(|file| file.content == content);
+        let removed = change.removed.iter().filter(|file| file.content == content);
+        let mut taken: Vec<_> = manifests
+            .extract_if(.., |manifest| {
+                manifest.content == content && change.manifests.contains(&manifest.manifest_path)
+            })
+            .collect();
+        if taken.is_empty()
+            && let Some(file) = added.clone().chain(removed.clone()).next()
+            && let Some(index) = self.find_open_manifest(manifests, content, file.day())
         {
-            taken.extend(
-                self.open_among(manifests, content, file.day()).map(|at| manifests.remove(at)),
-            );
+            taken.push(manifests.remove(index));
         }
+
         let mut files = Vec::new();
         for manifest in &taken {
             files.extend(self.files(manifest).await?);
         }
-        let mut removed = BTreeSet::from_iter(removed.map(|it| &it.file_path));
-        for file in files.iter_mut().filter(|it| removed.remove(&it.data_file.file_path)) {
-            file.status = DELETED;
-            file.snapshot_id = Some(snapshot_id);
-            // They are values of rows, which may be erased.
-            (file.data_file.lower_bounds, file.data_file.upper_bounds) = Default::default();
+
+        let mut to_remove: BTreeSet<_> = removed.map(|file| &file.file_path).collect();
+        for file in &mut files {
+            if to_remove.remove(&file.data_file.file_path) {
+                file.status = DELETED;
+                file.snapshot_id = Some(snapshot_id);
+                // The bounds are values of rows, which may have to be erased.
+                file.data_file.lower_bounds = Vec::new();
+                file.data_file.upper_bounds = Vec::new();
+            }
         }
-        if !removed.is_empty() {
+        if !to_remove.is_empty() {
             return Err("a file that is to be replaced has left the table".into());
         }
+
         files.extend(added.map(|file| Listed {
             status: ADDED,
             snapshot_id: Some(snapshot_id),
@@ -159,28 +184,36 @@ impl<E: Entries> Table<'_, E> {
     }
 }
 
+/// The summary of the snapshot that applies `change` to `parent`, and has these `manifests`. A
+/// total that the parent's summary lacks is left out.
 fn summary(parent: Option<&Snapshot>, change: &Change, manifests: &[Manifest]) -> Properties {
-    let sum = |files: &[DataFile], of: fn(&DataFile) -> i64| files.iter().map(of).sum::<i64>();
-    let total = |name, of: fn(&DataFile) -> i64| {
-        let growth = sum(&change.added, of) - sum(&change.removed, of);
-        (name, parent.map_or(Some(0), |it| it.figure(name)).map(|it| it.saturating_add(growth)))
+    let total = |name, measure: fn(&DataFile) -> i64| {
+        let growth = sum(&change.added, measure) - sum(&change.removed, measure);
+        let before = parent.map_or(Some(0), |parent| parent.figure(name));
+        (name, before.map(|before| before.saturating_add(growth)))
     };
-    let added = change.added.iter().find(|it| it.content == DATA);
+    let added_data = change.added.iter().find(|file| file.content == DATA);
     let figures = [
-        ("added-data-files", Some(added.is_some().into())),
-        ("added-records", added.map(|it| it.record_count)),
-        ("added-files-size", Some(sum(&change.added, |it| it.file_size_in_bytes))),
+        ("added-data-files", Some(added_data.is_some().into())),
+        ("added-records", added_data.map(|file| file.record_count)),
+        ("added-files-size", Some(sum(&change.added, |file| file.file_size_in_bytes))),
         ("total-data-files", Some(data_files(manifests))),
-        total("total-records", |it| if it.content == DATA { it.record_count } else { 0 }),
-        total("total-files-size", |it| it.file_size_in_bytes),
-        total("total-delete-files", |it| (it.content == DELETES).into()),
-        total(
-            "total-position-deletes",
-            |it| if it.content == DELETES { it.record_count } else { 0 },
-        ),
+        total("total-records", |file| if file.content == DATA { file.record_count } else { 0 }),
+        total("total-files-size", |file| file.file_size_in_bytes),
+        total("total-delete-files", |file| (file.content == DELETES).into()),
+        total("total-position-deletes", |file| {
+            if file.content == DELETES { file.record_count } else { 0 }
+        }),
         total("total-equality-deletes", |_| 0),
     ];
-    let known =
-        figures.into_iter().filter_map(|(name, it)| Some((name.to_owned(), it?.to_string())));
-    known.chain([("operation".to_owned(), change.operation.to_owned())]).collect()
+
+    figures
+        .into_iter()
+        .filter_map(|(name, value)| Some((name.to_owned(), value?.to_string())))
+        .chain([("operation".to_owned(), change.operation.to_owned())])
+        .collect()
+}
+
+fn sum(files: &[DataFile], measure: fn(&DataFile) -> i64) -> i64 {
+    files.iter().map(measure).sum()
 }

@@ -5,28 +5,39 @@ use serde_json::{Deserializer, Map, Value, json};
 
 use vltava_schemas::typed::{Cell, Shape};
 
-/// The first bytes of an event without any schema, and a JSON Schema that takes one apart.
+/// The first bytes of a Debezium event that comes without any schema.
 pub(crate) const BARE_EVENT: &[u8] = br#"{"before":"#;
+/// The JSON Schema that takes such an event apart.
 pub(crate) const EVENT_SCHEMA: &str =
     r#"{"properties": {"before": {}, "after": {}, "source": {}, "op": {"type": "string"}}}"#;
 /// Debezium sends this for a large value that PostgreSQL has left out of its log.
 const PLACEHOLDER: &str = "__debezium_unavailable_value";
 
-/// The schema and the payload of `{"schema": …, "payload": …}`.
+/// Splits `{"schema": …, "payload": …}` into the texts of its schema and its payload. `None` if the
+/// record has another form.
 pub(crate) fn split(record: &[u8]) -> Option<[&[u8]; 2]> {
-    fn after<'a>(text: &'a [u8], tokens: [&str; 3]) -> Option<&'a [u8]> {
-        tokens.iter().try_fold(text, |rest, it| rest.trim_ascii_start().strip_prefix(it.as_bytes()))
+    let rest = skip_tokens(record, ["{", r#""schema""#, ":"])?.trim_ascii();
+    if !rest.starts_with(b"{") {
+        return None;
     }
-    let rest = after(record, ["{", r#""schema""#, ":"])
-        .map(<[u8]>::trim_ascii)
-        .filter(|it| it.starts_with(b"{"))?;
+
+    // The schema is only parsed to find its end.
     let mut values = Deserializer::from_slice(rest).into_iter::<IgnoredAny>();
     values.next()?.ok()?;
     let (schema, rest) = rest.split_at(values.byte_offset());
-    Some([schema, after(rest, [",", r#""payload""#, ":"])?.strip_suffix(b"}")?])
+    let payload = skip_tokens(rest, [",", r#""payload""#, ":"])?.strip_suffix(b"}")?;
+    Some([schema, payload])
 }
 
-/// Connect's schema as the JSON Schema that its other converter would register.
+/// The rest of `text` after these `tokens`, each of which may follow white space.
+fn skip_tokens<'a>(text: &'a [u8], tokens: [&str; 3]) -> Option<&'a [u8]> {
+    tokens
+        .iter()
+        .try_fold(text, |rest, token| rest.trim_ascii_start().strip_prefix(token.as_bytes()))
+}
+
+/// Converts Connect's own form of a schema into the JSON Schema that its other converter would
+/// register.
 pub(crate) fn json_schema(schema: &Value) -> Value {
     let mut node = match schema["type"].as_str().unwrap_or_default() {
         "int8" | "int16" | "int32" | "int64" => json!({"type": "integer"}),
@@ -38,18 +49,17 @@ pub(crate) fn json_schema(schema: &Value) -> Value {
             json!({"type": "object", "additionalProperties": json_schema(&schema["values"])})
         }
         "struct" => {
-            let fields = schema["fields"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .filter_map(|it| Some((it["field"].as_str()?.to_owned(), json_schema(it))));
+            let fields = schema["fields"].as_array().into_iter().flatten().filter_map(|field| {
+                Some((field["field"].as_str()?.to_owned(), json_schema(field)))
+            });
             json!({"type": "object", "properties": Map::from_iter(fields), "additionalProperties": false})
         }
         _ => json!({}),
     };
-    for (ours, theirs) in [("title", "name"), ("connect.parameters", "parameters")] {
-        if let Some(value) = schema.get(theirs) {
-            node[ours] = value.clone();
+
+    for (json_key, connect_key) in [("title", "name"), ("connect.parameters", "parameters")] {
+        if let Some(value) = schema.get(connect_key) {
+            node[json_key] = value.clone();
         }
     }
     node
@@ -57,7 +67,9 @@ pub(crate) fn json_schema(schema: &Value) -> Value {
 
 /// The parts of Debezium's envelope, by their positions.
 pub(crate) struct Envelope {
+    /// The index of the field `after`, which has the row after the change.
     after: usize,
+    /// The index of the field `op`.
     operation: usize,
     /// The shape of the database's rows.
     pub(crate) row: Shape,
@@ -65,6 +77,7 @@ pub(crate) struct Envelope {
 
 /// What an event does to the database's table.
 pub(crate) enum Event<'a> {
+    /// A row is created, read or updated, and has these values.
     Row(Cell<'a>),
     Deletion,
     Truncation,
@@ -72,13 +85,18 @@ pub(crate) enum Event<'a> {
 }
 
 impl Envelope {
-    pub(crate) fn of(shape: &Shape) -> Option<Self> {
+    /// Finds Debezium's envelope in the `shape` of a record's value; none if it has other fields.
+    pub(crate) fn find(shape: &Shape) -> Option<Self> {
         let Shape::Struct(members) = shape else { return None };
-        let at = |name| members.iter().position(|it| it.name == name);
-        let after = at("before").and(at("source")).and(at("after"))?;
-        Some(Self { after, operation: at("op")?, row: members[after].shape.clone() })
+        let index_of = |name| members.iter().position(|member| member.name == name);
+        index_of("before")?;
+        index_of("source")?;
+
+        let after = index_of("after")?;
+        Some(Self { after, operation: index_of("op")?, row: members[after].shape.clone() })
     }
 
+    /// Takes an event out of its envelope.
     pub(crate) fn open<'a>(&self, event: Cell<'a>) -> Event<'a> {
         let Cell::Items(mut parts) = event else { return Event::Other };
         let after = std::mem::replace(&mut parts[self.after], Cell::Null);
@@ -92,9 +110,10 @@ impl Envelope {
     }
 }
 
+/// Whether a value, or any part of it, is Debezium's [`PLACEHOLDER`].
 pub(crate) fn has_placeholder(cell: &Cell<'_>) -> bool {
     match cell {
-        Cell::Bytes(bytes) => str::from_utf8(bytes).is_ok_and(|it| it.contains(PLACEHOLDER)),
+        Cell::Bytes(bytes) => str::from_utf8(bytes).is_ok_and(|text| text.contains(PLACEHOLDER)),
         Cell::Items(items) => items.iter().any(has_placeholder),
         _ => false,
     }

@@ -1,6 +1,8 @@
-//! Erases rows for good: each file with one is replaced by a copy, and then all earlier snapshots and files go.
+//! Erases rows for good: each file that has such a row is replaced by a copy without it, and then
+//! all earlier snapshots and files are deleted.
 //!
-//! It remembers only which files it has searched. So one that was interrupted is finished by giving it again.
+//! An erasure remembers only which files it has searched. So after an interruption, it is finished
+//! by ordering it again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,94 +15,111 @@ use crate::actor::compute;
 use crate::catalog::Entries;
 use crate::columns::layout::Layout;
 use crate::commit::{Change, Moment};
-use crate::iceberg::manifest::{DATA, Manifest};
+use crate::iceberg::manifest::DATA;
 use crate::iceberg::schema::Type;
-use crate::last::Living;
+use crate::last::LiveDataFile;
 use crate::retention::COLLECTS;
 use crate::stored::{Group, Stored};
 use crate::table::Table;
 use vltava_protocol::tables::{METADATA_ENDING, file_name, sequence_in};
 use vltava_schemas::typed::{Cell, Scalar};
 
+/// The limit for the compiled form of [`Values::pattern`].
 const PATTERN_BYTES_MAX: usize = 32 << 20;
 
 /// The values to erase.
 struct Values {
     texts: BTreeSet<Vec<u8>>,
+    /// Those of the values that are whole numbers.
     numbers: BTreeSet<i64>,
-    /// It finds any of the texts within another.
+    /// Finds any of the texts within another text.
     pattern: Regex,
+    /// Whether a row is erased if its text merely contains a value.
     containing: bool,
 }
 
 impl Values {
-    /// For each row of a group, whether one of these columns has a value. And the columns in which other rows have one.
+    /// Searches a row group. Returns for each row whether one of the `columns`, by id, has a value
+    /// to erase. Also returns the names of all columns in which a row that stays contains one.
+    ///
+    /// `deleted` says for each row whether it is deleted already.
     fn search(
         &self,
         group: &Group,
         columns: &BTreeSet<i32>,
         deleted: &[bool],
     ) -> Result<(Vec<bool>, Vec<String>)> {
-        let mut found = vec![false; group.rows.len()];
-        let mut traces = Vec::new();
-        let all = group.schema().columns().iter().enumerate();
-        for (at, _) in all.clone().filter(|(_, it)| columns.contains(&it.get_basic_info().id())) {
-            for (row, _, cell) in group.column(at)?.entries() {
-                found[row] |= match cell {
-                    Cell::Bytes(text) if self.containing => self.pattern.is_match(&text),
-                    Cell::Bytes(text) => self.texts.contains(&*text),
-                    Cell::Long(number) => self.numbers.contains(&number),
-                    _ => false,
-                };
+        let mut matches = vec![false; group.rows.len()];
+        for (index, column) in group.schema().columns().iter().enumerate() {
+            if !columns.contains(&column.get_basic_info().id()) {
+                continue;
+            }
+            for (row, _, cell) in group.column(index)?.entries() {
+                matches[row] |= self.matches(cell);
             }
         }
-        for (at, column) in all {
-            let stays = |(row, _, cell): (usize, _, Cell<'_>)| {
-                !found[row]
+
+        let mut traces = Vec::new();
+        for (index, column) in group.schema().columns().iter().enumerate() {
+            let has_trace = group.column(index)?.entries().any(|(row, _, cell)| {
+                !matches[row]
                     && !deleted[row]
                     && matches!(cell, Cell::Bytes(text) if self.pattern.is_match(&text))
-            };
-            if group.column(at)?.entries().any(stays) {
-                traces.push(
-                    column
-                        .path()
-                        .string()
-                        .replace(".list.element", "")
-                        .replace(".key_value.value", ""),
-                );
+            });
+            if has_trace {
+                let path = column.path().string();
+                traces.push(path.replace(".list.element", "").replace(".key_value.value", ""));
             }
         }
-        Ok((found, traces))
+        Ok((matches, traces))
+    }
+
+    /// Whether a cell has one of the values.
+    fn matches(&self, cell: Cell<'_>) -> bool {
+        match cell {
+            Cell::Bytes(text) if self.containing => self.pattern.is_match(&text),
+            Cell::Bytes(text) => self.texts.contains(&*text),
+            Cell::Long(number) => self.numbers.contains(&number),
+            _ => false,
+        }
     }
 }
 
-/// The id of the values of a column, also in lists and maps, and whether they are numbers.
+/// Returns the id of the leaf that has the values of the column `id`, also inside of lists and
+/// maps, and whether they are numbers. `None` unless they are texts, bytes or whole numbers.
 fn leaf_of(id: i32, kind: &Type) -> Option<(i32, bool)> {
-    match (kind, kind.scalar()) {
-        (
-            Type::List { element_id: id, element: inner, .. }
-            | Type::Map { value_id: id, value: inner, .. },
-            _,
-        ) => leaf_of(*id, inner),
-        (_, Some(Scalar::Int | Scalar::Long)) => Some((id, true)),
-        (_, Some(Scalar::String | Scalar::Binary)) => Some((id, false)),
+    if let Type::List { element_id: id, element: inner, .. }
+    | Type::Map { value_id: id, value: inner, .. } = kind
+    {
+        return leaf_of(*id, inner);
+    }
+
+    match kind.scalar()? {
+        Scalar::Int | Scalar::Long => Some((id, true)),
+        Scalar::String | Scalar::Binary => Some((id, false)),
         _ => None,
     }
 }
 
+/// An erasure that is under way.
 pub(crate) struct Erasure {
+    /// The paths of the columns to search.
     columns: Vec<String>,
     values: Arc<Values>,
+    /// Whether rows are really erased, and not only counted.
     executes: bool,
-    /// The manifests that are done, and the sequence numbers of such files. No commit adds two.
+    /// The addresses of the manifests that are done.
     manifests: BTreeSet<String>,
+    /// The sequence numbers of the data files that are done. No commit adds two data files.
     files: BTreeSet<Option<i64>>,
+    /// The number of rows found so far.
     rows: usize,
     /// The columns in which rows that stay have one of the values.
     traces: BTreeSet<String>,
 }
 
 impl Erasure {
+    /// Prepares the erasure of the rows that have one of `values` in one of `columns`.
     pub(crate) fn new(
         columns: &[String],
         values: &[String],
@@ -110,24 +129,36 @@ impl Erasure {
         if columns.is_empty() || values.is_empty() || values.contains(&String::new()) {
             return Err("an erasure needs a column, and values that are not empty".into());
         }
-        let pattern = Vec::from_iter(values.iter().map(|it| regex::escape(it))).join("|");
-        let pattern = RegexBuilder::new(&pattern).size_limit(PATTERN_BYTES_MAX).build();
+
+        let pattern = Vec::from_iter(values.iter().map(|value| regex::escape(value))).join("|");
+        let pattern = RegexBuilder::new(&pattern)
+            .size_limit(PATTERN_BYTES_MAX)
+            .build()
+            .map_err(|_| "there are too many values for one erasure")?;
         let values = Arc::new(Values {
-            texts: values.iter().map(|it| it.clone().into()).collect(),
-            numbers: values.iter().filter_map(|it| it.parse().ok()).collect(),
-            pattern: pattern.map_err(|_| "there are too many values for one erasure")?,
+            texts: values.iter().map(|value| value.clone().into()).collect(),
+            numbers: values.iter().filter_map(|value| value.parse().ok()).collect(),
+            pattern,
             containing,
         });
-        let (manifests, files, rows, traces) = Default::default();
-        Ok(Self { columns: columns.to_vec(), values, executes, manifests, files, rows, traces })
+        Ok(Self {
+            columns: columns.to_vec(),
+            values,
+            executes,
+            manifests: BTreeSet::new(),
+            files: BTreeSet::new(),
+            rows: 0,
+            traces: BTreeSet::new(),
+        })
     }
 
-    fn ids(&self, layout: &Layout) -> Result<BTreeSet<i32>> {
+    /// The ids of the leaves of the columns to search. Fails if a column cannot have the values.
+    fn column_ids(&self, layout: &Layout) -> Result<BTreeSet<i32>> {
         let mut ids = BTreeSet::new();
         for path in &self.columns {
             let leaves: Option<Vec<_>> =
-                layout.find(path).iter().map(|it| leaf_of(it.id, &it.kind)).collect();
-            let leaves = leaves.filter(|it| !it.is_empty()).ok_or_else(|| {
+                layout.find(path).iter().map(|field| leaf_of(field.id, &field.kind)).collect();
+            let leaves = leaves.filter(|leaves| !leaves.is_empty()).ok_or_else(|| {
                 format!("it has no column {path} of texts, bytes or whole numbers")
             })?;
             if leaves.iter().all(|(_, is_number)| *is_number)
@@ -142,56 +173,68 @@ impl Erasure {
         Ok(ids)
     }
 
-    /// Goes on until the `deadline`. Returns the report once it is done.
+    /// Searches file after file, and rewrites those that need it, until the `deadline`. Returns the
+    /// report once the erasure is done, and `None` if it must be continued. `moment` gives the time
+    /// of a commit.
     pub(crate) async fn advance<E: Entries>(
         &mut self,
         table: &mut Table<'_, E>,
         deadline: Instant,
-        at: impl Fn() -> Moment,
+        moment: impl Fn() -> Moment,
     ) -> Result<Option<String>> {
         loop {
             if table.entry.is_external {
                 return Err("it is in another catalog: use DELETE there, rewrite its files and expire its snapshots".into());
             }
-            if at().expiry.is_none() || table.metadata.is_off(COLLECTS) {
+            if moment().expiry.is_none() || table.metadata.is_off(COLLECTS) {
                 return Err(format!(
                     "no file may be deleted: deletions are paused, or it has {COLLECTS}=false"
                 )
                 .into());
             }
-            let ids = Arc::new(self.ids(&table.layout)?);
-            let all = table.manifests().await?;
-            let is_due =
-                |it: &&Manifest| it.content == DATA && !self.manifests.contains(&it.manifest_path);
-            let Some(manifest) = all.iter().find(is_due) else { break };
+
+            let ids = Arc::new(self.column_ids(&table.layout)?);
+            let all_manifests = table.manifests().await?;
+            let next = all_manifests.iter().find(|manifest| {
+                manifest.content == DATA && !self.manifests.contains(&manifest.manifest_path)
+            });
+            let Some(manifest) = next else { break };
+
+            // Each commit replaces one file, so the search ends with the first file that needs
+            // that.
             let mut change = None;
-            for living in table.living(manifest, &all).await? {
-                if change.is_none() && !self.files.contains(&living.sequence) {
+            for file in table.live_files(manifest, &all_manifests).await? {
+                if change.is_none() && !self.files.contains(&file.sequence) {
                     if Instant::now() >= deadline {
                         return Ok(None);
                     }
-                    self.files.insert(living.sequence);
-                    change = self.search(table, living, &ids).await?;
+                    self.files.insert(file.sequence);
+                    change = self.search(table, file, &ids).await?;
                 }
             }
+
             let manifests = vec![manifest.manifest_path.clone()];
             let Some(change) = change else {
                 self.manifests.extend(manifests);
                 continue;
             };
+            // The rewritten file needs no further search.
             self.files.insert(Some(table.metadata.last_sequence_number + 1));
-            table.commit(&Change { operation: "overwrite", manifests, ..change }, at()).await?;
+            table.commit(&Change { operation: "overwrite", manifests, ..change }, moment()).await?;
         }
+
         if self.executes {
-            table.drop_history(at()).await?;
+            table.drop_history(moment()).await?;
         }
         Ok(Some(self.report(&table.name, &table.entry.topic)))
     }
 
+    /// Searches one data file in the columns `ids`, and counts its rows. Returns the change that
+    /// replaces the file, if the erasure is executed and the file needs that.
     async fn search<E: Entries>(
         &mut self,
         table: &Table<'_, E>,
-        living: Living,
+        living: LiveDataFile,
         ids: &Arc<BTreeSet<i32>>,
     ) -> Result<Option<Change>> {
         let deleted = table.deleted(&living).await?;
@@ -201,36 +244,49 @@ impl Erasure {
             let values = self.values.clone();
             let ids = ids.clone();
             let deleted = deleted[group.rows.clone()].to_vec();
-            let (found, traces) = compute(move || values.search(&group, &ids, &deleted)).await??;
-            erased.extend(found);
+            let (matches, traces) =
+                compute(move || values.search(&group, &ids, &deleted)).await??;
+            erased.extend(matches);
             self.traces.extend(traces);
         }
+
         self.rows += erased
             .iter()
             .zip(deleted)
             .filter(|(is_erased, is_deleted)| **is_erased && !is_deleted)
             .count();
-        // A replaced row may be the same person's, from before the value was changed.
-        if self.executes && (erased.contains(&true) || living.deletions.is_some()) {
-            table.rewrite(vec![living], &erased).await.map(Some)
-        } else {
-            Ok(None)
+        if !self.executes {
+            return Ok(None);
         }
+
+        // A row that was replaced by an update is still in its file. It may hold the same person's
+        // data under an earlier value, which the search cannot match, so rewrite such files too.
+        let has_matches = erased.contains(&true);
+        let has_replaced_rows = living.deletions.is_some();
+        if !has_matches && !has_replaced_rows {
+            return Ok(None);
+        }
+
+        let change = table.rewrite(vec![living], &erased).await?;
+        Ok(Some(change))
     }
 
+    /// The text for the operator: what was erased, and where the values may remain.
     fn report(&self, table: &str, topic: &str) -> String {
         let rows =
             format!("{} {} of {table}", self.rows, if self.rows == 1 { "row" } else { "rows" });
-        let mut lines = vec![match self.executes {
-            true => format!("Erased {rows}. All earlier files and snapshots are gone."),
-            false => format!("This would erase {rows}, and all earlier files and snapshots."),
-        }];
-        lines.push("The values may remain in:".to_owned());
-        lines.extend(
-            self.traces.iter().map(|it| {
-                format!("  other rows, whose column {it} contains one: see --containing")
-            }),
-        );
+        let outcome = if self.executes {
+            format!("Erased {rows}. All earlier files and snapshots are gone.")
+        } else {
+            format!("This would erase {rows}, and all earlier files and snapshots.")
+        };
+
+        let mut lines = vec![outcome, "The values may remain in:".to_owned()];
+        for column in &self.traces {
+            lines.push(format!(
+                "  other rows, whose column {column} contains one: see --containing"
+            ));
+        }
         lines.push(format!("  the topic {topic}, with its mirrors, backups, other tables, and what is kept for undo"));
         lines.push("  the bucket's earlier versions and unfinished uploads\n".to_owned());
         lines.join("\n")
@@ -238,38 +294,44 @@ impl Erasure {
 }
 
 impl<E: Entries> Table<'_, E> {
-    /// Expires all snapshots, and deletes every file that a new one does not need. Fails unless a listing shows that.
-    async fn drop_history(&mut self, at: Moment) -> Result<()> {
+    /// Expires all snapshots, and deletes every file that the new snapshot does not need. Fails
+    /// unless a listing afterwards shows that no such file is left.
+    async fn drop_history(&mut self, moment: Moment) -> Result<()> {
         let mut change = self.no_change();
-        change.expired.extend(self.metadata.snapshots.iter().map(|it| it.snapshot_id));
+        change.expired.extend(self.metadata.snapshots.iter().map(|snapshot| snapshot.snapshot_id));
         change.mark.expired = self.metadata.last_sequence_number;
-        self.commit(&change, at).await?;
-        let ([only], false) = (&self.metadata.snapshots[..], self.entry.is_external) else {
-            return Err("another broker has changed it meanwhile".into());
+        self.commit(&change, moment).await?;
+
+        let only = match &self.metadata.snapshots[..] {
+            [only] if !self.entry.is_external => only,
+            _ => return Err("another broker has changed it meanwhile".into()),
         };
-        let name = |url: &str| Box::<str>::from(file_name(url));
-        let mut needed = BTreeSet::from([name(&only.manifest_list)]);
+        let mut needed = BTreeSet::<Box<str>>::from([file_name(&only.manifest_list).into()]);
         for manifest in self.manifests().await? {
-            needed.insert(name(&manifest.manifest_path));
-            needed.extend(
-                self.files(&manifest).await?.iter().map(|it| name(&it.data_file.file_path)),
-            );
+            needed.insert(file_name(&manifest.manifest_path).into());
+            for file in self.files(&manifest).await? {
+                needed.insert(file_name(&file.data_file.file_path).into());
+            }
         }
-        let is_left = |url: &String| {
+
+        // A file with a later sequence number may belong to a commit that is under way.
+        let is_unneeded = |url: &String| {
             let has_no_rows =
-                [METADATA_ENDING, "version-hint"].iter().any(|it| file_name(url).contains(it));
+                [METADATA_ENDING, "version-hint"].iter().any(|part| file_name(url).contains(part));
             !has_no_rows
                 && !needed.contains(file_name(url))
                 && sequence_in(url) < Some(self.mark.sequence)
         };
+
         let mut folders = self.folder.list(&format!("{}/data/", self.folder.url)).await?;
         folders.push(self.folder.metadata());
         for folder in folders {
             let listed = self.folder.list(&folder).await?.into_iter();
+            // A file without a sequence number is not a writer's. It is reported, but not deleted.
             self.folder
-                .delete(listed.filter(|url| is_left(url) && sequence_in(url).is_some()))
+                .delete(listed.filter(|url| is_unneeded(url) && sequence_in(url).is_some()))
                 .await?;
-            if let Some(url) = self.folder.list(&folder).await?.into_iter().find(is_left) {
+            if let Some(url) = self.folder.list(&folder).await?.into_iter().find(is_unneeded) {
                 return Err(
                     format!("the rows have left the table, but {url} may still have them").into()
                 );

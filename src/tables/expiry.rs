@@ -13,60 +13,73 @@ use crate::commit::Moment;
 use crate::folder::COMMITS_IN_FOLDER;
 use crate::iceberg::manifest::{AnyFile, DELETED};
 use crate::iceberg::metadata::Snapshot;
-use crate::retention::ends;
+use crate::retention::expiry_times;
 use crate::table::Table;
 use vltava_protocol::tables::{file_name, sequence_in, version_in};
 use vltava_protocol::types::Millis;
 use vltava_runtime::faults::is_planted;
 
 const NOTE_ENDING: &str = ".expired.json";
-/// The most snapshots of one expiry, and the most files in its note. Further files stay in the store.
+/// The most snapshots of one expiry.
 const SNAPSHOTS_MAX: usize = 256;
+/// The most files in the note of one expiry. Further files stay in the store.
 const FILES_MAX: usize = 50_000;
 /// The most folders of data that are listed for one note.
 const FOLDERS_MAX: usize = 64;
 
 /// Files that may be unused, each with a sequence number before which no manifest has it.
-type Suspects = BTreeMap<String, i64>;
+type DeletionCandidates = BTreeMap<String, i64>;
 
+/// The note of one expiry, which is stored as JSON.
 #[derive(Serialize, Deserialize)]
 struct Note {
-    /// The sequence numbers in the names of the writer's files that are old enough now.
+    /// The range of sequence numbers, from `from` up to `to`, in the names of the writer's files
+    /// that are old enough now.
     from: i64,
     to: i64,
-    files: Suspects,
+    files: DeletionCandidates,
 }
 
 impl<E: Entries> Table<'_, E> {
-    /// The time of the next expiry. It waits for a few snapshots, because it adds one itself.
+    /// The time of the next expiry. It waits for a few snapshots, because it adds one itself: until
+    /// a quarter of the retention after the end of the second snapshot.
     pub(crate) fn expiry_due(&self, retention_ms: Millis) -> Option<Millis> {
-        let all = ends(&self.metadata, retention_ms).ok()?.snapshots;
-        // The files of dropped rows go only with the snapshot that has dropped them, and must not wait for more.
-        let drops = |it: &Snapshot| it.summary.get("operation").is_some_and(|it| it == "delete");
-        let is_urgent =
-            all.first().map(|it| it.0).into_iter().chain(self.metadata.current()).any(drops);
-        Some(all.get(usize::from(!is_urgent))?.1.saturating_add(retention_ms / 4))
+        let snapshots = expiry_times(&self.metadata, retention_ms).ok()?.snapshots;
+
+        // The files of dropped rows go only with the snapshot that has dropped them, and must not
+        // wait for a second one.
+        let oldest = snapshots.first().map(|(snapshot, _)| *snapshot);
+        let is_urgent = oldest.into_iter().chain(self.metadata.current()).any(|snapshot| {
+            snapshot.summary.get("operation").is_some_and(|operation| operation == "delete")
+        });
+        let (_, end) = snapshots.get(if is_urgent { 0 } else { 1 })?;
+        Some(end.saturating_add(retention_ms / 4))
     }
 
-    pub(crate) async fn expire(&mut self, retention_ms: Millis, at: Moment) -> Result<()> {
-        let all = ends(&self.metadata, retention_ms)?;
-        let due = self.expiry_due(retention_ms);
-        let Some(now) = at.expiry.filter(|now| due.is_some_and(|due| due <= *now)) else {
+    /// If an expiry is due, commits the removal of the snapshots, branches and tags whose time has
+    /// ended, and then deletes the files that only they have used.
+    pub(crate) async fn expire(&mut self, retention_ms: Millis, moment: Moment) -> Result<()> {
+        let ends = expiry_times(&self.metadata, retention_ms)?;
+        let Some(now) = moment.expiry else { return Ok(()) };
+        if self.expiry_due(retention_ms).is_none_or(|due| due > now) {
             return Ok(());
-        };
+        }
+
         let mut change = self.no_change();
-        let mut files = Suspects::new();
-        let current =
-            BTreeSet::from_iter(self.manifests().await?.into_iter().map(|it| it.manifest_path));
-        let main = BTreeSet::from_iter(self.metadata.history().iter().map(|it| it.snapshot_id));
+        let current: BTreeSet<_> =
+            self.manifests().await?.into_iter().map(|manifest| manifest.manifest_path).collect();
+        let main: BTreeSet<_> =
+            self.metadata.history().iter().map(|snapshot| snapshot.snapshot_id).collect();
         change
             .expired_refs
-            .extend(all.refs.into_iter().filter(|(_, end)| *end <= now).map(|it| it.0));
-        for (snapshot, _) in
-            all.snapshots.into_iter().take(SNAPSHOTS_MAX).take_while(|(_, end)| *end <= now)
-        {
+            .extend(ends.refs.into_iter().filter(|(_, end)| *end <= now).map(|(name, _)| name));
+
+        let mut files = DeletionCandidates::new();
+        let expired =
+            ends.snapshots.into_iter().take(SNAPSHOTS_MAX).take_while(|(_, end)| *end <= now);
+        for (snapshot, _) in expired {
             let shared = (!main.contains(&snapshot.snapshot_id)).then_some(&current);
-            self.suspect(snapshot, shared, &mut files).await?;
+            self.collect_deletion_candidates(snapshot, shared, &mut files).await?;
             change.expired.push(snapshot.snapshot_id);
             change.mark.expired = change.mark.expired.max(snapshot.sequence_number);
             if files.len() >= FILES_MAX / 2 {
@@ -74,35 +87,41 @@ impl<E: Entries> Table<'_, E> {
             }
         }
         files.retain(|url, _| !current.contains(url));
+
+        // The note is written before the commit, so that a crash in between forgets no file.
         let note = Note { from: self.mark.expired, to: change.mark.expired, files };
         let url = self.folder.new_url(self.mark.sequence, NOTE_ENDING);
         self.folder.put(&url, serde_json::to_vec(&note)?).await?;
-        self.commit(&change, at).await?;
+        self.commit(&change, moment).await?;
         self.sweep().await
     }
 
-    /// Adds the metadata of a snapshot, and the data files that it has removed from the table. One beside the main
-    /// branch has no successor that would name its other files, so all count but those of the `shared` manifests.
-    async fn suspect(
+    /// Collects the files that may become unused when `snapshot` expires: its manifest list, its
+    /// manifests, and the data files that it removed from the table.
+    ///
+    /// On the main branch, a later snapshot records the removal of each remaining data file. A
+    /// snapshot on another branch has no such successor, so all its data files are collected,
+    /// except those in manifests that the current snapshot also uses. `shared` lists these
+    /// manifests, and is `None` on the main branch.
+    async fn collect_deletion_candidates(
         &self,
         snapshot: &Snapshot,
         shared: Option<&BTreeSet<String>>,
-        files: &mut Suspects,
+        files: &mut DeletionCandidates,
     ) -> Result<()> {
         files.insert(snapshot.manifest_list.clone(), i64::MAX);
         for manifest in self.folder.manifests(snapshot).await? {
-            let is_apart = shared.is_some_and(|it| !it.contains(&manifest.manifest_path));
-            if is_apart
-                || (manifest.added_snapshot_id == snapshot.snapshot_id
-                    && manifest.deleted_files_count > 0)
-            {
-                let all = self.folder.files::<AnyFile>(&manifest).await?.into_iter();
-                let gone = all.filter(|file| is_apart || file.status == DELETED);
-                for file in gone.take(FILES_MAX.saturating_sub(files.len())) {
-                    files.insert(
-                        file.data_file.file_path,
-                        file.sequence_number.filter(|_| !is_apart).unwrap_or(0),
-                    );
+            let is_branch_only =
+                shared.is_some_and(|shared| !shared.contains(&manifest.manifest_path));
+            let has_removals = manifest.added_snapshot_id == snapshot.snapshot_id
+                && manifest.deleted_files_count > 0;
+            if is_branch_only || has_removals {
+                let listed = self.folder.files::<AnyFile>(&manifest).await?;
+                let candidates =
+                    listed.into_iter().filter(|file| is_branch_only || file.status == DELETED);
+                for file in candidates.take(FILES_MAX.saturating_sub(files.len())) {
+                    let since = if is_branch_only { 0 } else { file.sequence_number.unwrap_or(0) };
+                    files.insert(file.data_file.file_path, since);
                 }
             }
             files.insert(manifest.manifest_path, i64::MAX);
@@ -110,38 +129,51 @@ impl<E: Entries> Table<'_, E> {
         Ok(())
     }
 
-    /// Deletes the unused files of all notes, and then the notes.
+    /// Works off the notes of earlier expiries: deletes the files that no snapshot has any more,
+    /// and then each note. Besides the files in a note, that covers the writer's files with its
+    /// sequence numbers, which failed commits may have left.
     pub(crate) async fn sweep(&self) -> Result<()> {
-        // A later file may belong to a commit that this version of the table does not show yet.
-        let before = |url: &str, end: i64| {
-            // Another catalog names its metadata files like ours, and deletes them itself.
-            let version = version_in(url).filter(|_| !self.entry.is_external);
-            sequence_in(url).or(version).filter(|it| *it < end.min(self.mark.sequence))
-        };
         let listed = self.folder.list(&self.folder.metadata()).await?;
         let (notes, others): (Vec<_>, Vec<_>) =
             listed.into_iter().partition(|url| url.ends_with(NOTE_ENDING));
-        for url in notes.into_iter().filter(|url| before(url, i64::MAX).is_some()) {
+
+        for url in notes.into_iter().filter(|url| self.number_below(url, i64::MAX).is_some()) {
             let Note { from, to, mut files } = self.folder.json(&url).await?;
-            let old = others
-                .iter()
-                .filter(|url| before(url, to).is_some() && !self.has_metadata_file(url));
-            files.extend(old.map(|url| (url.clone(), i64::MAX)));
-            for number in (from / COMMITS_IN_FOLDER..=to / COMMITS_IN_FOLDER).take(FOLDERS_MAX) {
-                let data = self.folder.list(&self.folder.data(number)).await?.into_iter();
-                files.extend(data.filter_map(|url| before(&url, to).map(|since| (url, since))));
+            for other in &others {
+                if self.number_below(other, to).is_some() && !self.has_metadata_file(other) {
+                    files.insert(other.clone(), i64::MAX);
+                }
             }
+            for number in (from / COMMITS_IN_FOLDER..=to / COMMITS_IN_FOLDER).take(FOLDERS_MAX) {
+                for data_url in self.folder.list(&self.folder.data(number)).await? {
+                    if let Some(since) = self.number_below(&data_url, to) {
+                        files.insert(data_url, since);
+                    }
+                }
+            }
+
             self.folder.delete(self.unused(&files).await?).await?;
             self.folder.delete([url]).await?;
         }
         Ok(())
     }
 
-    /// Those of the `suspects` that no snapshot has.
-    async fn unused(&self, suspects: &Suspects) -> Result<Vec<String>> {
-        let since = suspects.values().copied().min().unwrap_or(i64::MAX);
-        let mut unused = BTreeMap::from_iter(suspects.keys().map(|url| (file_name(url), url)));
+    /// The sequence number or metadata version in the name of one of our own files, if it is below
+    /// `end`. It must also be below the writers' last commit: a later file may belong to a commit
+    /// that this version of the table does not show yet.
+    fn number_below(&self, url: &str, end: i64) -> Option<i64> {
+        // Another catalog names its metadata files like ours, and deletes them itself.
+        let version = if self.entry.is_external { None } else { version_in(url) };
+        sequence_in(url).or(version).filter(|number| *number < end.min(self.mark.sequence))
+    }
+
+    /// Returns those of the `candidates` that no snapshot has. Each manifest is read at most once,
+    /// and only if it is recent enough to have one of them.
+    async fn unused(&self, candidates: &DeletionCandidates) -> Result<Vec<String>> {
+        let since = candidates.values().copied().min().unwrap_or(i64::MAX);
+        let mut unused = BTreeMap::from_iter(candidates.keys().map(|url| (file_name(url), url)));
         let mut searched = BTreeSet::new();
+
         for snapshot in &self.metadata.snapshots {
             unused.remove(file_name(&snapshot.manifest_list));
             for manifest in self.folder.manifests(snapshot).await? {
@@ -151,6 +183,7 @@ impl<E: Entries> Table<'_, E> {
                 {
                     continue;
                 }
+
                 for file in self.folder.files::<AnyFile>(&manifest).await? {
                     let is_overlooked = is_planted("table-living-file-deleted")
                         && file.snapshot_id != Some(snapshot.snapshot_id);

@@ -26,27 +26,34 @@ use vltava_protocol::tables::sequence_in;
 pub(crate) const COMMITS_IN_FOLDER: i64 = 256;
 /// The largest file that is read whole.
 pub(crate) const READ_BYTES_MAX: usize = 32 << 20;
+/// The size of one part of an upload.
 const PART_BYTES: usize = 8 << 20;
 
+/// Sixteen random hex digits.
 pub(crate) fn random_name() -> String {
     format!("{:016x}", u128::from_be_bytes(entropy()) as u64)
 }
 
+/// Puts the address of the file in front of a failure.
 pub(crate) fn about(url: &str, failure: impl Into<Failure>) -> Failure {
     format!("{url}: {}", failure.into()).into()
 }
 
+/// The folder of one table in the store.
 #[derive(Clone)]
 pub(crate) struct Folder {
     pub(crate) lake: Lake,
+    /// The folder's address, without a final slash.
     pub(crate) url: String,
 }
 
 impl Folder {
+    /// The address of the folder of metadata.
     pub(crate) fn metadata(&self) -> String {
         format!("{}/metadata/", self.url)
     }
 
+    /// The address of the folder of data files with this number: see [`COMMITS_IN_FOLDER`].
     pub(crate) fn data(&self, number: i64) -> String {
         format!("{}/data/{number}/", self.url)
     }
@@ -56,21 +63,28 @@ impl Folder {
         format!("{}vltava-{sequence}-{}{ending}", self.metadata(), random_name())
     }
 
+    /// The key in the store of the file at `url`.
     fn key(&self, url: &str) -> Result<String> {
         self.lake
             .key(url)
             .ok_or_else(|| about(url, "it is outside of this broker's iceberg.location"))
     }
 
+    /// Whether the file at `url` lies within this folder.
     pub(crate) fn contains(&self, url: &str) -> bool {
-        let keys = self.lake.key(url).zip(self.lake.key(&self.url));
-        keys.is_some_and(|(key, own)| key.starts_with(&(own + "/")) && !key.contains("/../"))
+        let (Some(key), Some(folder_key)) = (self.lake.key(url), self.lake.key(&self.url)) else {
+            return false;
+        };
+        key.starts_with(&(folder_key + "/")) && !key.contains("/../")
     }
 
+    /// Reads a whole file; none if it does not exist.
     pub(crate) async fn find(&self, url: &str) -> Result<Option<Bytes>> {
         self.find_part(url, None, READ_BYTES_MAX).await
     }
 
+    /// Reads the bytes in `range` of a file, or all of it, but at most `bytes_max`; none if it does
+    /// not exist.
     pub(crate) async fn find_part(
         &self,
         url: &str,
@@ -85,6 +99,7 @@ impl Folder {
         }
     }
 
+    /// Reads a whole file that must exist.
     pub(crate) async fn get(&self, url: &str) -> Result<Bytes> {
         self.find(url).await?.ok_or_else(|| about(url, "the store lacks this file"))
     }
@@ -104,30 +119,46 @@ impl Folder {
 
     /// Deletes those of the files that are in this folder.
     pub(crate) async fn delete(&self, urls: impl IntoIterator<Item = String>) -> Result<()> {
-        let own = urls.into_iter().filter(|url| self.contains(url));
-        let keys = own.filter_map(|url| self.lake.key(&url)).collect();
-        let left = self.lake.store.delete(keys).await.pop_first();
-        left.map_or(Ok(()), |(key, error)| Err(about(&key, error)))
-    }
-
-    /// The manifests of a snapshot. A list that is cut off at the end of a block would still be valid Avro.
-    pub(crate) async fn manifests(&self, snapshot: &Snapshot) -> Result<Vec<Manifest>> {
-        let url = &snapshot.manifest_list;
-        let all = manifest::read_list(&self.get(url).await?).map_err(|it| about(url, it))?;
-        let counted = snapshot.figure("total-data-files").filter(|_| sequence_in(url).is_some());
-        if counted.is_none_or(|files| files == data_files(&all)) {
-            Ok(all)
-        } else {
-            Err(about(url, "it has other files than its snapshot says"))
+        let keys = urls
+            .into_iter()
+            .filter(|url| self.contains(url))
+            .filter_map(|url| self.lake.key(&url))
+            .collect();
+        match self.lake.store.delete(keys).await.pop_first() {
+            Some((key, error)) => Err(about(&key, error)),
+            None => Ok(()),
         }
     }
 
-    pub(crate) async fn files<F: DeserializeOwned>(&self, of: &Manifest) -> Result<Vec<Listed<F>>> {
-        let url = &of.manifest_path;
-        of.read(&self.get(url).await?).map_err(|failure| about(url, failure))
+    /// Reads the manifest list of a snapshot.
+    ///
+    /// A list that is cut off at the end of a block would still be valid Avro. So the lists that a
+    /// writer has made are checked against the number of files in their snapshot's summary.
+    pub(crate) async fn manifests(&self, snapshot: &Snapshot) -> Result<Vec<Manifest>> {
+        let url = &snapshot.manifest_list;
+        let manifests =
+            manifest::read_list(&self.get(url).await?).map_err(|failure| about(url, failure))?;
+        if sequence_in(url).is_some()
+            && snapshot
+                .figure("total-data-files")
+                .is_some_and(|files| files != data_files(&manifests))
+        {
+            return Err(about(url, "it has other files than its snapshot says"));
+        }
+        Ok(manifests)
     }
 
-    /// Uploads the next bytes of a data file, after beginning the `upload` if there is none.
+    /// Reads the entries of a manifest.
+    pub(crate) async fn files<F: DeserializeOwned>(
+        &self,
+        manifest: &Manifest,
+    ) -> Result<Vec<Listed<F>>> {
+        let url = &manifest.manifest_path;
+        manifest.read(&self.get(url).await?).map_err(|failure| about(url, failure))
+    }
+
+    /// Uploads the bytes that `file` has ready. If `upload` is `None`, it is begun first, under a
+    /// name with the `sequence` number of the writers' last commit.
     pub(crate) async fn upload(
         &self,
         upload: &mut Option<DataUpload>,
@@ -137,6 +168,7 @@ impl Folder {
         if let Some(begun) = upload {
             return begun.write(file.take()).await;
         }
+
         let name = format!("vltava-{sequence}-{}.{}.parquet", random_name(), file.fingerprint());
         let url = self.data(sequence / COMMITS_IN_FOLDER) + &name;
         let parts = Upload::new(&self.lake.store, &self.key(&url)?, PART_BYTES);
@@ -144,8 +176,13 @@ impl Folder {
     }
 }
 
+/// The number of data files that a snapshot with these manifests has.
 pub(crate) fn data_files(manifests: &[Manifest]) -> i64 {
-    manifests.iter().filter(|it| it.content == DATA).map(|it| it.living() as i64).sum()
+    manifests
+        .iter()
+        .filter(|manifest| manifest.content == DATA)
+        .map(|manifest| manifest.living() as i64)
+        .sum()
 }
 
 /// A data file on its way to the store.
@@ -159,6 +196,8 @@ impl DataUpload {
         self.upload.write(&bytes).await.map_err(|error| about(&self.url, error))
     }
 
+    /// Uploads the rest of `file`, completes the upload, and returns the file's entry for a
+    /// manifest.
     pub(crate) async fn finish(mut self, file: FileWriter) -> Result<DataFile> {
         let (rest, described) = compute(|| file.finish()).await??;
         self.write(rest).await?;

@@ -22,12 +22,15 @@ use vltava_protocol::types::{Offset, PartitionId, TopicId};
 /// The interval between two looks at the retention, in intervals of commits.
 const INTERVALS: u64 = 30;
 
+/// Whether a table has no writer, because its topic is deleted or its mode is off.
 fn is_idle(image: &Image, table: &str) -> bool {
     let topic = tables::entry(image, table).and_then(|entry| image.topics.name(entry.topic_id));
     topic.is_none_or(|topic| tables::mode(image, topic).is_none())
 }
 
-/// Any broker takes orders. The first one that is alive applies the retention.
+/// Carries out the orders for idle tables, and applies their retention at intervals. Any broker
+/// takes orders. Only the live broker with the lowest id that can write all tables applies the
+/// retention.
 pub(crate) async fn run(shared: Rc<Shared>) {
     let context = shared.context();
     let mut job = Job::default();
@@ -42,13 +45,18 @@ pub(crate) async fn run(shared: Rc<Shared>) {
                 None => job = Job::default(),
             }
         }
+
         let image = context.image();
-        let is_able =
-            |id: &_| TABLES.is_on_broker(&image, *id) && LAST_VALUES.is_on_broker(&image, *id);
-        let first = image.cluster.alive_brokers().map(|it| it.id).filter(is_able).min();
-        for (table, _) in tables::entries(&image)
-            .filter(|(name, _)| first == Some(context.node_id) && is_idle(name))
-        {
+        let first_able = image
+            .cluster
+            .alive_brokers()
+            .map(|broker| broker.id)
+            .filter(|&id| TABLES.is_on_broker(&image, id) && LAST_VALUES.is_on_broker(&image, id))
+            .min();
+        if first_able != Some(context.node_id) {
+            continue;
+        }
+        for (table, _) in tables::entries(&image).filter(|(name, _)| is_idle(name)) {
             if let Err(why) = Box::pin(apply_retention(&shared, table)).await {
                 tracing::warn!(table, %why, "a table that is not written cannot be checked for old rows");
             }
@@ -56,43 +64,60 @@ pub(crate) async fn run(shared: Rc<Shared>) {
     }
 }
 
+/// Drops the old rows of a table that has a retention of its own, and deletes their files.
 async fn apply_retention(shared: &Shared, name: &str) -> Result<()> {
     let mut table = Table::open(&shared.catalog, name).await?;
-    let at = moment(shared.context());
-    if table.metadata.properties.contains_key(DAYS) && at.expiry.is_some() {
-        table.drop_old_days(at).await?;
-        table.expire(retention_ms(shared.context()), at).await?;
-        if !table.metadata.is_off(COLLECTS) {
-            table.sweep().await?;
-        }
+    let now = moment(shared.context());
+    if !table.metadata.properties.contains_key(DAYS) || now.expiry.is_none() {
+        return Ok(());
+    }
+
+    table.drop_old_days(now).await?;
+    table.expire(retention_ms(shared.context()), now).await?;
+    if !table.metadata.is_off(COLLECTS) {
+        table.sweep().await?;
     }
     Ok(())
 }
 
-/// Notes in a table's entry what it lacks of a deleted topic's partitions, which had these ends on this broker.
+/// Notes in a table's entry how many records it lacks of a deleted topic's partitions, which had
+/// these `ends` on this broker. Retries until that has succeeded.
 pub(crate) async fn note_lack(
     shared: Rc<Shared>,
     topic_id: TopicId,
     ends: BTreeMap<PartitionId, Offset>,
 ) {
-    let context = shared.context();
     let mut backoff = BACKOFF;
-    let note = async || -> Result<()> {
-        let _turn = shared.turns.acquire().await?;
-        let image = context.image();
-        let Some((name, before)) = tables::of_topic(&image, topic_id) else { return Ok(()) };
-        let positions = match before.metadata {
-            Some(_) => Table::open(&shared.catalog, name).await?.mark.positions,
-            None => BTreeMap::new(),
-        };
-        let lacks =
-            ends.iter().map(|(at, end)| (end - positions.get(at).map_or(0, |it| it.offset)).max(0));
-        let total @ 1.. = lacks.sum::<i64>() else { return Ok(()) };
-        let mut after = before.clone();
-        after.lacking.insert(context.node_id, Count { total, last: Some(context.clock.now()) });
-        context.swap(name, Some(&before), &after).await
-    };
-    while note().await.is_err() {
+    while try_note_lack(&shared, topic_id, &ends).await.is_err() {
         sleep(backoff.next_delay()).await;
     }
+}
+
+/// One attempt of [`note_lack`].
+async fn try_note_lack(
+    shared: &Shared,
+    topic_id: TopicId,
+    ends: &BTreeMap<PartitionId, Offset>,
+) -> Result<()> {
+    let context = shared.context();
+    let _turn = shared.turns.acquire().await?;
+    let image = context.image();
+    let Some((name, before)) = tables::of_topic(&image, topic_id) else { return Ok(()) };
+    let positions = match before.metadata {
+        Some(_) => Table::open(&shared.catalog, name).await?.mark.positions,
+        None => BTreeMap::new(),
+    };
+
+    let mut total = 0;
+    for (partition, end) in ends {
+        let written = positions.get(partition).map_or(0, |position| position.offset);
+        total += (end - written).max(0);
+    }
+    if total < 1 {
+        return Ok(());
+    }
+
+    let mut after = before.clone();
+    after.lacking.insert(context.node_id, Count { total, last: Some(context.clock.now()) });
+    context.swap(name, Some(&before), &after).await
 }

@@ -12,7 +12,7 @@ use crate::Result;
 use crate::actor::compute;
 use crate::catalog::Entries;
 use crate::columns::file::FileWriter;
-use crate::columns::physical::of_deletions;
+use crate::columns::physical::deletions_schema;
 use crate::columns::plan::Plan;
 use crate::commit::Change;
 use crate::iceberg::manifest::{DATA, DELETES, DataFile, Manifest, OfColumn, bound};
@@ -31,20 +31,24 @@ const PATH_ID: i32 = 2_147_483_546;
 const POSITION_ID: i32 = 2_147_483_545;
 /// The most keys of one turn, which take 33 MiB.
 const KEYS_MAX: usize = 900_000;
+/// The reason why a table of last values may have stale rows.
 const MOVED: &str = "a key is in two partitions, so the order of its records is unknown";
 
 /// The first 128 bits of the SHA-256 of a key. Tables hold these, so they must never change:
 /// `identity_tests.rs` pins them.
 pub(crate) type Identity = [i64; 2];
 
-/// It depends neither on the schema's id, nor on the order of the fields, nor on those without a value.
+/// Hashes a key of this `shape`. The hash depends neither on the schema's id, nor on the order of
+/// the fields, nor on fields without a value.
 pub(crate) fn identity(shape: &Shape, key: &Cell<'_>) -> Identity {
     let mut hash = Context::new(&SHA256);
     feed(shape, key, &mut hash);
     let hash = hash.finish();
-    [0, 1].map(|at| i64::from_be_bytes(hash.as_ref().as_chunks().0[at]))
+    [0, 1].map(|half| i64::from_be_bytes(hash.as_ref().as_chunks().0[half]))
 }
 
+/// Adds a value to `hash`. Each value begins with a byte for its kind and with a number, which is
+/// the value itself or its length.
 fn feed(shape: &Shape, cell: &Cell<'_>, hash: &mut Context) {
     let mut put = |kind: u8, number: i128| {
         hash.update(&[kind]);
@@ -54,9 +58,11 @@ fn feed(shape: &Shape, cell: &Cell<'_>, hash: &mut Context) {
         (_, Cell::Null) => put(0, 0),
         (_, &Cell::Long(number)) => put(1, number.into()),
         (&Shape::Scalar(Scalar::Decimal(_, mut scale)), &Cell::Decimal(mut digits)) => {
+            // Equal numbers must hash alike whatever their scale, and like integers if they are
+            // whole.
             while scale > 0 && digits % 10 == 0 {
-                scale = scale - 1;
-                digits = digits / 10;
+                scale -= 1;
+                digits /= 10;
             }
             put(if scale == 0 { 1 } else { 16 + scale as u8 }, digits);
         }
@@ -67,8 +73,8 @@ fn feed(shape: &Shape, cell: &Cell<'_>, hash: &mut Context) {
             hash.update(bytes);
         }
         (Shape::Struct(members), Cell::Items(items)) => {
-            let mut filled =
-                Vec::from_iter(members.iter().zip(items).filter(|it| *it.1 != Cell::Null));
+            let mut filled: Vec<_> =
+                members.iter().zip(items).filter(|(_, item)| **item != Cell::Null).collect();
             filled.sort_by_key(|(member, _)| &member.name);
             put(4, filled.len() as i128);
             for (member, item) in &filled {
@@ -78,41 +84,53 @@ fn feed(shape: &Shape, cell: &Cell<'_>, hash: &mut Context) {
         }
         (_, Cell::Items(items)) => {
             put(5, items.len() as i128);
-            items.iter().for_each(|item| feed(shape, item, hash));
+            for item in items {
+                feed(shape, item, hash);
+            }
         }
     }
 }
 
 /// The last record of a key in this turn.
 struct Newest {
+    /// The second half of the key's [`Identity`].
     low: i64,
     partition: PartitionId,
-    /// Its position in the new file; none for a deletion.
+    /// The position of the record's row in the new file; none for a deletion.
     row: Option<u32>,
 }
 
 /// The keys of one turn.
 #[derive(Default)]
 pub(crate) struct Keys {
+    /// The last record of each key, by the first half of its [`Identity`].
     by_high: HashMap<i64, Newest>,
     /// For each row of the new file, whether a later record has replaced it.
     replaced: Vec<bool>,
+    /// Why the table may now have stale rows, if it may.
     pub(crate) stale: Option<&'static str>,
 }
 
 impl Keys {
+    /// Whether this turn can take a record with this key. It cannot if it has too many keys, or
+    /// another key with the same first half.
     pub(crate) fn has_room(&self, [high, low]: Identity) -> bool {
-        self.by_high.get(&high).map_or(self.by_high.len() < KEYS_MAX, |it| it.low == low)
+        self.by_high.get(&high).map_or(self.by_high.len() < KEYS_MAX, |newest| newest.low == low)
     }
 
-    /// Notes a record, which may lack a key or a row.
+    /// Notes the next record, and marks the earlier row of its key in this turn as replaced.
+    /// `has_row` is false for a deletion.
     pub(crate) fn note(&mut self, key: Option<Identity>, partition: PartitionId, has_row: bool) {
         let row = has_row.then_some(self.replaced.len() as u32);
-        self.replaced.extend(row.map(|_| false));
-        let key = key.filter(|_| has_row || !is_planted("table-delete-missing"));
-        let Some(earlier) =
-            key.and_then(|[high, low]| self.by_high.insert(high, Newest { low, partition, row }))
-        else {
+        if has_row {
+            self.replaced.push(false);
+        }
+
+        let Some([high, low]) = key else { return };
+        if !has_row && is_planted("table-delete-missing") {
+            return;
+        }
+        let Some(earlier) = self.by_high.insert(high, Newest { low, partition, row }) else {
             return;
         };
         if let Some(row) = earlier.row {
@@ -125,51 +143,65 @@ impl Keys {
 }
 
 /// A data file of the current snapshot.
-pub(crate) struct Living {
+pub(crate) struct LiveDataFile {
     pub(crate) file: DataFile,
-    /// The number of the commit that has added it.
+    /// The sequence number of the commit that has added the file.
     pub(crate) sequence: Option<i64>,
+    /// The file that lists its deleted rows, if there is one.
     pub(crate) deletions: Option<DataFile>,
 }
 
 impl<E: Entries> Table<'_, E> {
-    /// The files of one of `all` manifests.
-    pub(crate) async fn living(
+    /// Returns the data files of `manifest`, each with its file of deletions. Those are looked for
+    /// in all `manifests` of the snapshot, but only in a table of last values.
+    pub(crate) async fn live_files(
         &self,
         manifest: &Manifest,
-        all: &[Manifest],
-    ) -> Result<Vec<Living>> {
+        manifests: &[Manifest],
+    ) -> Result<Vec<LiveDataFile>> {
         let mut deletions = BTreeMap::new();
-        for other in all.iter().filter(|it| it.content == DELETES && self.mark.kind == Kind::Last) {
-            for file in self.files(other).await?.into_iter().map(|it| it.data_file) {
-                let path =
-                    file.lower_bounds.first().ok_or("a file of deletions names no data file")?;
-                deletions.insert(path.value.clone(), file);
+        if self.mark.kind == Kind::Last {
+            for other in manifests.iter().filter(|other| other.content == DELETES) {
+                for file in self.files(other).await?.into_iter().map(|listed| listed.data_file) {
+                    // The bounds of a file of deletions are the path of its data file.
+                    let path = file
+                        .lower_bounds
+                        .first()
+                        .ok_or("a file of deletions names no data file")?;
+                    deletions.insert(path.value.clone(), file);
+                }
             }
         }
-        let files = self.files(manifest).await?.into_iter().map(|it| Living {
-            deletions: deletions.remove(&bound(it.data_file.file_path.as_bytes())),
-            sequence: it.sequence_number,
-            file: it.data_file,
+
+        let files = self.files(manifest).await?.into_iter().map(|listed| LiveDataFile {
+            deletions: deletions.remove(&bound(listed.data_file.file_path.as_bytes())),
+            sequence: listed.sequence_number,
+            file: listed.data_file,
         });
         Ok(files.collect())
     }
 
     /// For each row of a file, whether it is deleted.
-    pub(crate) async fn deleted(&self, living: &Living) -> Result<Vec<bool>> {
-        let mut deleted = vec![false; u32::try_from(living.file.record_count)? as usize];
-        let Some(file) = &living.deletions else { return Ok(deleted) };
+    pub(crate) async fn deleted(&self, live: &LiveDataFile) -> Result<Vec<bool>> {
+        let mut deleted = vec![false; u32::try_from(live.file.record_count)? as usize];
+        let Some(file) = &live.deletions else { return Ok(deleted) };
+
         let mut stored = Stored::open(&self.folder, file).await?;
         while let Some(group) = stored.next().await? {
+            // The second column has the positions.
             for row in compute(move || group.column(1)).await??.numbers {
-                let beyond = || damaged(&file.file_path, "it names a row that does not exist");
-                *deleted.get_mut(row as usize).ok_or_else(beyond)? = true;
+                let is_deleted = deleted.get_mut(row as usize).ok_or_else(|| {
+                    damaged(&file.file_path, "it names a row that does not exist")
+                })?;
+                *is_deleted = true;
             }
         }
         Ok(deleted)
     }
 
-    /// Adds the deletions to a change whose records have these keys.
+    /// Adds the files of deletions to `change`, whose records have these `keys`: for the rows of
+    /// its new file that later records of the turn have replaced, and for the rows with these keys
+    /// in all older files.
     pub(crate) async fn delete_replaced(&self, mut keys: Keys, change: &mut Change) -> Result<()> {
         let replaced = std::mem::take(&mut keys.replaced);
         let mut stale = keys.stale;
@@ -179,58 +211,84 @@ impl<E: Entries> Table<'_, E> {
             change.added.push(self.write_deletions(new, replaced).await?);
             change.operation = "overwrite";
         }
+
         let keys = Arc::new(keys);
         let manifests = self.manifests().await?;
-        for manifest in manifests.iter().filter(|it| it.content == DATA && !keys.by_high.is_empty())
+        for manifest in
+            manifests.iter().filter(|manifest| manifest.content == DATA && !keys.by_high.is_empty())
         {
-            for living in self.living(manifest, &manifests).await? {
-                let mut found = self.rows_of(&keys, &living.file).await?;
-                let mut deleted =
-                    if found.is_empty() { Vec::new() } else { self.deleted(&living).await? };
-                found.retain(|(row, _)| !std::mem::replace(&mut deleted[*row as usize], true));
-                if !found.is_empty() {
-                    stale =
-                        stale.or(found.iter().any(|(_, has_moved)| *has_moved).then_some(MOVED));
-                    change.added.push(self.write_deletions(&living.file, deleted).await?);
-                    change.removed.extend(living.deletions);
+            for live in self.live_files(manifest, &manifests).await? {
+                let rows = self.rows_of(&keys, &live.file).await?;
+                if rows.is_empty() {
+                    continue;
+                }
+
+                let mut deleted = self.deleted(&live).await?;
+                let mut has_new_deletions = false;
+                for (row, has_moved) in rows {
+                    if !deleted[row as usize] {
+                        deleted[row as usize] = true;
+                        has_new_deletions = true;
+                        if has_moved {
+                            stale = stale.or(Some(MOVED));
+                        }
+                    }
+                }
+                if has_new_deletions {
+                    change.added.push(self.write_deletions(&live.file, deleted).await?);
+                    change.removed.extend(live.deletions);
                     change.operation = "overwrite";
                 }
             }
         }
+
         change.mark.stale = change.mark.stale.take().or(stale.map(str::to_owned));
         Ok(())
     }
 
-    /// The positions of a file's rows with these keys, each with whether its key is in another partition now.
+    /// Finds the rows of `file` that have one of these `keys`. Returns their positions, each with
+    /// whether its key is in another partition now.
     async fn rows_of(&self, keys: &Arc<Keys>, file: &DataFile) -> Result<Vec<(u32, bool)>> {
-        let (stored, [high, low, partition]) = (Stored::open(&self.folder, file).await?, COLUMNS);
-        let mut found = Vec::new();
-        let mut first = 0;
+        let [high_column, low_column, partition_column] = COLUMNS;
+        let stored = Stored::open(&self.folder, file).await?;
+        let mut matches = Vec::new();
+        let mut first_row = 0;
+
         for group in 0..stored.groups() {
-            let highs = stored.numbers(group, high).await?;
+            // Most groups have none of the keys, so the other two columns are read only after a
+            // match of the first half.
+            let highs = stored.numbers(group, high_column).await?;
+            let row_count = highs.len();
             let keys = keys.clone();
-            let rows = highs.len();
-            let look_up =
-                move |(row, high)| keys.by_high.get(&high).map(|it| (row, it.low, it.partition));
+            let look_up = move |(row, high)| {
+                keys.by_high.get(&high).map(|newest| (row, newest.low, newest.partition))
+            };
             let likely: Vec<(usize, _, _)> =
                 compute(|| highs.into_iter().enumerate().filter_map(look_up).collect()).await?;
+
             if !likely.is_empty() {
-                let lows = stored.numbers(group, low).await?;
-                let partitions = stored.numbers(group, partition).await?;
-                let certain = likely.into_iter().filter(|(row, low, _)| lows[*row] == *low);
-                found.extend(certain.map(|(row, _, now)| {
-                    ((first + row) as u32, partitions[row] != i64::from(now))
-                }));
+                let lows = stored.numbers(group, low_column).await?;
+                let partitions = stored.numbers(group, partition_column).await?;
+                for (row, low, partition) in likely {
+                    if lows[row] == low {
+                        matches.push((
+                            (first_row + row) as u32,
+                            partitions[row] != i64::from(partition),
+                        ));
+                    }
+                }
             }
-            first += rows;
+            first_row += row_count;
         }
-        Ok(found)
+        Ok(matches)
     }
 
-    async fn write_deletions(&self, of: &DataFile, deleted: Vec<bool>) -> Result<DataFile> {
-        let path = of.file_path.clone();
+    /// Writes and uploads the file of deletions for `data_file`. `deleted` says for each of its
+    /// rows whether it is deleted.
+    async fn write_deletions(&self, data_file: &DataFile, deleted: Vec<bool>) -> Result<DataFile> {
+        let path = data_file.file_path.clone();
         let writing = compute(move || -> Result<FileWriter> {
-            let mut file = FileWriter::new(of_deletions([PATH_ID, POSITION_ID])?)?;
+            let mut file = FileWriter::new(deletions_schema([PATH_ID, POSITION_ID])?)?;
             let plan = Plan::new(&file.schema(), &[(PATH_ID, 0), (POSITION_ID, 1)].into());
             for (position, _) in (0..).zip(deleted).filter(|(_, is_deleted)| *is_deleted) {
                 let row =
@@ -239,12 +297,14 @@ impl<E: Entries> Table<'_, E> {
             }
             Ok(file)
         });
+
         let mut file = writing.await??;
         let mut upload = None;
         self.folder.upload(&mut upload, self.mark.sequence, &mut file).await?;
         let written = upload.expect("it has just begun").finish(file).await?;
+
         // By equal bounds, readers know the one file to which it applies.
-        let bounds = vec![OfColumn { key: PATH_ID, value: bound(of.file_path.as_bytes()) }];
+        let bounds = vec![OfColumn { key: PATH_ID, value: bound(data_file.file_path.as_bytes()) }];
         Ok(DataFile {
             content: DELETES,
             lower_bounds: bounds.clone(),

@@ -7,9 +7,10 @@
 //!                 └► schemas        └► last: deletions of replaced rows   └► merge, retention, expiry: a commit each
 //! ```
 //!
-//! Read `writer`, then `table` with `mark`. `iceberg` has the formats of the metadata, and `naming` finds a topic's
-//! table. A writer keeps no records between two turns, so a few buffers serve any number of tables. Between its turns
-//! it carries out `orders`, such as an `erasure`. `idle` looks after the tables that have no writer.
+//! Read `writer`, then `table` with `mark`. `iceberg` has the formats of the metadata, and `naming`
+//! finds a topic's table. A *turn* is a writer's work for one commit. A writer keeps no records
+//! between two turns, so a few buffers serve any number of tables. Between its turns it carries out
+//! `orders`, such as an `erasure`. `idle` looks after the tables that have no writer.
 //!
 //! # Invariants
 //!

@@ -1,6 +1,7 @@
 //! The writers' progress, which each of their commits stores in a property of the table. Pure.
 //!
-//! The summary of a snapshot would not do: it is gone when another engine has compacted the table and expired it.
+//! It cannot be kept in the summary of a snapshot, which is lost when another engine compacts the
+//! table and expires that snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use vltava_protocol::tables::Count;
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset, PartitionId};
 
-/// The kind of a table, which is fixed when it begins.
+/// The kind of a table, which is fixed when the table is created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Kind {
@@ -28,96 +29,117 @@ impl Kind {
     }
 }
 
+/// How far a table has been written, and what its writers have noticed on the way.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Mark {
-    /// The table's folder, which tells it from any other table of its name.
+    /// The URL of the table's folder, which distinguishes it from any other table of its name.
     pub(crate) folder: String,
     /// The sequence number of the last commit.
     pub(crate) sequence: i64,
     /// The sequence number of the newest snapshot that a writer has expired.
     pub(crate) expired: i64,
     pub(crate) positions: BTreeMap<PartitionId, Position>,
+    /// The records whose rows have an error, because they did not fit into typed columns.
     pub(crate) rejected: Count,
+    /// The offsets that the topic deleted before they were read.
     pub(crate) missed: Count,
+    /// The offsets that are in the table, but that the topic has lost since.
     pub(crate) diverged: Count,
-    /// The tags that are masked in all rows; none before the first row.
+    /// The tags that are masked in all rows; `None` before the first row.
     pub(crate) masked: Option<BTreeSet<String>>,
     #[serde(default, skip_serializing_if = "Kind::is_plain")]
     pub(crate) kind: Kind,
-    /// The number of partitions with which it began. Later ones began empty, so all their offsets belong into it.
+    /// The number of partitions that the topic had when the table began. Partitions that were added
+    /// later began empty, so all their offsets belong in the table.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) partitions: Option<PartitionId>,
-    /// For last values: a time as of which no row had an unread tombstone.
+    /// In a table of last values: a time up to which all tombstones have been read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) current_at: Option<Millis>,
-    /// For last values: the first reason why a row may be outdated.
+    /// In a table of last values: the first reason why a row may be outdated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) stale: Option<String>,
 }
 
 impl Mark {
-    /// Whether it differs from `earlier` by more than new leaders. An election alone is not worth a commit to every
-    /// table, and a copy of the disks would take over the quiet tables by merely starting.
+    /// Whether this mark differs from `earlier` by enough to be worth a commit.
+    ///
+    /// New leaders alone are not enough. Each election would cause a commit to every table, and a
+    /// cluster that runs from a copy of the disks would take over idle tables by merely starting.
     pub(crate) fn has_news(&self, earlier: &Self) -> bool {
         let [now, before] = [self, earlier].map(|mark| {
             let mut mark = Self { partitions: None, current_at: None, ..mark.clone() };
-            mark.positions.values_mut().for_each(|position| position.leader = 0);
+            for position in mark.positions.values_mut() {
+                position.leader = 0;
+            }
             mark
         });
         now != before
     }
 }
 
-/// How far a partition is in the table.
+/// How much of a partition is in the table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Position {
-    /// The next offset.
+    /// The next offset to read.
     pub(crate) offset: Offset,
-    /// The leader epoch of the last record, and the offset after the table's last record of an earlier one.
+    /// The leader epoch of the last record, and the offset that follows the table's last record of
+    /// an earlier epoch.
     pub(crate) epoch: Option<(LeaderEpoch, Offset)>,
-    /// The epoch of the leader that has sent it. An earlier leader may lack the record, and must not be believed.
+    /// The epoch of the leader that sent the last record. An earlier leader may lack that record,
+    /// and must not be believed.
     pub(crate) leader: LeaderEpoch,
-    /// The offset and the timestamp of the first row of the last epoch. A cluster that runs from old disks uses epochs
-    /// again, and only a record shows that.
+    /// The offset and the timestamp of the first row of the last epoch. A cluster that runs from
+    /// old disks reuses epochs, and only the comparison of a record reveals that.
     pub(crate) witness: Option<(Offset, Millis)>,
 }
 
 impl Position {
-    /// Moves past a record.
+    /// Moves past a record, which becomes the witness if it is the first of its epoch.
     pub(crate) fn pass(&mut self, offset: Offset, timestamp: Millis, epoch: LeaderEpoch) {
         self.skip_to(offset + 1, epoch);
-        if self.witness.map(|(at, _)| at) < self.epoch.map(|(_, first)| first) {
+
+        let witness_offset = self.witness.map(|(offset, _)| offset);
+        let epoch_start = self.epoch.map(|(_, start)| start);
+        if witness_offset < epoch_start {
             self.witness = Some((offset, timestamp));
         }
     }
 
-    /// Moves on to `offset`. The batch before it has this epoch.
+    /// Moves on to `offset`. `epoch` is the leader epoch of the batch before that offset.
     pub(crate) fn skip_to(&mut self, offset: Offset, epoch: LeaderEpoch) {
         if offset > self.offset {
-            self.epoch =
-                self.epoch.filter(|(last, _)| *last == epoch).or(Some((epoch, self.offset)));
+            if self.epoch.is_none_or(|(last, _)| last != epoch) {
+                self.epoch = Some((epoch, self.offset));
+            }
             self.offset = offset;
         }
     }
 
-    /// Goes back to a witness that the log of this `leader` lacks. Returns the number of offsets that it has lost.
+    /// Goes back to the witness, after the log of the leader with the epoch `leader` was found to
+    /// lack it. Returns the number of offsets that the log has lost.
     pub(crate) fn return_to_witness(&mut self, leader: LeaderEpoch) -> Offset {
-        let offset = self.witness.map_or(self.offset, |(at, _)| at);
+        let offset = self.witness.map_or(self.offset, |(offset, _)| offset);
         // With the epoch, the next fetch tells whether the logs have parted even earlier.
         let epoch = self
             .epoch
             .filter(|(last, _)| *last <= leader)
             .map(|(last, first)| (last, first.min(offset)));
-        std::mem::replace(self, Self { offset, epoch, leader, witness: None }).offset - offset
+        let lost = self.offset - offset;
+        *self = Self { offset, epoch, leader, witness: None };
+        lost
     }
 
-    /// Goes back to where the log has other records than the table: its `epoch` ends at `end`. Returns the number of
-    /// offsets that it has certainly lost. A compacted log may lack a whole epoch without a loss.
+    /// Goes back to where the log and the table diverge. `epoch` and `end` are the diverging epoch
+    /// of a fetch response.
+    ///
+    /// Returns the number of offsets that the log has certainly lost. This can be less than the
+    /// distance moved, because a compacted log may lack a whole epoch without a loss.
     pub(crate) fn diverge(&mut self, epoch: LeaderEpoch, end: Offset) -> Offset {
         let lost = (self.offset - end).max(0);
-        let unknown = self.epoch.take().filter(|(last, _)| *last > epoch);
-        self.offset = unknown.map_or(self.offset, |(_, first)| first).min(end);
-        self.witness.take_if(|(at, _)| *at >= self.offset);
+        let unknown_epoch = self.epoch.take().filter(|(last, _)| *last > epoch);
+        self.offset = unknown_epoch.map_or(self.offset, |(_, first)| first).min(end);
+        self.witness.take_if(|(offset, _)| *offset >= self.offset);
         lost
     }
 }

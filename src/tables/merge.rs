@@ -1,5 +1,6 @@
-//! Merges the writer's small files and manifests. Eight of about the same size become one, so a row is rewritten only
-//! a few times. A file is also rewritten when a third of its rows is deleted.
+//! Merges the writer's small data files and manifests. Eight of about the same size become one, so
+//! a row is rewritten only a few times. A file is also rewritten once a third of its rows are
+//! deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,98 +12,142 @@ use crate::catalog::Entries;
 use crate::columns::file::FileWriter;
 use crate::commit::{Change, Moment};
 use crate::iceberg::manifest::{DATA, Manifest};
-use crate::last::Living;
+use crate::last::LiveDataFile;
 use crate::stored::{Damaged, Stored, damaged};
 use crate::table::{MERGES, Table, is_own};
 use vltava_protocol::tables::file_name;
 
+/// The number of files or manifests that are merged at once.
 const FILES: usize = 8;
-/// The upper ends of the classes of size. Larger files stay.
+/// The upper ends of the size classes of data files. Larger files are not merged.
 const CLASS_BYTES: [i64; 4] = [32 << 10, 256 << 10, 2 << 20, 16 << 20];
-/// The same for manifests, in files.
+/// The upper ends of the size classes of manifests, as numbers of files.
 const CLASS_FILES: [usize; 4] = [2, 16, 128, 1_024];
 /// Rows that compress very well must not make a merge endless.
 const ROWS_MAX: i64 = 4_000_000;
 
-/// The first eight things of one class.
-fn full_class<T, C: Ord>(all: Vec<T>, class_of: impl Fn(&T) -> Option<C>) -> Option<Vec<T>> {
+/// Returns the first [`FILES`] items that are in the same class, if any class has so many. Items
+/// without a class are ignored.
+fn full_class<T, C: Ord>(items: Vec<T>, class_of: impl Fn(&T) -> Option<C>) -> Option<Vec<T>> {
     let mut classes: BTreeMap<C, Vec<T>> = BTreeMap::new();
-    all.into_iter().find_map(|one| {
-        let class = classes.entry(class_of(&one)?).or_default();
-        class.push(one);
-        (class.len() == FILES).then(|| std::mem::take(class))
-    })
+    for item in items {
+        let Some(class) = class_of(&item) else { continue };
+        let members = classes.entry(class).or_default();
+        members.push(item);
+        if members.len() == FILES {
+            return Some(std::mem::take(members));
+        }
+    }
+    None
 }
 
-/// The next files to merge, which have the same columns.
-fn choose(mut open: Vec<Living>, all: &[Manifest]) -> Option<Vec<Living>> {
-    let is_sparse =
-        |it: &Living| it.deletions.iter().any(|its| its.record_count * 3 >= it.file.record_count);
-    if let Some(at) = open.iter().position(is_sparse) {
-        return Some(vec![open.swap_remove(at)]);
+/// Chooses the next of the `candidates` to rewrite: a single file with many deleted rows, or else
+/// files of one size class that have the same columns. `manifests` are the snapshot's other
+/// manifests.
+fn choose_files(
+    mut candidates: Vec<LiveDataFile>,
+    manifests: &[Manifest],
+) -> Option<Vec<LiveDataFile>> {
+    let sparse = candidates.iter().position(|live| {
+        live.deletions.iter().any(|deletions| deletions.record_count * 3 >= live.file.record_count)
+    });
+    if let Some(index) = sparse {
+        return Some(vec![candidates.swap_remove(index)]);
     }
-    // Rows that another engine has deleted would return in the new file.
-    let deletions = all
+
+    // Leave out the files that are older than another engine's deletions, because the deleted rows
+    // would return in the new file.
+    let last_foreign_deletion = manifests
         .iter()
-        .filter(|it| it.content != DATA && !is_own(it))
-        .map(|it| it.sequence_number)
+        .filter(|manifest| manifest.content != DATA && !is_own(manifest))
+        .map(|manifest| manifest.sequence_number)
         .max();
-    open.retain(|it| it.sequence > deletions && it.file.record_count <= ROWS_MAX);
-    full_class(open, |Living { file, .. }| {
+    candidates
+        .retain(|live| live.sequence > last_foreign_deletion && live.file.record_count <= ROWS_MAX);
+
+    full_class(candidates, |LiveDataFile { file, .. }| {
         let size = CLASS_BYTES.iter().find(|end| file.file_size_in_bytes < **end)?;
-        Some((size, file_name(&file.file_path).split('.').nth(1).map(str::to_owned)))
+        // The second part of a file's name stands for its columns.
+        let columns = file_name(&file.file_path).split('.').nth(1).map(str::to_owned);
+        Some((size, columns))
     })
 }
 
 impl<E: Entries> Table<'_, E> {
-    /// Merges until nothing is due, with one of the `buffers`. It leaves out the `damaged` files, and adds to them.
+    /// Merges data files and manifests, with a commit for each merge, until none is due.
+    ///
+    /// Each merge takes one of the `buffers`. `damaged` has the URLs of files that cannot be read:
+    /// they are left out, and any further such file is added.
     pub(crate) async fn merge(
         &mut self,
         buffers: &Semaphore,
         damaged: &mut BTreeSet<String>,
-        at: impl Fn() -> Moment,
+        moment: impl Fn() -> Moment,
     ) -> Result<()> {
         while !self.metadata.is_off(MERGES) {
+            // Only the files of the manifest that still takes new files are merged.
             let mut others = self.manifests().await?;
-            let Some(place) = self.open_among(&others, DATA, self.day(at().now)) else { break };
-            let mut open = self.living(&others.remove(place), &others).await?;
-            damaged.retain(|url| open.iter().any(|it| it.file.file_path == *url));
-            open.retain(|it| !damaged.contains(&it.file.file_path));
-            let files = choose(open, &others);
-            others.retain(|it| is_own(it) && it.content == DATA);
+            let Some(index) = self.find_open_manifest(&others, DATA, self.day(moment().now)) else {
+                break;
+            };
+            let mut candidates = self.live_files(&others.remove(index), &others).await?;
+            damaged.retain(|url| candidates.iter().any(|live| live.file.file_path == *url));
+            candidates.retain(|live| !damaged.contains(&live.file.file_path));
+            let files = choose_files(candidates, &others);
+
+            others.retain(|manifest| is_own(manifest) && manifest.content == DATA);
             others.reverse();
-            let manifests =
-                full_class(others, |it| CLASS_FILES.iter().find(|end| it.living() <= **end));
+            let manifests = full_class(others, |manifest| {
+                CLASS_FILES.iter().find(|end| manifest.living() <= **end)
+            });
             if files.is_none() && manifests.is_none() {
                 break;
             }
+
             let _buffer = buffers.acquire().await?;
             let change = match files {
                 Some(files) => self.rewrite(files, &[]).await.inspect_err(|failure| {
-                    damaged.extend(failure.downcast_ref::<Damaged>().map(|it| it.url.clone()));
+                    if let Some(file) = failure.downcast_ref::<Damaged>() {
+                        damaged.insert(file.url.clone());
+                    }
                 })?,
                 None => {
-                    let manifests =
-                        manifests.into_iter().flatten().map(|it| it.manifest_path).collect();
+                    let manifests = manifests
+                        .into_iter()
+                        .flatten()
+                        .map(|manifest| manifest.manifest_path)
+                        .collect();
                     Change { manifests, ..self.no_change() }
                 }
             };
-            self.commit(&change, at()).await?;
+            self.commit(&change, moment()).await?;
         }
         Ok(())
     }
 
-    /// The change that replaces files by one without their deleted rows. A single one also loses those `erased`.
-    pub(crate) async fn rewrite(&self, files: Vec<Living>, erased: &[bool]) -> Result<Change> {
+    /// Copies `files` into one new file, without their deleted rows, and returns the change that
+    /// replaces them by it. No file is written if no row remains.
+    ///
+    /// `erased` says for each row whether it is left out too. It must be empty unless there is a
+    /// single file.
+    pub(crate) async fn rewrite(
+        &self,
+        files: Vec<LiveDataFile>,
+        erased: &[bool],
+    ) -> Result<Change> {
         let mut merged = None::<FileWriter>;
         let mut upload = None;
         let mut change = self.no_change();
-        let mut rows = 0;
-        for living in files {
-            let mut dropped = self.deleted(&living).await?;
-            dropped.iter_mut().zip(erased).for_each(|(one, is_erased)| *one |= is_erased);
-            let kept = dropped.iter().filter(|it| !**it).count();
-            let mut stored = Stored::open(&self.folder, &living.file).await?;
+        let mut expected_rows = 0;
+
+        for live in files {
+            let mut dropped = self.deleted(&live).await?;
+            for (is_dropped, is_erased) in dropped.iter_mut().zip(erased) {
+                *is_dropped |= is_erased;
+            }
+            let kept = dropped.iter().filter(|is_dropped| !**is_dropped).count();
+
+            let mut stored = Stored::open(&self.folder, &live.file).await?;
             while kept > 0
                 && let Some(group) = stored.next().await?
             {
@@ -111,22 +156,26 @@ impl<E: Entries> Table<'_, E> {
                 let mut file = merged.map_or_else(|| FileWriter::new(schema.clone()), Ok)?;
                 if file.schema() != schema {
                     return Err(damaged(
-                        &living.file.file_path,
+                        &live.file.file_path,
                         "it has other columns than its name says",
                     ));
                 }
-                file = compute(move || file.copy(|at| group.column(at), &dropped).map(|()| file))
-                    .await??;
+                file = compute(move || {
+                    file.copy(|column| group.column(column), &dropped).map(|()| file)
+                })
+                .await??;
                 self.folder.upload(&mut upload, self.mark.sequence, &mut file).await?;
                 merged = Some(file);
             }
-            rows += kept as i64;
-            change.removed.extend([living.file].into_iter().chain(living.deletions));
+
+            expected_rows += kept as i64;
+            change.removed.extend([live.file].into_iter().chain(live.deletions));
         }
+
         if let Some((upload, merged)) = upload.zip(merged) {
             change.added.push(upload.finish(merged).await?.in_day(change.removed[0].day()));
         }
-        if change.added.first().map_or(0, |it| it.record_count) != rows {
+        if change.added.first().map_or(0, |file| file.record_count) != expected_rows {
             return Err("the files to merge have other rows than their manifest says".into());
         }
         Ok(change)

@@ -11,7 +11,8 @@ use vltava_protocol::tables::{Entry, identifier};
 use vltava_protocol::types::TopicId;
 use vltava_requests::api::context::Context;
 
-/// The most names that a catalog is asked for.
+/// The most names that are tried for a new table, and the most former ids of a topic that are
+/// followed.
 const NAMES_MAX: usize = 100;
 
 /// `stem`, `stem_2`, `stem_3` and so on.
@@ -19,8 +20,11 @@ pub(crate) fn numbered(stem: &str) -> impl Iterator<Item = String> {
     [stem.to_owned()].into_iter().chain((2_u32..).map(move |number| format!("{stem}_{number}")))
 }
 
-/// The name of a topic's table, with its namespace.
-pub(crate) async fn table_of(
+/// Returns the name of a topic's table, with its namespace.
+///
+/// A restored topic takes over the table that it had under a former id. For any other topic without
+/// a table, this reserves a name, and the table itself is created later.
+pub(crate) async fn find_or_reserve_table(
     catalog: &Catalog<Arc<Context>>,
     topic: &str,
     topic_id: TopicId,
@@ -30,26 +34,23 @@ pub(crate) async fn table_of(
     if let Some((name, _)) = tables::of_topic(&image, topic_id) {
         return Ok(name.to_owned());
     }
+
     // `vltava undo` brings a topic back with the same offsets and a new id, perhaps more than once.
-    let former = |id: &TopicId| {
+    let former_id = |id: &TopicId| {
         let source = undo::source(&image, *id)?;
         (source.since.is_none() && source.topic == topic).then_some(source.topic_id)
     };
-    let mut ids = std::iter::successors(former(&topic_id), former).take(NAMES_MAX);
-    let mut all = ids.clone().chain([topic_id]);
-    if let Some(name) = all.find_map(|id| tables::unreadable_of(&image, &id.to_string())) {
+    let mut former_ids = std::iter::successors(former_id(&topic_id), former_id).take(NAMES_MAX);
+    let mut all_ids = former_ids.clone().chain([topic_id]);
+    if let Some(name) = all_ids.find_map(|id| tables::unreadable_of(&image, &id.to_string())) {
         return Err(format!("a later release has written the entry of {name}").into());
     }
-    if let Some((name, entry)) = ids.find_map(|id| tables::of_topic(&image, id)) {
-        context
-            .swap(
-                name,
-                Some(&entry),
-                &Entry { topic_id, lacking: Default::default(), ..entry.clone() },
-            )
-            .await?;
+    if let Some((name, entry)) = former_ids.find_map(|id| tables::of_topic(&image, id)) {
+        let taken_over = Entry { topic_id, lacking: Default::default(), ..entry.clone() };
+        context.swap(name, Some(&entry), &taken_over).await?;
         return Ok(name.to_owned());
     }
+
     let namespace = context.config.load().iceberg_namespace().to_owned();
     let entry = Entry {
         topic: topic.to_owned(),
@@ -60,6 +61,8 @@ pub(crate) async fn table_of(
         lacking: Default::default(),
         claimed: catalog.remote.as_ref().map(|_| 0),
     };
+
+    // Take the first name that neither this cluster nor the remote catalog uses.
     let stem = format!("{namespace}.{}", identifier(topic));
     for name in
         numbered(&stem).filter(|name| !tables::is_taken(&context.image(), name)).take(NAMES_MAX)

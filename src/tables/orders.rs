@@ -1,4 +1,5 @@
-//! Carries out an operator's order for one table. A long one goes in steps, between which the writer takes its turns.
+//! Carries out an operator's order for one table. An erasure can take long, so it goes in steps,
+//! between which the writer takes its turns.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,12 +21,12 @@ use vltava_requests::api::context::Context;
 
 /// The time after which an erasure begins no further file in one step.
 const STEP: Duration = Duration::from_secs(20);
-/// Each commit writes all properties again.
+/// The most bytes of all properties together. Each commit writes them all again.
 const PROPERTY_BYTES_MAX: usize = 64 << 10;
 
 type Open<'a> = Table<'a, Arc<Context>>;
 
-/// Waits until the `deadline`, or until a table that is `wanted` has an order.
+/// Waits until `deadline`, or until there is an order for a table whose name is `wanted`.
 pub(crate) async fn pause(context: &Context, deadline: Instant, wanted: impl Fn(&str) -> bool) {
     let orders = &context.tables.orders;
     while !orders.open().keys().any(|name| wanted(name))
@@ -45,35 +46,48 @@ impl Job {
         shared.context().tables.orders.end(name, order, outcome.transpose());
     }
 
+    /// Takes one step of an order. Returns the report for the operator, or `None` if more steps are
+    /// needed.
     async fn step(&mut self, shared: &Shared, name: &str, order: &Order) -> Result<Option<String>> {
         let begun = self.0.take();
         let mut table = Table::open(&shared.catalog, name).await?;
         let (columns, values, containing) = match &order.task {
             Task::Set(properties) => {
-                return set(&mut table, properties, order.executes).await.map(Some);
+                return set_properties(&mut table, properties, order.executes).await.map(Some);
             }
-            Task::Move => return move_away(&mut table, order.executes).await.map(Some),
+            Task::Move => return move_to_remote(&mut table, order.executes).await.map(Some),
             Task::Erase { columns, values, containing } => (columns, values, *containing),
         };
+
         let _buffer = shared.buffers.acquire().await?;
         let id = [order.id.clone(), table.folder.url.clone()];
-        let mut erasure = match begun.filter(|(its, _)| *its == id) {
+        let mut erasure = match begun.filter(|(begun_id, _)| *begun_id == id) {
             Some((_, erasure)) => erasure,
             None => Erasure::new(columns, values, containing, order.executes)?,
         };
         let report =
             erasure.advance(&mut table, Instant::now() + STEP, || moment(shared.context())).await?;
-        self.0 = report.is_none().then_some((id, erasure));
+        if report.is_none() {
+            self.0 = Some((id, erasure));
+        }
         Ok(report)
     }
 }
 
+/// Whether an operator is not allowed to set the property `name`.
 fn is_fixed(name: &str) -> bool {
     (name.starts_with("vltava.") && ![DAYS, MERGES].contains(&name))
         || ["", "format-version", ENCRYPTION].contains(&name)
 }
 
-async fn set(table: &mut Open<'_>, properties: &Properties, executes: bool) -> Result<String> {
+/// Checks `properties`, and commits them if `executes` is set. An empty value removes a property.
+///
+/// Returns the report for the operator, which lists the properties that the table has afterwards.
+async fn set_properties(
+    table: &mut Open<'_>,
+    properties: &Properties,
+    executes: bool,
+) -> Result<String> {
     for (name, value) in properties {
         if is_fixed(name) {
             return Err(format!("{name} is no property that can be set").into());
@@ -82,13 +96,15 @@ async fn set(table: &mut Open<'_>, properties: &Properties, executes: bool) -> R
             return Err(format!("{name} must be true or false").into());
         }
     }
+
     let mut after = table.metadata.clone();
     after.properties.extend(properties.clone());
     after.properties.retain(|name, value| !value.is_empty() && !is_fixed(name));
     let mut report =
         String::from_iter(after.properties.iter().map(|(name, value)| format!("{name}={value}\n")));
     if !properties.is_empty() {
-        retention::ends(&after, 0)?;
+        // Refuse values with which the writer could not work out what expires.
+        retention::expiry_times(&after, 0)?;
         if let Some(days) = retention::days(&after, table.mark.kind)? {
             report += &format!(
                 "Rows that the table got more than {days} days ago are dropped, for good.\n"
@@ -100,6 +116,7 @@ async fn set(table: &mut Open<'_>, properties: &Properties, executes: bool) -> R
             );
         }
     }
+
     if executes {
         let change = Change { properties: properties.clone(), ..table.no_change() };
         table.commit(&change, moment(&table.catalog.entries)).await?;
@@ -108,10 +125,13 @@ async fn set(table: &mut Open<'_>, properties: &Properties, executes: bool) -> R
     Ok(if report.is_empty() { "No property is set.\n".to_owned() } else { report })
 }
 
-async fn move_away(table: &mut Open<'_>, executes: bool) -> Result<String> {
+/// Moves a table from the cluster's own catalog to the remote one, or only checks that this is
+/// possible unless `executes` is set. Returns the report for the operator.
+async fn move_to_remote(table: &mut Open<'_>, executes: bool) -> Result<String> {
     let catalog = table.catalog;
     let name = table.name.clone();
     let remote = catalog.remote.as_ref().ok_or("give all brokers an iceberg.catalog.uri first")?;
+
     if !table.entry.is_external {
         if remote.load(&name).await?.is_some() {
             return Err("the other catalog has a table of that name".into());
@@ -121,9 +141,12 @@ async fn move_away(table: &mut Open<'_>, executes: bool) -> Result<String> {
                 "{name} would leave the cluster's catalog, for good. Its files stay where they are.\n"
             ));
         }
+
         let unset = TIDY.iter().filter(|(name, _)| !table.metadata.properties.contains_key(*name));
         let properties = unset.map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
-        set(table, &properties, true).await?;
+        set_properties(table, &properties, true).await?;
+
+        // The changed entry begins the move, and opening the table finishes it or takes it back.
         let moving =
             Entry { is_external: true, claimed: Some(table.mark.sequence), ..table.entry.clone() };
         catalog.entries.swap(&name, Some(&table.entry), &moving).await?;

@@ -1,4 +1,5 @@
-//! Reads the committed records of a topic from its leaders, up to the ends that they had when the turn began.
+//! Reads the committed records of a topic from its leaders, up to the ends that its partitions had
+//! when the writer's turn began.
 //!
 //! A partition that fails is left out until the next turn, and the others go on.
 
@@ -32,21 +33,23 @@ const WAIT_MS: i32 = 200;
 /// After so many responses in a row without any record, their partitions wait for the next turn.
 const EMPTY_FETCHES_MAX: usize = 25;
 
-/// A partition with its leader.
+/// A partition with its leader and leader epoch.
 #[derive(Clone, Copy)]
-struct Led {
+struct LedPartition {
     number: PartitionId,
     leader: NodeId,
     epoch: LeaderEpoch,
 }
 
+/// Reads one topic for one turn of its writer.
 pub(crate) struct Reader<'a> {
     peers: &'a Peers,
     topic: &'a TopicImage,
     /// The last stable offset of each partition whose leader has answered.
     pub(crate) ends: BTreeMap<PartitionId, Offset>,
     /// The partitions that may have more records, the next one first.
-    queue: VecDeque<Led>,
+    queue: VecDeque<LedPartition>,
+    /// The number of responses in a row that had no records.
     empty_fetches: usize,
     /// Whether compaction had removed any of the offsets that were read.
     pub(crate) has_gaps: bool,
@@ -55,31 +58,43 @@ pub(crate) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Asks the leaders for the ends.
+    /// Starts a turn: asks the leaders for the last stable offset of each partition, and queues the
+    /// partitions for which they answer. The others are left out.
     pub(crate) async fn begin(peers: &'a Peers, image: &Image, topic: &'a TopicImage) -> Self {
-        let (ends, queue, empty_fetches, failure) = Default::default();
-        let mut reader =
-            Self { peers, topic, ends, queue, empty_fetches, has_gaps: false, failure };
-        let mut by_leader: BTreeMap<NodeId, Vec<Led>> = BTreeMap::new();
+        let mut reader = Self {
+            peers,
+            topic,
+            ends: BTreeMap::new(),
+            queue: VecDeque::new(),
+            empty_fetches: 0,
+            has_gaps: false,
+            failure: None,
+        };
+
+        let mut by_leader: BTreeMap<NodeId, Vec<LedPartition>> = BTreeMap::new();
         for (number, partition) in topic.partitions.iter() {
-            let led = Led { number, leader: partition.leader, epoch: partition.leader_epoch };
+            let led =
+                LedPartition { number, leader: partition.leader, epoch: partition.leader_epoch };
             match led.leader {
                 NONE => reader.fail(led, "it has no leader"),
-                // Another leader would not mask the records for a table.
+                // A leader of an older release would not mask the records for a table.
                 id if !support::TABLES.is_on_broker(image, id) => {
                     reader.fail(led, format!("broker {id} runs {}", support::TABLES.lacked_by));
                 }
                 id => by_leader.entry(id).or_default().push(led),
             }
         }
-        let asking = by_leader.iter().map(async |(leader, all)| {
-            let request = offsets::request(all.iter().map(|led| (reader.target(*led), LATEST)));
+
+        let asking = by_leader.iter().map(async |(leader, partitions)| {
+            let request =
+                offsets::request(partitions.iter().map(|led| (reader.target(*led), LATEST)));
             let request = ListOffsetsRequest { isolation_level: READ_COMMITTED, ..request };
             let listed = offsets::listed(Peer(peers, *leader).ask_up_to(&request, i16::MAX).await?);
-            Ok::<_, ClientError>(BTreeMap::from_iter(listed.map(|(at, end)| (at.partition, end))))
+            let ends = BTreeMap::from_iter(listed.map(|(place, end)| (place.partition, end)));
+            Ok::<_, ClientError>(ends)
         });
-        for (all, answer) in by_leader.values().zip(together(asking).await) {
-            for &led in all {
+        for (partitions, answer) in by_leader.values().zip(together(asking).await) {
+            for &led in partitions {
                 match answer.as_ref().map(|ends| ends.get(&led.number)) {
                     Ok(Some(Ok(end @ 0..))) => {
                         reader.ends.insert(led.number, *end);
@@ -96,23 +111,26 @@ impl<'a> Reader<'a> {
                 }
             }
         }
-        // A turn may end before the last partitions, which must not be the same each time.
+
+        // A turn may end before it reaches the last partitions. Start at a random one, so that no
+        // partition is always left over.
         let first = (u128::from_be_bytes(entropy()) as usize).checked_rem(reader.queue.len());
         reader.queue.rotate_left(first.unwrap_or(0));
         reader
     }
 
-    fn target(&self, led: Led) -> Target<'a> {
+    fn target(&self, led: LedPartition) -> Target<'a> {
         Target::new(&self.topic.name, led.number).with_id(self.topic.id).in_epoch(led.epoch)
     }
 
-    fn fail(&mut self, led: Led, why: impl std::fmt::Display) {
+    fn fail(&mut self, led: LedPartition, why: impl std::fmt::Display) {
         self.leave_out(
             led.number,
             format!("{}-{} cannot be read: {why}", self.topic.name, led.number),
         );
     }
 
+    /// Stops reading `partition` in this turn.
     pub(crate) fn leave_out(&mut self, partition: PartitionId, why: String) {
         self.queue.retain(|led| led.number != partition);
         self.failure.get_or_insert(why);
@@ -120,22 +138,25 @@ impl<'a> Reader<'a> {
 
     /// The number of offsets that a table with this mark lacks.
     pub(crate) fn lag(&self, mark: &Mark) -> i64 {
-        let next = |number| mark.positions.get(number).map_or(0, |it| it.offset);
+        let next = |number| mark.positions.get(number).map_or(0, |position| position.offset);
         self.ends.iter().map(|(number, end)| (end - next(number)).max(0)).sum()
     }
 
-    /// A new leader is asked once even without new records: it may have others than the table.
-    fn is_read(&self, led: &Led, mark: &Mark) -> bool {
-        let position = mark.positions.get(&led.number);
-        position.is_some_and(|it| it.offset >= self.ends[&led.number] && it.leader == led.epoch)
+    /// Whether a table with this mark has all records of a partition. A new leader is asked once
+    /// even without new records, because its log may differ from the table.
+    fn is_read(&self, led: &LedPartition, mark: &Mark) -> bool {
+        mark.positions.get(&led.number).is_some_and(|position| {
+            position.offset >= self.ends[&led.number] && position.leader == led.epoch
+        })
     }
 
-    /// Whether a table with this mark has all that can be read.
+    /// Whether a table with this mark has all records that can be read in this turn.
     pub(crate) fn is_done(&self, mark: &Mark) -> bool {
         self.queue.iter().all(|led| self.is_read(led, mark))
     }
 
-    /// Looks for the witness of each partition that is not `verified`, and goes back to one that the log lacks.
+    /// Compares the witness of each partition that is not yet `verified` with the leader's log.
+    /// Where they differ, the position in `mark` goes back to the witness.
     pub(crate) async fn verify(
         &mut self,
         mark: &mut Mark,
@@ -145,11 +166,13 @@ impl<'a> Reader<'a> {
         for led in self.queue.clone() {
             let mut unknown = Position::default();
             let position = mark.positions.get_mut(&led.number).unwrap_or(&mut unknown);
-            let is_foreign = match position.witness.filter(|_| !verified.contains(&led.number)) {
-                Some(witness) => self.has_another(led, witness).await,
-                None => Ok(false),
+            let has_diverged = match position.witness {
+                Some((offset, timestamp)) if !verified.contains(&led.number) => {
+                    self.has_other_record(led, offset, timestamp).await
+                }
+                _ => Ok(false),
             };
-            match is_foreign {
+            match has_diverged {
                 Ok(true) => mark.diverged.add(position.return_to_witness(led.epoch), now),
                 Ok(false) => verified.extend([led.number]),
                 Err(error) => self.fail(led, error),
@@ -157,11 +180,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Whether the log has a committed record with another timestamp at this offset.
-    async fn has_another(
+    /// Whether the log has a committed record at `offset` whose timestamp is not `timestamp`.
+    async fn has_other_record(
         &self,
-        led: Led,
-        (offset, timestamp): (Offset, Millis),
+        led: LedPartition,
+        offset: Offset,
+        timestamp: Millis,
     ) -> Result<bool, ClientError> {
         let request = fetch::request([self.target(led).read_from(offset, 1)]);
         let data = fetch::send(&Peer(self.peers, led.leader), &request)
@@ -171,6 +195,7 @@ impl<'a> Reader<'a> {
         if data.error_code != ErrorCode::OffsetOutOfRange.code() {
             ClientError::check(data.error_code, None)?;
         }
+
         let mut differs = false;
         self.chunk(led, offset, &data).records(|_, record| {
             differs = record.offset == offset && record.timestamp != timestamp;
@@ -179,19 +204,25 @@ impl<'a> Reader<'a> {
         Ok(differs)
     }
 
-    fn chunk(&self, led: Led, from: Offset, data: &PartitionData) -> Chunk {
+    fn chunk(&self, led: LedPartition, from: Offset, data: &PartitionData) -> Chunk {
         let place = TopicPartition::new(&*self.topic.name, led.number);
         Chunk::new(place, from, data.records.clone().unwrap_or_default())
             .without(data.aborted_transactions.clone())
     }
 
-    /// Fetches once. It moves a position only where the log has no records for it.
+    /// Sends one fetch to the leader of the next partitions, and returns the chunks with new
+    /// records.
+    ///
+    /// The caller moves the positions in `mark` past the records that it takes. This moves a
+    /// position only where the log has no records for it.
     pub(crate) async fn next(&mut self, mark: &mut Mark, now: Millis) -> Vec<Chunk> {
         let asked = self.take_next(mark);
         let Some(leader) = asked.first().map(|led| Peer(self.peers, led.leader)) else {
             return Vec::new();
         };
-        let position = |led: &Led| mark.positions.get(&led.number).copied().unwrap_or_default();
+
+        let position =
+            |led: &LedPartition| mark.positions.get(&led.number).copied().unwrap_or_default();
         let wanted = asked.iter().map(|led| {
             let (target, wanted) = self.target(*led).read_from(position(led).offset, FETCH_BYTES);
             let last_fetched_epoch = position(led).epoch.map_or(NONE, |(epoch, _)| epoch);
@@ -206,14 +237,17 @@ impl<'a> Reader<'a> {
         };
         gap::ask(&mut request, i16::MAX);
         let answer = fetch::send(&leader, &request).await;
+
         let mut chunks = Vec::new();
         self.empty_fetches += 1;
+        // In reverse, so that the partitions which return to the front of the queue keep their
+        // order.
         for led in asked.into_iter().rev() {
-            let taken = match answer
-                .as_ref()
-                .map(|all| all.iter().find(|it| it.partition_index == led.number))
-            {
-                Ok(Some(data)) => self.take(led, data, mark, now).await,
+            let data = answer.as_ref().map(|partitions| {
+                partitions.iter().find(|data| data.partition_index == led.number)
+            });
+            let taken = match data {
+                Ok(Some(data)) => self.take_response(led, data, mark, now).await,
                 Ok(None) => Ok(None),
                 Err(error) => Err(error.clone()),
             };
@@ -228,20 +262,22 @@ impl<'a> Reader<'a> {
                 Err(error) => self.fail(led, error),
             }
         }
+
         if !chunks.is_empty() || self.empty_fetches == EMPTY_FETCHES_MAX {
             self.empty_fetches = 0;
         }
         chunks
     }
 
-    /// Takes the next partitions of one leader out of the queue.
-    fn take_next(&mut self, mark: &Mark) -> Vec<Led> {
-        let mut next: Vec<Led> = Vec::new();
+    /// Takes the partitions for the next fetch out of the queue. They all have the same leader.
+    /// Partitions that are read to their end leave the queue.
+    fn take_next(&mut self, mark: &Mark) -> Vec<LedPartition> {
+        let mut next: Vec<LedPartition> = Vec::new();
         for led in std::mem::take(&mut self.queue) {
             let fits = next.len() < FETCH_PARTITIONS_MAX
-                && next.first().is_none_or(|it| it.leader == led.leader);
+                && next.first().is_none_or(|first| first.leader == led.leader);
             match mark.positions.get(&led.number) {
-                Some(it) if it.leader > led.epoch => {
+                Some(position) if position.leader > led.epoch => {
                     self.fail(
                         led,
                         "the table has records of a later leader than this broker knows",
@@ -255,20 +291,31 @@ impl<'a> Reader<'a> {
         next
     }
 
-    async fn take(
+    /// Handles one partition of a fetch response. Returns its records if any are new to the table.
+    ///
+    /// If the log starts later than the table's position, has diverged from the table, or has a gap
+    /// there, the position in `mark` is moved, and any loss is counted.
+    async fn take_response(
         &mut self,
-        led: Led,
+        led: LedPartition,
         data: &PartitionData,
         mark: &mut Mark,
         now: Millis,
     ) -> Result<Option<Chunk>, ClientError> {
-        let known = mark.positions.get(&led.number).map(|it| it.offset);
+        // The topic has deleted the records at the position, so go on at the start of the log.
+        let next_offset = mark.positions.get(&led.number).map(|position| position.offset);
         if data.error_code == ErrorCode::OffsetOutOfRange.code()
-            && let Some(start) = self.start_of(led).await.filter(|start| Some(*start) > known)
+            && let Some(start) = self.log_start(led).await
+            && Some(start) > next_offset
         {
+            // What was deleted before the table began does not count as missed.
             let is_added = mark.partitions.is_some_and(|count| led.number >= count);
-            mark.missed
-                .add(known.or(is_added.then_some(0)).map_or(0, |offset| start - offset), now);
+            let missed = match next_offset {
+                Some(offset) => start - offset,
+                None if is_added => start,
+                None => 0,
+            };
+            mark.missed.add(missed, now);
             mark.positions.insert(
                 led.number,
                 Position { offset: start, leader: led.epoch, ..Position::default() },
@@ -276,21 +323,25 @@ impl<'a> Reader<'a> {
             return Ok(None);
         }
         ClientError::check(data.error_code, None)?;
+
         let position = mark.positions.entry(led.number).or_default();
         position.leader = led.epoch;
-        let parted = &data.diverging_epoch;
-        if parted.end_offset >= 0 {
-            mark.diverged.add(position.diverge(parted.epoch, parted.end_offset), now);
+        let diverging = &data.diverging_epoch;
+        if diverging.end_offset >= 0 {
+            mark.diverged.add(position.diverge(diverging.epoch, diverging.end_offset), now);
             return Ok(None);
         }
+
         let end = self.ends[&led.number];
-        if let Some(next) =
-            gap::attached(data).map(|it| it.min(end)).filter(|it| *it > position.offset)
+        if let Some(next) = gap::attached(data).map(|gap_end| gap_end.min(end))
+            && next > position.offset
         {
             self.has_gaps = true;
             // No record says in which epoch the gap ends.
             *position = Position { offset: next, epoch: None, ..*position };
         }
+
+        // Compaction leaves gaps between batches and within them.
         let mut next = position.offset;
         for batch in split(data.records.as_deref().unwrap_or_default()).map_while(Result::ok) {
             let header = batch.header();
@@ -298,14 +349,16 @@ impl<'a> Reader<'a> {
                 header.base_offset > next || header.records_count <= header.last_offset_delta;
             next = header.last_offset() + 1;
         }
+
         let chunk = self.chunk(led, position.offset, data);
         Ok((position.offset < chunk.end()?.min(end)).then_some(chunk))
     }
 
-    async fn start_of(&self, led: Led) -> Option<Offset> {
+    /// Asks the leader for the log start offset. `None` if that fails, or if the log starts at 0.
+    async fn log_start(&self, led: LedPartition) -> Option<Offset> {
         let leader = Peer(self.peers, led.leader);
         let start =
             internal_topic::offsets(&leader, &[self.target(led)], EARLIEST).await.pop()?.1.ok()?;
-        Some(start).filter(|start| *start > 0)
+        (start > 0).then_some(start)
     }
 }

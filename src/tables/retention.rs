@@ -1,11 +1,12 @@
-//! How long a table keeps its snapshots, by Iceberg's rules for branches and tags, and its rows.
+//! How long a table keeps its snapshots, by Iceberg's rules for branches and tags, and how long it
+//! keeps its rows.
 
 use std::collections::BTreeMap;
 
 use crate::Result;
 use crate::catalog::Entries;
 use crate::commit::{Change, Moment};
-use crate::iceberg::manifest::{DATA, Manifest};
+use crate::iceberg::manifest::DATA;
 use crate::iceberg::metadata::{MAIN, Metadata, Reference, Snapshot};
 use crate::mark::Kind;
 use crate::table::{Table, is_own};
@@ -13,57 +14,89 @@ use vltava_protocol::types::Millis;
 
 /// The property with the number of whole days for which rows stay.
 pub(crate) const DAYS: &str = "vltava.retention.days";
-/// The property that forbids to delete files.
+/// The property that forbids deleting files if it is `false`.
 pub(crate) const COLLECTS: &str = "gc.enabled";
 
-/// The times at which things expire.
+/// The times at which the snapshots, branches and tags of a table expire.
 #[derive(Default)]
-pub(crate) struct Ends<'a> {
-    /// The earliest first.
+pub(crate) struct ExpiryTimes<'a> {
+    /// The earliest first. Snapshots that never expire are left out.
     pub(crate) snapshots: Vec<(&'a Snapshot, Millis)>,
+    /// The branches and tags, by name.
     pub(crate) refs: Vec<(String, Millis)>,
 }
 
-/// A query may have begun on a branch's snapshot at the last moment, so its age counts from its successor.
-pub(crate) fn ends(metadata: &Metadata, retention_ms: Millis) -> Result<Ends<'_>, String> {
-    let limit = |of: &Reference, name: &str, default| {
-        let own = of.others.get(name).and_then(|it| it.as_i64());
-        metadata.number(&format!("history.expire.{name}")).map(|all| own.or(all).unwrap_or(default))
-    };
-    let all = BTreeMap::from_iter(metadata.snapshots.iter().map(|it| (it.snapshot_id, it)));
+/// Works out when each snapshot, branch and tag expires. `retention_ms` is the maximum age of
+/// snapshots for which neither their branch nor the table sets one.
+///
+/// A query may have begun on a branch's snapshot at the last moment, so the age of such a snapshot
+/// counts from the time of its successor.
+pub(crate) fn expiry_times(
+    metadata: &Metadata,
+    retention_ms: Millis,
+) -> Result<ExpiryTimes<'_>, String> {
+    let by_id = BTreeMap::from_iter(
+        metadata.snapshots.iter().map(|snapshot| (snapshot.snapshot_id, snapshot)),
+    );
     let mut refs = metadata.refs.clone();
     refs.entry(MAIN.to_owned()).or_default().snapshot_id =
         metadata.current_snapshot_id.unwrap_or(-1);
-    let mut found = Ends::default();
-    let mut held = BTreeMap::new();
-    for (name, its) in refs {
-        let kept = limit(&its, "min-snapshots-to-keep", 1)?;
-        let age = limit(&its, "max-snapshot-age-ms", retention_ms)?;
-        let life = limit(&its, "max-ref-age-ms", Millis::MAX)?;
-        let Some(&head) = all.get(&its.snapshot_id) else { continue };
-        let last = if name == MAIN { Millis::MAX } else { head.timestamp_ms.saturating_add(life) };
-        let is_tag = its.others.get("type").is_some_and(|it| it == "tag");
-        let line =
-            std::iter::successors(Some(head), |it| all.get(&it.parent_snapshot_id?).copied());
-        let mut end = last;
-        for (count, snapshot) in (1..).zip(line).take(if is_tag { 1 } else { all.len() }) {
-            held.entry(snapshot.snapshot_id).and_modify(|it| *it = end.max(*it)).or_insert(end);
-            if count >= kept {
-                end = end.min(snapshot.timestamp_ms.saturating_add(age));
+
+    let mut times = ExpiryTimes::default();
+    // For each snapshot, the latest time until which any branch or tag holds it.
+    let mut held_until = BTreeMap::new();
+    for (name, reference) in refs {
+        let min_kept = limit(metadata, &reference, "min-snapshots-to-keep", 1)?;
+        let max_age = limit(metadata, &reference, "max-snapshot-age-ms", retention_ms)?;
+        let max_ref_age = limit(metadata, &reference, "max-ref-age-ms", Millis::MAX)?;
+        let Some(&head) = by_id.get(&reference.snapshot_id) else { continue };
+        let ref_end =
+            if name == MAIN { Millis::MAX } else { head.timestamp_ms.saturating_add(max_ref_age) };
+
+        // A tag holds only its own snapshot, and a branch holds the ancestors too.
+        let is_tag = reference.others.get("type").is_some_and(|kind| kind == "tag");
+        let ancestry = std::iter::successors(Some(head), |snapshot| {
+            by_id.get(&snapshot.parent_snapshot_id?).copied()
+        });
+        let mut end = ref_end;
+        for (count, snapshot) in (1..).zip(ancestry).take(if is_tag { 1 } else { by_id.len() }) {
+            let until = held_until.entry(snapshot.snapshot_id).or_insert(end);
+            *until = end.max(*until);
+            if count >= min_kept {
+                end = end.min(snapshot.timestamp_ms.saturating_add(max_age));
             }
         }
-        found.refs.push((name, last));
+        times.refs.push((name, ref_end));
     }
-    let age = limit(&Reference::default(), "max-snapshot-age-ms", retention_ms)?;
-    for (id, snapshot) in all.into_iter().filter(|_| !metadata.is_off(COLLECTS)) {
-        let end = held.get(&id).copied().unwrap_or(snapshot.timestamp_ms.saturating_add(age));
-        found.snapshots.extend((end < Millis::MAX).then_some((snapshot, end)));
+
+    let max_age = limit(metadata, &Reference::default(), "max-snapshot-age-ms", retention_ms)?;
+    if metadata.is_off(COLLECTS) {
+        return Ok(times);
     }
-    found.snapshots.sort_by_key(|(snapshot, end)| (*end, snapshot.sequence_number));
-    Ok(found)
+    for (id, snapshot) in by_id {
+        let end =
+            held_until.get(&id).copied().unwrap_or(snapshot.timestamp_ms.saturating_add(max_age));
+        if end < Millis::MAX {
+            times.snapshots.push((snapshot, end));
+        }
+    }
+    times.snapshots.sort_by_key(|(snapshot, end)| (*end, snapshot.sequence_number));
+    Ok(times)
 }
 
-/// The number of days for which a table keeps its rows; none for ever.
+/// Returns the limit `name` of a branch or tag, or else that of the table, or else `default`.
+fn limit(
+    metadata: &Metadata,
+    reference: &Reference,
+    name: &str,
+    default: i64,
+) -> Result<i64, String> {
+    let for_reference = reference.others.get(name).and_then(|value| value.as_i64());
+    let for_table = metadata.number(&format!("history.expire.{name}"))?;
+    Ok(for_reference.or(for_table).unwrap_or(default))
+}
+
+/// The number of days for which a table keeps its rows; `None` means for ever.
 pub(crate) fn days(metadata: &Metadata, kind: Kind) -> Result<Option<i64>, String> {
     match metadata.number(DAYS)? {
         Some(_) if kind != Kind::Daily => {
@@ -75,35 +108,39 @@ pub(crate) fn days(metadata: &Metadata, kind: Kind) -> Result<Option<i64>, Strin
 }
 
 impl<E: Entries> Table<'_, E> {
-    /// Takes the files of the days out of the table that are over their time. They are deleted with their snapshots.
-    pub(crate) async fn drop_old_days(&mut self, at: Moment) -> Result<()> {
-        let today = at.expiry.and_then(|now| self.day(now));
+    /// Removes the data files of the days that are older than [`DAYS`] allows, with one commit for
+    /// each manifest. The files are deleted from the store later, when their snapshots expire.
+    pub(crate) async fn drop_old_days(&mut self, moment: Moment) -> Result<()> {
+        let today = moment.expiry.and_then(|now| self.day(now));
         let Some((today, kept)) = today.zip(days(&self.metadata, self.mark.kind)?) else {
             return Ok(());
         };
         let is_old =
             |day: Option<i32>| day.is_some_and(|day| i64::from(today) - i64::from(day) > kept);
+
         loop {
-            let mut all = self.manifests().await?;
-            all.retain(|it| {
-                it.content == DATA
-                    && (it.partition_spec_id != self.spec.spec_id || is_old(it.days()[0]))
+            // A manifest with another partition spec does not tell its days, so it may be old too.
+            let mut due = self.manifests().await?;
+            due.retain(|manifest| {
+                manifest.content == DATA
+                    && (manifest.partition_spec_id != self.spec.spec_id
+                        || is_old(manifest.days()[0]))
             });
-            let Some(manifest @ Manifest { manifest_path, .. }) = all.iter().find(|it| is_own(it))
-            else {
+            if due.is_empty() {
+                return Ok(());
+            }
+            let Some(manifest) = due.iter().find(|manifest| is_own(manifest)) else {
                 let why = format!(
                     "{DAYS} cannot drop rows that another engine has rewritten: delete them there"
                 );
-                return if all.is_empty() { Ok(()) } else { Err(why.into()) };
+                return Err(why.into());
             };
-            let files = self.files(manifest).await?.into_iter().map(|it| it.data_file);
-            let removed = files.filter(|it| is_old(it.day())).collect();
-            let manifests = vec![manifest_path.clone()];
-            self.commit(
-                &Change { operation: "delete", removed, manifests, ..self.no_change() },
-                at,
-            )
-            .await?;
+
+            let files = self.files(manifest).await?.into_iter().map(|listed| listed.data_file);
+            let removed = files.filter(|file| is_old(file.day())).collect();
+            let manifests = vec![manifest.manifest_path.clone()];
+            let change = Change { operation: "delete", removed, manifests, ..self.no_change() };
+            self.commit(&change, moment).await?;
         }
     }
 }

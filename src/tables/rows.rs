@@ -14,7 +14,7 @@ use crate::columns::plan::Plan;
 use crate::connect::{Event, has_placeholder};
 use crate::last::{Identity, Keys, identity};
 use crate::mark::{Kind, Position};
-use crate::schemas::{Known, Registry, Schemas, Typed};
+use crate::schemas::{RecordType, Registry, Schemas, Typed};
 use vltava_client::consumer::Chunk;
 use vltava_protocol::extensions::header::MASKED;
 use vltava_protocol::tables::WITHHELD;
@@ -23,7 +23,8 @@ use vltava_protocol::wire::records::Record;
 use vltava_registry::Unusable;
 use vltava_schemas::typed::{Cell, Member, Scalar, Shape};
 
-/// The column with the time at which the table got a row. Producers cannot choose it, so a turn has one partition.
+/// The column with the time at which the table got a row. Producers cannot choose that time, so all
+/// rows of a turn are in one partition of the table.
 pub(crate) const WRITTEN: &str = "_written";
 /// The most memory for remembered schemas and plans.
 const REMEMBERED_BYTES_MAX: usize = 16 << 20;
@@ -31,10 +32,11 @@ const REMEMBERED_BYTES_MAX: usize = 16 << 20;
 const TIMESTAMP_MAX: i64 = 253_402_300_799_999;
 const BYTES: &Shape = &Shape::Scalar(Scalar::Binary);
 
-/// The columns that each row has.
+/// The columns that the writer adds to each row, beside the fields of the record.
 pub(crate) fn own_members(kind: Kind) -> Vec<Member> {
     let single = |name, scalar| Member::named(name, Shape::Scalar(scalar));
-    let pair = |both: [_; 2]| Shape::Struct(both.map(|(name, scalar)| single(name, scalar)).into());
+    let pair =
+        |fields: [_; 2]| Shape::Struct(fields.map(|(name, scalar)| single(name, scalar)).into());
     let header = pair([("key", Scalar::String), ("value", Scalar::Binary)]);
     let mut kafka = vec![
         single("partition", Scalar::Int),
@@ -51,27 +53,35 @@ pub(crate) fn own_members(kind: Kind) -> Vec<Member> {
         kafka
             .push(Member::named("identity", pair([("high", Scalar::Long), ("low", Scalar::Long)])));
     }
-    let mut all = vec![Member::named("_kafka", Shape::Struct(kafka))];
-    // Some readers skip files only by columns at the top. In an old table, a query by these would miss the old rows.
+
+    let mut members = vec![Member::named("_kafka", Shape::Struct(kafka))];
+    // Some readers skip files only by top-level columns, so the times are repeated there. A plain
+    // table does not get these columns, because a query by them would miss its old rows.
     if kind != Kind::Plain {
-        all.extend(["_timestamp", WRITTEN].map(|name| single(name, Scalar::Instant)));
+        members.extend(["_timestamp", WRITTEN].map(|name| single(name, Scalar::Instant)));
     }
-    all
+    members
 }
 
 fn bytes(data: Option<&[u8]>) -> Cell<'_> {
     data.map_or(Cell::Null, |data| Cell::Bytes(data.into()))
 }
 
+/// The cell for a timestamp, in microseconds. It is null if readers could fail on the time.
+fn time(ms: Millis) -> Cell<'static> {
+    if (0..=TIMESTAMP_MAX).contains(&ms) { Cell::Long(ms * 1_000) } else { Cell::Null }
+}
+
 /// The reason why a record has not become a row.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Stop {
-    /// It needs the next file.
+    /// The record needs the next file.
     Full,
-    /// Its schema may still come.
+    /// The record's schema is unknown, but may still arrive.
     Waits(String),
 }
 
+/// Anything that keeps a record out of the file.
 enum Obstacle {
     Stop(Stop),
     /// The record fits no columns.
@@ -83,23 +93,25 @@ fn unfit(why: impl ToString) -> Obstacle {
     Obstacle::Unfit(why.to_string())
 }
 
-/// A decoded key or value.
-type Part<'a> = Option<(&'a Known, Cell<'a>)>;
+/// A decoded key or value, with its type.
+type Decoded<'a> = Option<(&'a RecordType, Cell<'a>)>;
 
-/// A record on its way to a row.
+/// A record on its way to becoming a row.
 struct Draft<'a> {
     partition: PartitionId,
     record: &'a Record<'a>,
+    /// The hash of the key, in a table of last values.
     identity: Option<Identity>,
-    key: Part<'a>,
-    value: Part<'a>,
-    /// Whether the value goes into a column as it is.
+    key: Decoded<'a>,
+    value: Decoded<'a>,
+    /// Whether the value goes into a column as bytes, without being decoded.
     is_bytes: bool,
-    /// The reason why the columns lack something of it.
+    /// The reason why the columns lack a part of the record.
     error: Option<String>,
 }
 
 impl<'a> Draft<'a> {
+    /// The columns that this row needs.
     fn members(&self, kind: Kind) -> Vec<Member> {
         let mut members = own_members(kind);
         if let Some((key, _)) = &self.key {
@@ -108,36 +120,38 @@ impl<'a> Draft<'a> {
                 ..Member::named("record key", key.shape().clone())
             });
         }
-        match self
-            .value
-            .as_ref()
-            .map(|(known, _)| known.shape())
-            .or(self.is_bytes.then_some(BYTES))
-            .cloned()
-        {
-            Some(Shape::Struct(own)) => members.extend(own),
+
+        let value_shape = match &self.value {
+            Some((value_type, _)) => Some(value_type.shape()),
+            None if self.is_bytes => Some(BYTES),
+            None => None,
+        };
+        match value_shape.cloned() {
+            Some(Shape::Struct(fields)) => members.extend(fields),
             other => members.extend(other.map(|shape| Member::named("value", shape))),
         }
         members
     }
 
-    /// A cell for each of the [members](Self::members). It takes the key and the value.
+    /// Builds the row, with a cell for each of the [members](Self::members). The decoded key and
+    /// value are moved out of the draft. `written` is the time for the column [`WRITTEN`].
     fn row(&mut self, kind: Kind, written: Millis) -> Cell<'a> {
         let record = self.record;
-        let known = self.value.as_ref().map(|(known, _)| *known);
-        let headers = record.headers.map(|it| {
-            Cell::Items(vec![Cell::text(String::from_utf8_lossy(it.key)), bytes(it.value)])
+        let value_type = self.value.as_ref().map(|(value_type, _)| *value_type);
+        let headers = record.headers.map(|header| {
+            Cell::Items(vec![Cell::text(String::from_utf8_lossy(header.key)), bytes(header.value)])
         });
-        let time = |ms| {
-            if (0..=TIMESTAMP_MAX).contains(&ms) { Cell::Long(ms * 1_000) } else { Cell::Null }
-        };
-        let keeps_bytes = self.error.is_some() || known.is_some_and(|it| it.parsed.is_guessed);
-        let schema = known.map_or(Cell::Null, |it| {
-            let id = it.parsed.id.map_or(Cell::Null, |id| Cell::Long(id.into()));
-            Cell::Items(vec![id, bytes(it.decoding.name.as_deref().map(str::as_bytes))])
+        // The raw value is kept if the columns lack a part of it, or may have it wrong.
+        let is_guessed = value_type.is_some_and(|value_type| value_type.parsed.is_guessed);
+        let raw = if self.error.is_some() || is_guessed { record.value } else { None };
+        let schema = value_type.map_or(Cell::Null, |value_type| {
+            let id = value_type.parsed.id.map_or(Cell::Null, |id| Cell::Long(id.into()));
+            Cell::Items(vec![id, bytes(value_type.decoding.name.as_deref().map(str::as_bytes))])
         });
         let identity =
             (kind == Kind::Last).then(|| self.identity.unwrap_or_default().map(Cell::Long));
+
+        // In the order of the fields in `own_members`.
         let kafka = Cell::Items(vec![
             Cell::Long(self.partition.into()),
             Cell::Long(record.offset),
@@ -145,17 +159,22 @@ impl<'a> Draft<'a> {
             bytes(record.key),
             Cell::Items(headers.collect()),
             Cell::Long(record.value.is_none().into()),
-            bytes(record.value.filter(|_| keeps_bytes)),
+            bytes(raw),
             self.error.as_ref().map_or(Cell::Null, Cell::text),
             schema,
             identity.map_or(Cell::Null, |halves| Cell::Items(halves.into())),
         ]);
+
+        // The fields of a struct become columns of their own. Any other value is a single column.
         let fields = match self.value.take() {
-            Some((known, Cell::Items(fields))) if matches!(known.shape(), Shape::Struct(_)) => {
+            Some((value_type, Cell::Items(fields)))
+                if matches!(value_type.shape(), Shape::Struct(_)) =>
+            {
                 fields
             }
             other => vec![other.map_or(bytes(record.value), |(_, cell)| cell)],
         };
+
         let mut cells = Vec::with_capacity(4 + fields.len());
         cells.push(kafka);
         if kind != Kind::Plain {
@@ -167,34 +186,37 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// Decodes a key or a value, and notes what is lost of it.
-fn decode<'a>(
-    found: &'a Result<Option<Typed<'a>>, String>,
-    error: &mut Option<String>,
-) -> Part<'a> {
-    let (known, payload) =
-        found.as_ref().inspect_err(|&why| *error = Some(why.clone())).ok()?.as_ref()?;
-    let decoded = known.parsed.schema.cell(&known.decoding, payload);
-    let cell;
-    (cell, *error) = decoded.map_err(|why| *error = Some(why.to_string())).ok()?;
-    Some((known, cell))
+/// Decodes a key or a value. Also returns the reason if it cannot be decoded, or only in part.
+fn decode<'a>(typed: &'a Result<Option<Typed<'a>>, String>) -> (Decoded<'a>, Option<String>) {
+    let (record_type, payload) = match typed {
+        Ok(Some(typed)) => typed,
+        Ok(None) => return (None, None),
+        Err(why) => return (None, Some(why.clone())),
+    };
+    match record_type.parsed.schema.cell(&record_type.decoding, payload) {
+        Ok((cell, loss)) => (Some((record_type, cell)), loss),
+        Err(why) => (None, Some(why.to_string())),
+    }
 }
 
 /// The numbers of the types of a key and a value, and whether the value is bytes.
 type PlanKey = ([Option<usize>; 2], bool);
 
+/// The file of one turn, while records are added to it.
 #[derive(Default)]
 pub(crate) struct Rows {
     pub(crate) layout: Layout,
-    /// None until there is a row.
+    /// `None` until there is a row.
     pub(crate) file: Option<FileWriter>,
+    /// The number of rows that have an error.
     pub(crate) rejected: i64,
     pub(crate) keys: Keys,
+    /// The time in the column [`WRITTEN`] of all rows.
     pub(crate) written: Millis,
     /// The offsets below which records have waited long enough for their schemas.
     pub(crate) settled: BTreeMap<PartitionId, Offset>,
     kind: Kind,
-    /// None if the values stay bytes.
+    /// `None` if the values stay bytes.
     schemas: Option<Schemas>,
     plans: BTreeMap<PlanKey, Result<Arc<Plan>, String>>,
 }
@@ -210,12 +232,13 @@ impl Rows {
             layout,
             kind,
             written,
-            schemas: registry.map(|it| Schemas::new(it, kind)),
+            schemas: registry.map(|registry| Schemas::new(registry, kind)),
             ..Self::default()
         }
     }
 
-    /// Takes the records of a chunk that lie before `end`, and moves `position` past them.
+    /// Adds the records of `chunk` that lie before `end`, and moves `position` past them. If it
+    /// stops at an earlier record, it returns the reason.
     pub(crate) fn add(
         &mut self,
         chunk: &Chunk,
@@ -234,6 +257,7 @@ impl Rows {
             position.pass(record.offset, record.timestamp, batch.partition_leader_epoch);
             ControlFlow::Continue(())
         })?;
+
         match obstacle {
             None => position.skip_to(next.min(end), chunk.epoch_before(end)),
             Some(Obstacle::Stop(stop)) => return Ok(Some(stop)),
@@ -243,62 +267,75 @@ impl Rows {
         Ok(None)
     }
 
-    /// The type of a key or a value, or the reason why it has none.
-    fn find<'a>(
+    /// Finds the type of a record's key or value.
+    ///
+    /// The outer error says that the record must wait for its schema. The inner error is the reason
+    /// why it gets no typed columns, and `None` means that it is null or meant to be bytes.
+    fn find_type<'a>(
         &mut self,
-        at: &TopicPartition,
+        partition: &TopicPartition,
         record: &Record<'a>,
         is_key: bool,
     ) -> Result<Result<Option<Typed<'a>>, String>, Obstacle> {
-        let mut marks = record.headers.filter(|it| it.key == MASKED.as_bytes());
-        let mark = (!is_key && record.value == Some(&[])).then(|| marks.next()?.value).flatten();
-        let found = match (mark, &mut self.schemas) {
+        // A leader that cannot mask a value sends an empty one, with the reason in a header.
+        let masked = if !is_key && record.value == Some(&[]) {
+            let mut headers = record.headers;
+            headers.find(|header| header.key == MASKED.as_bytes()).and_then(|header| header.value)
+        } else {
+            None
+        };
+        let typed = match (masked, &mut self.schemas) {
             (Some(WITHHELD), _) => Err(Unusable::NotYet(
                 "the topic is masked, and the record's schema is unknown".to_owned(),
             )),
             (Some(_), Some(_)) => Err(Unusable::Never(
                 "the topic is masked, and the record fits no schema".to_owned(),
             )),
-            (None, Some(schemas)) => schemas.find(at, record, is_key),
+            (None, Some(schemas)) => schemas.find(partition, record, is_key),
             (_, None) => Ok(None),
         };
+
         let offset = record.offset;
-        match found {
+        match typed {
             Err(Unusable::NotYet(why))
-                if self.settled.get(&at.partition).is_none_or(|end| offset >= *end) =>
+                if self.settled.get(&partition.partition).is_none_or(|end| offset >= *end) =>
             {
                 let why = format!(
-                    "{at} waits at offset {offset} for a schema, up to five minutes: {why}"
+                    "{partition} waits at offset {offset} for a schema, up to five minutes: {why}"
                 );
                 Err(Obstacle::Stop(Stop::Waits(why)))
             }
-            found => Ok(found.map_err(|(Unusable::NotYet(why) | Unusable::Never(why))| why)),
+            typed => Ok(typed.map_err(|(Unusable::NotYet(why) | Unusable::Never(why))| why)),
         }
     }
 
-    fn add_record(&mut self, at: &TopicPartition, record: &Record<'_>) -> Result<(), Obstacle> {
+    /// Adds the row of one record to the file. A record that fits no typed columns still gets a
+    /// row, with its raw value and the error. In a table of last values, a deletion gets none.
+    fn add_record(&mut self, place: &TopicPartition, record: &Record<'_>) -> Result<(), Obstacle> {
         if self.file.as_ref().is_some_and(FileWriter::is_full) {
             return Err(Obstacle::Stop(Stop::Full));
         }
+
         let plan_bytes = self.plans.len() * self.layout.last_id as usize * size_of::<Plan>();
-        if let Some(schemas) =
-            self.schemas.as_mut().filter(|it| it.bytes + plan_bytes > REMEMBERED_BYTES_MAX)
+        if let Some(schemas) = &mut self.schemas
+            && schemas.bytes + plan_bytes > REMEMBERED_BYTES_MAX
         {
             schemas.forget();
             self.plans.clear();
         }
-        let key = self.find(at, record, true)?;
-        let value = self.find(at, record, false)?;
+
+        let key = self.find_type(place, record, true)?;
+        let value = self.find_type(place, record, false)?;
         let is_bytes =
             self.schemas.is_none() || (record.value.is_some() && matches!(value, Ok(None)));
-        // Decoded first, so that bytes which only look like a schema id add no columns.
-        let mut key_error = None;
-        let mut error = None;
-        let key = decode(&key, &mut key_error);
-        let value = decode(&value, &mut error);
-        let mut draft =
-            Draft { partition: at.partition, record, identity: None, key, value, is_bytes, error };
-        let has_row = self.kind != Kind::Last || self.make_last(&mut draft, key_error)?;
+        // Decode before columns are planned, so that bytes which only look like a schema id add no
+        // columns.
+        let (key, key_error) = decode(&key);
+        let (value, error) = decode(&value);
+        let partition = place.partition;
+        let mut draft = Draft { partition, record, identity: None, key, value, is_bytes, error };
+
+        let has_row = self.kind != Kind::Last || self.prepare_last_value(&mut draft, key_error)?;
         if has_row {
             match self.push(&mut draft) {
                 Err(Obstacle::Unfit(why)) => {
@@ -310,45 +347,52 @@ impl Rows {
             self.rejected += i64::from(draft.error.is_some());
         }
         if self.kind == Kind::Last {
-            self.keys.note(draft.identity, at.partition, has_row);
+            self.keys.note(draft.identity, partition, has_row);
         }
         Ok(())
     }
 
-    /// Makes a draft that of a last value. False if the record deletes its key.
-    fn make_last(
+    /// Prepares a draft for a table of last values: hashes its key, and replaces a Debezium event
+    /// by the row in it. `key_error` says why the key was not decoded, or only in part.
+    ///
+    /// Returns `false` if the record deletes its key, and so gets no row.
+    fn prepare_last_value(
         &mut self,
         draft: &mut Draft<'_>,
         key_error: Option<String>,
     ) -> Result<bool, Obstacle> {
-        // A key that has lost a part in its columns must not stand for other keys.
-        draft.identity = match draft.key.as_ref().filter(|_| key_error.is_none()) {
-            Some((known, cell)) => Some(identity(known.shape(), cell)),
-            None => draft.record.key.map(|key| identity(BYTES, &bytes(Some(key)))),
+        // A key that has lost a part in its columns must not stand for other keys, so its bytes
+        // are hashed instead.
+        draft.identity = match &draft.key {
+            Some((key_type, cell)) if key_error.is_none() => Some(identity(key_type.shape(), cell)),
+            _ => draft.record.key.map(|key| identity(BYTES, &bytes(Some(key)))),
         };
-        if draft.identity.is_some_and(|it| !self.keys.has_room(it)) {
+        if draft.identity.is_some_and(|identity| !self.keys.has_room(identity)) {
             return Err(Obstacle::Stop(Stop::Full));
         }
         if key_error.is_some() && draft.key.is_none() {
             self.keys.stale =
                 Some("a key could not be decoded, and has replaced no row with a decoded key");
         }
+
         let mut deletes = draft.record.value.is_none();
         let mut flaw = None;
-        if let Some((known @ Known { envelope: Some(envelope), .. }, event)) =
-            draft.value.take_if(|(known, _)| known.envelope.is_some())
+        if let Some((value_type @ RecordType { envelope: Some(envelope), .. }, event)) =
+            draft.value.take_if(|(value_type, _)| value_type.envelope.is_some())
         {
             match envelope.open(event) {
                 Event::Row(row) => {
-                    flaw = has_placeholder(&row)
-                        .then_some("Debezium has left out a value: set REPLICA IDENTITY FULL");
-                    draft.value = Some((known, row));
+                    if has_placeholder(&row) {
+                        flaw = Some("Debezium has left out a value: set REPLICA IDENTITY FULL");
+                    }
+                    draft.value = Some((value_type, row));
                 }
                 Event::Deletion => deletes = true,
                 Event::Truncation => self.keys.stale = Some("the database's table was truncated"),
                 Event::Other => flaw = Some("it is no event that changes a row"),
             }
         }
+
         if draft.identity.is_none() {
             deletes = false;
             flaw = Some("it has no key");
@@ -357,6 +401,7 @@ impl Rows {
         Ok(!deletes)
     }
 
+    /// Appends the row of `draft` to the file.
     fn push(&mut self, draft: &mut Draft<'_>) -> Result<(), Obstacle> {
         let is_typed = draft.key.is_some() || draft.value.is_some();
         let plan = self.plan(draft)?;
@@ -369,18 +414,23 @@ impl Rows {
         file.push(&plan, &row, cost).map_err(Obstacle::Failed)
     }
 
-    /// The plan for rows with the types of this one.
+    /// Returns the plan for rows with the types of `draft`. For new types it adds the columns that
+    /// they need, which is only possible before the file has begun. The first plan begins the file.
     fn plan(&mut self, draft: &Draft<'_>) -> Result<Arc<Plan>, Obstacle> {
-        let key =
-            ([&draft.key, &draft.value].map(|it| Some(it.as_ref()?.0.number)), draft.is_bytes);
-        if let Some(known) = self.plans.get(&key) {
-            return known.clone().map_err(unfit);
+        let type_numbers = [&draft.key, &draft.value]
+            .map(|decoded| decoded.as_ref().map(|(record_type, _)| record_type.number));
+        let key = (type_numbers, draft.is_bytes);
+        if let Some(plan) = self.plans.get(&key) {
+            return plan.clone().map_err(unfit);
         }
-        let grown = self
-            .layout
-            .with(&draft.members(self.kind))
-            .inspect_err(|why| drop(self.plans.insert(key, Err(why.clone()))));
-        let (layout, sources) = grown.map_err(unfit)?;
+
+        let (layout, sources) = match self.layout.with(&draft.members(self.kind)) {
+            Ok(grown) => grown,
+            Err(why) => {
+                self.plans.insert(key, Err(why.clone()));
+                return Err(unfit(why));
+            }
+        };
         let file = match &mut self.file {
             Some(_) if !layout.has_columns_of(&self.layout) => {
                 return Err(Obstacle::Stop(Stop::Full));
@@ -390,6 +440,7 @@ impl Rows {
                 FileWriter::new(layout.parquet().map_err(unfit)?).map_err(Obstacle::Failed)?,
             ),
         };
+
         let plan = Arc::new(Plan::new(&file.schema(), &sources));
         self.layout = layout;
         self.plans.insert(key, Ok(plan.clone()));

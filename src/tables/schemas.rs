@@ -22,56 +22,64 @@ pub(crate) struct Registry {
     pub(crate) strategies: [Strategy; 2],
     /// The source of a mirrored topic, and how its schemas come here.
     pub(crate) source: Option<(String, Progress)>,
-    /// The offsets at which its records end, if the mirror has stopped.
+    /// The offsets at which the mirrored records end, if the mirror has stopped.
     pub(crate) stops: BTreeMap<PartitionId, Offset>,
 }
 
+/// A schema of keys or values.
 pub(crate) struct Parsed {
     pub(crate) schema: Schema,
-    /// Its id in the registry.
+    /// The schema's id in the registry, if it is registered.
     pub(crate) id: Option<i32>,
     /// Whether the records' id may mean another schema.
     pub(crate) is_guessed: bool,
 }
 
-/// One type of records.
-pub(crate) struct Known {
+/// One type of keys or values. A Protobuf schema can have several, one for each of its messages.
+pub(crate) struct RecordType {
     pub(crate) parsed: Arc<Parsed>,
     pub(crate) decoding: Decoding,
+    /// The envelope, if the values are Debezium's events and the table has last values.
     pub(crate) envelope: Option<Envelope>,
-    /// It differs from that of any other type in the turn.
+    /// A number that no other type in the turn has.
     pub(crate) number: usize,
 }
 
-impl Known {
+impl RecordType {
+    /// The shape of what goes into the table: for an event, that of the row in it.
     pub(crate) fn shape(&self) -> &Shape {
-        self.envelope.as_ref().map_or(&self.decoding.shape, |it| &it.row)
+        self.envelope.as_ref().map_or(&self.decoding.shape, |envelope| &envelope.row)
     }
 }
 
 /// A type, with the payload that has it.
-pub(crate) type Typed<'a> = (Arc<Known>, &'a [u8]);
+pub(crate) type Typed<'a> = (Arc<RecordType>, &'a [u8]);
 
+/// A schema with its types, or the reasons why they cannot be used.
 struct Remembered {
     parsed: Result<Arc<Parsed>, String>,
     /// By the indexes of a Protobuf message.
-    types: BTreeMap<Vec<i32>, Result<Arc<Known>, String>>,
+    types: BTreeMap<Vec<i32>, Result<Arc<RecordType>, String>>,
 }
 
+/// The schemas of the keys, or those of the values.
 #[derive(Default)]
 struct Side {
+    /// Whether the registry expects schemas here; `None` until it has been asked.
     are_expected: Option<bool>,
-    /// By the bytes that name a schema.
-    all: BTreeMap<Vec<u8>, Remembered>,
+    /// By the bytes in a record that name the schema.
+    by_name: BTreeMap<Vec<u8>, Remembered>,
 }
 
+/// The schemas that the records of one turn have used so far.
 pub(crate) struct Schemas {
     registry: Registry,
     kind: Kind,
     /// For keys and for values, each for the cluster's own records and for mirrored ones.
     sides: [[Side; 2]; 2],
-    types: usize,
-    /// The memory of all that is remembered.
+    /// The number of types so far. [`Self::forget`] keeps it, so no number is used twice.
+    type_count: usize,
+    /// An estimate of the memory that the remembered schemas and types take.
     pub(crate) bytes: usize,
 }
 
@@ -81,50 +89,62 @@ fn never(why: impl ToString) -> Unusable {
 
 impl Schemas {
     pub(crate) fn new(registry: Registry, kind: Kind) -> Self {
-        Self { registry, kind, sides: Default::default(), types: 0, bytes: 0 }
+        Self { registry, kind, sides: Default::default(), type_count: 0, bytes: 0 }
     }
 
+    /// Frees all remembered schemas.
     pub(crate) fn forget(&mut self) {
-        (self.sides, self.bytes) = Default::default();
+        self.sides = Default::default();
+        self.bytes = 0;
     }
 
-    /// The type of a record's key or value; none if it is null, or is meant to be bytes.
+    /// Finds the type of a record's key or value, and the payload that has this type. Returns
+    /// `None` if the key or value is null, or is meant to be bytes.
     pub(crate) fn find<'a>(
         &mut self,
-        at: &TopicPartition,
+        place: &TopicPartition,
         record: &Record<'a>,
         is_key: bool,
     ) -> Result<Option<Typed<'a>>, Unusable> {
         let (data, header) =
             if is_key { (record.key, KEY_HEADER) } else { (record.value, VALUE_HEADER) };
         let Some(data) = data else { return Ok(None) };
-        let header =
-            record.headers.filter(|it| it.key == header.as_bytes()).last().and_then(|it| it.value);
+        let header = record
+            .headers
+            .filter(|other| other.key == header.as_bytes())
+            .last()
+            .and_then(|header| header.value);
+
+        // The schema ids in mirrored records are those of the source cluster.
         let Registry { state, strategies, source, stops } = &self.registry;
-        let source = source
-            .as_ref()
-            .filter(|_| stops.get(&at.partition).is_none_or(|end| record.offset < *end));
+        let is_mirrored =
+            source.is_some() && stops.get(&place.partition).is_none_or(|end| record.offset < *end);
+        let source = if is_mirrored { source.as_ref() } else { None };
         let origin = source.map(|(cluster, progress)| Origin { cluster, progress: *progress });
         let subjects = TopicSchemas {
             state,
-            topic: &at.topic,
+            topic: &place.topic,
             is_key,
             strategy: strategies[usize::from(!is_key)],
             origin,
         };
         let side = &mut self.sides[usize::from(!is_key)][usize::from(origin.is_some())];
+
+        // Find the bytes that name the schema: Connect's embedded schema, or a frame's id. They
+        // are empty for bare JSON.
         let is_expected =
             header.is_some() || *side.are_expected.get_or_insert_with(|| subjects.are_expected());
-        let is_last = self.kind == Kind::Last && !is_key;
+        let is_last_value = self.kind == Kind::Last && !is_key;
         let is_json = header.is_none()
             && self.kind != Kind::Plain
             && matches!(data.trim_ascii_start(), [b'{' | b'[', ..]);
         let (name, frame, payload) = match is_json.then(|| connect::split(data)) {
             Some(Some([schema, payload])) => (schema, None, payload),
-            Some(None) if is_last && data.starts_with(BARE_EVENT) => (BARE_EVENT, None, data),
+            Some(None) if is_last_value && data.starts_with(BARE_EVENT) => (BARE_EVENT, None, data),
             Some(None) if !is_key => (&[][..], None, data),
             Some(None) => return Ok(None),
-            None if !is_expected && (is_key || (is_last && !matches!(data, [0 | 1, ..]))) => {
+            // A frame begins with the byte 0 or 1.
+            None if !is_expected && (is_key || (is_last_value && !matches!(data, [0 | 1, ..]))) => {
                 return Ok(None);
             }
             None => {
@@ -133,31 +153,41 @@ impl Schemas {
                 (&header.unwrap_or(data)[..length], Some(frame), data)
             }
         };
-        if !side.all.contains_key(name) {
+
+        if !side.by_name.contains_key(name) {
             let parsed = parse(&subjects, name, frame.as_ref())?.map(Arc::new);
-            self.bytes +=
-                name.len() + parsed.as_ref().map_or(SHAPE_BYTES, |it| it.schema.parsed_bytes());
-            side.all.insert(name.to_vec(), Remembered { parsed, types: BTreeMap::new() });
+            self.bytes += name.len()
+                + parsed.as_ref().map_or(SHAPE_BYTES, |parsed| parsed.schema.parsed_bytes());
+            side.by_name.insert(name.to_vec(), Remembered { parsed, types: BTreeMap::new() });
         }
-        let Remembered { parsed, types } = side.all.get_mut(name).expect("it was inserted above");
+        let Remembered { parsed, types } =
+            side.by_name.get_mut(name).expect("it was inserted above");
         let parsed = parsed.as_ref().map_err(never)?;
-        let inner = frame.map(|it| it.payload(parsed.schema.format()).map_err(never));
-        let (indexes, payload) = inner.transpose()?.unwrap_or((Vec::new(), payload));
-        let known = types.entry(indexes).or_insert_with_key(|indexes| {
-            self.bytes = self.bytes + SHAPE_BYTES;
-            self.types = self.types + 1;
+
+        let (indexes, payload) = match frame {
+            Some(frame) => frame.payload(parsed.schema.format()).map_err(never)?,
+            None => (Vec::new(), payload),
+        };
+        let record_type = types.entry(indexes).or_insert_with_key(|indexes| {
+            self.bytes += SHAPE_BYTES;
+            self.type_count += 1;
             let decoding = parsed
                 .schema
                 .decoding(indexes, self.kind != Kind::Plain)
-                .map_err(|it| it.message)?;
-            let envelope = Envelope::of(&decoding.shape).filter(|_| is_last);
-            Ok(Arc::new(Known { parsed: parsed.clone(), decoding, envelope, number: self.types }))
+                .map_err(|error| error.message)?;
+            let envelope = if is_last_value { Envelope::find(&decoding.shape) } else { None };
+            let number = self.type_count;
+            Ok(Arc::new(RecordType { parsed: parsed.clone(), decoding, envelope, number }))
         });
-        Ok(Some((known.clone().map_err(never)?, payload)))
+        Ok(Some((record_type.clone().map_err(never)?, payload)))
     }
 }
 
-/// The schema of a frame, or else of JSON: `name` is Connect's schema, or empty if the record has none.
+/// Finds and parses the schema of a `frame`, or without a frame that of a JSON record. For JSON,
+/// `name` is Connect's embedded schema, [`BARE_EVENT`], or empty if the record has no schema.
+///
+/// The outer error says that the schema was not found. The inner error says that it cannot be
+/// parsed, and is worth remembering.
 fn parse(
     subjects: &TopicSchemas<'_>,
     name: &[u8],
@@ -171,13 +201,14 @@ fn parse(
             (None, connect::json_schema(&serde_json::from_slice(name).map_err(never)?).to_string())
         }
     };
-    let (parsed, id, is_guessed) = match registered {
-        Some(it) => (it.parsed, Some(it.id), it.is_guessed),
-        None => (
-            Schema::parse(Format::Json, &text, &[], Strictness::Lenient).map_err(|it| it.message),
-            None,
-            false,
-        ),
+
+    let Some(registered) = registered else {
+        let parsed = Schema::parse(Format::Json, &text, &[], Strictness::Lenient)
+            .map(|schema| Parsed { schema, id: None, is_guessed: false })
+            .map_err(|error| error.message);
+        return Ok(parsed);
     };
-    Ok(parsed.map(|schema| Parsed { schema, id, is_guessed }))
+    let id = Some(registered.id);
+    let is_guessed = registered.is_guessed;
+    Ok(registered.parsed.map(|schema| Parsed { schema, id, is_guessed }))
 }

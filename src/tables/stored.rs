@@ -1,4 +1,4 @@
-//! Reads one of the writer's files back from the store, with the memory of one row group.
+//! Reads one of the writer's Parquet files back from the store, one row group at a time.
 
 use std::fmt;
 use std::io::Cursor;
@@ -20,11 +20,11 @@ use crate::folder::Folder;
 use crate::iceberg::manifest::DataFile;
 use crate::{Failure, Result};
 
-/// The first request gets so much of a file's end, which is all of most files.
+/// The first request gets so many bytes from the end of a file. For most files that is all.
 const TAIL_BYTES: u64 = 256 << 10;
-/// The length of the footer and the magic number.
+/// The bytes at the end of a file that hold the footer's length and the magic number.
 const END_BYTES: u64 = 8;
-/// A row group is larger than usual only by one record.
+/// The most bytes of one request. A row group exceeds its usual size by at most one record.
 const PART_BYTES_MAX: usize = 256 << 20;
 
 /// The failure of a file that no further attempt will read.
@@ -67,29 +67,28 @@ impl ChunkReader for Window {
     }
 
     fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes, ParquetError> {
-        let at = start
-            .checked_sub(self.start)
-            .filter(|_| start.saturating_add(length as u64) <= self.len())
-            .ok_or_else(|| ParquetError::EOF("a page is outside of its row group".to_owned()))?;
-        Ok(self.bytes.slice(at as usize..at as usize + length))
+        if start < self.start || start.saturating_add(length as u64) > self.len() {
+            return Err(ParquetError::EOF("a page is outside of its row group".to_owned()));
+        }
+        let index = (start - self.start) as usize;
+        Ok(self.bytes.slice(index..index + length))
     }
 }
 
 impl Window {
-    /// A range of the same file, which is fetched unless this has it.
-    async fn other(&self, folder: &Folder, url: &str, range: Range<u64>) -> Result<Self> {
+    /// Returns a window on another `range` of the same file. It is fetched from the store unless
+    /// this window contains it.
+    async fn get_or_fetch(&self, folder: &Folder, url: &str, range: Range<u64>) -> Result<Self> {
         let start = range.start;
         let length = range.end.saturating_sub(range.start) as usize;
         let bytes = match self.get_bytes(start, length) {
             Ok(bytes) => Some(bytes),
             Err(_) => folder.find_part(url, Some(range), PART_BYTES_MAX).await?,
         };
-        let bytes = bytes.filter(|it| it.len() == length);
-        Ok(Self {
-            start,
-            bytes: bytes
-                .ok_or_else(|| damaged(url, "the store lacks this file, or a part of it"))?,
-        })
+        match bytes {
+            Some(bytes) if bytes.len() == length => Ok(Self { start, bytes }),
+            _ => Err(damaged(url, "the store lacks this file, or a part of it")),
+        }
     }
 }
 
@@ -108,99 +107,120 @@ impl Group {
         self.footer.file_metadata().schema_descr()
     }
 
-    pub(crate) fn column(&self, at: usize) -> Result<Leaf> {
-        let chunk = self.footer.row_group(self.number).column(at);
+    /// Decodes the column with this index.
+    pub(crate) fn column(&self, index: usize) -> Result<Leaf> {
+        let chunk = self.footer.row_group(self.number).column(index);
         let mut leaf = Leaf::new(chunk.column_descr());
         let rows = self.rows.len();
         let pages = SerializedPageReader::new(self.window.clone(), chunk, rows, None);
-        let read = pages.and_then(|it| {
-            leaf.read(get_column_reader(chunk.column_descr_ptr(), Box::new(it)), rows)
+        let read = pages.and_then(|pages| {
+            leaf.read(get_column_reader(chunk.column_descr_ptr(), Box::new(pages)), rows)
         });
         read.map(|()| leaf).map_err(|error| damaged(&self.url, error))
     }
 }
 
+/// A file in the store whose footer has been read.
 pub(crate) struct Stored<'a> {
     folder: &'a Folder,
     url: &'a str,
     tail: Window,
     footer: Arc<ParquetMetaData>,
-    /// The number of the next row group, and the checksum of all bytes before it.
+    /// The number of the next row group.
     next: usize,
+    /// The checksum of all bytes before the next row group.
     digest: Digest,
 }
 
-fn range_of(chunk: &ColumnChunkMetaData) -> Range<u64> {
+/// The bytes of the file that hold `chunk`.
+fn byte_range(chunk: &ColumnChunkMetaData) -> Range<u64> {
     let start = chunk.dictionary_page_offset().unwrap_or(chunk.data_page_offset()).unsigned_abs();
     start..start.saturating_add(chunk.compressed_size().unsigned_abs())
 }
 
 impl<'a> Stored<'a> {
+    /// Reads the footer of `file`, and checks that it has as many rows as the manifest says.
     pub(crate) async fn open(folder: &'a Folder, file: &'a DataFile) -> Result<Self> {
         let url = &*file.file_path;
         let size = file.file_size_in_bytes.unsigned_abs().max(END_BYTES);
-        let tail =
-            Window::default().other(folder, url, size.saturating_sub(TAIL_BYTES)..size).await?;
+        let tail_range = size.saturating_sub(TAIL_BYTES)..size;
+        let tail = Window::default().get_or_fetch(folder, url, tail_range).await?;
+
         let end = size - END_BYTES;
         let length = u32::from_le_bytes(tail.get_bytes(end, 4)?[..].try_into()?);
-        let footer = tail.other(folder, url, end.saturating_sub(length.into())..end).await?;
-        let footer =
-            ParquetMetaDataReader::decode_metadata(&footer.bytes).map_err(|it| damaged(url, it))?;
-        let rows = footer.row_groups().iter().map(|it| i128::from(it.num_rows().cast_unsigned()));
+        let footer = tail.get_or_fetch(folder, url, end.saturating_sub(length.into())..end).await?;
+        let footer = ParquetMetaDataReader::decode_metadata(&footer.bytes)
+            .map_err(|error| damaged(url, error))?;
+
+        let rows =
+            footer.row_groups().iter().map(|group| i128::from(group.num_rows().cast_unsigned()));
         if rows.sum::<i128>() != i128::from(file.record_count) {
             return Err(damaged(url, "it has other rows than its manifest says"));
         }
         Ok(Self { folder, url, tail, footer: footer.into(), next: 0, digest: Digest::new(CRC) })
     }
 
+    /// The number of row groups.
     pub(crate) fn groups(&self) -> usize {
         self.footer.num_row_groups()
     }
 
+    /// The value of the key `name` in the footer's metadata.
     fn note(&self, name: &str) -> Option<&str> {
         let notes = self.footer.file_metadata().key_value_metadata()?;
         notes.iter().find(|note| note.key == name)?.value.as_deref()
     }
 
+    /// Fetches the bytes in `range` for the row group with this `number`.
     async fn group(&self, number: usize, range: Range<u64>) -> Result<Group> {
-        let before =
-            |end| self.footer.row_groups()[..end].iter().map(|it| it.num_rows() as usize).sum();
-        let window = self.tail.other(self.folder, self.url, range).await?.into();
+        let rows_before = |end| {
+            self.footer.row_groups()[..end].iter().map(|group| group.num_rows() as usize).sum()
+        };
+        let window = self.tail.get_or_fetch(self.folder, self.url, range).await?.into();
         let url = self.url.to_owned();
         let footer = self.footer.clone();
-        Ok(Group { url, footer, number, window, rows: before(number)..before(number + 1) })
+        Ok(Group {
+            url,
+            footer,
+            number,
+            window,
+            rows: rows_before(number)..rows_before(number + 1),
+        })
     }
 
-    /// The next row group. The file's checksum is compared at the last one, so nothing may be committed before.
+    /// Fetches the next row group. The file's checksum is compared only at the last one, so nothing
+    /// that was read may be committed before that.
     pub(crate) async fn next(&mut self) -> Result<Option<Group>> {
         let Some(next) = self.footer.row_groups().get(self.next) else { return Ok(None) };
-        let end = next.columns().last().map_or(0, |it| range_of(it).end);
+        let end = next.columns().last().map_or(0, |chunk| byte_range(chunk).end);
         let group = self.group(self.next, self.digest.get_amount()..end).await?;
         self.digest.update(&group.window.bytes);
         self.next += 1;
-        let found = format!("{end} {}", self.digest.finalize());
-        if self.next == self.groups() && self.note(CHECKSUM) != Some(&found) {
+
+        let checksum = format!("{end} {}", self.digest.finalize());
+        if self.next == self.groups() && self.note(CHECKSUM) != Some(&checksum) {
             return Err(damaged(self.url, "its checksum is wrong"));
         }
         Ok(Some(group))
     }
 
-    /// Fetches one column of a row group alone. It must have a number in each row.
+    /// Fetches and decodes only the column `path` of the row group with this `number`. The column
+    /// must have a number in each row.
     pub(crate) async fn numbers(&self, number: usize, path: &str) -> Result<Vec<i64>> {
         let chunks = self.footer.row_group(number).columns();
-        let at = chunks
+        let column = chunks
             .iter()
-            .position(|it| it.column_path().string() == path)
+            .position(|chunk| chunk.column_path().string() == path)
             .ok_or_else(|| damaged(self.url, format!("it lacks the column {path}")))?;
-        let group = self.group(number, range_of(&chunks[at])).await?;
+        let group = self.group(number, byte_range(&chunks[column])).await?;
         let rows = group.rows.len();
-        let leaf = compute(move || group.column(at)).await??;
-        if leaf.numbers.len() == rows
-            && self.note(&sum_note(number, at)).is_none_or(|it| it == leaf.sum())
-        {
-            Ok(leaf.numbers)
-        } else {
-            Err(damaged(self.url, format!("the checksum of {path} is wrong")))
+        let leaf = compute(move || group.column(column)).await??;
+
+        let is_intact = leaf.numbers.len() == rows
+            && self.note(&sum_note(number, column)).is_none_or(|sum| sum == leaf.sum());
+        if !is_intact {
+            return Err(damaged(self.url, format!("the checksum of {path} is wrong")));
         }
+        Ok(leaf.numbers)
     }
 }

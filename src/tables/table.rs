@@ -19,18 +19,22 @@ use vltava_protocol::tables::{Entry, sequence_in};
 use vltava_protocol::types::Millis;
 use vltava_schemas::framing::show_guid;
 
-/// The property with the [`Mark`]. Release 0.3.0 knows only the second, so it leaves the other kinds of tables alone.
+/// The properties for the [`Mark`]. Only plain tables use the second. Release 0.3.0 knows only that
+/// one, so it leaves the other kinds of tables alone.
 const MARK: &str = "vltava.state";
 const PLAIN_MARK: &str = "vltava.progress";
 /// The property with the keys of the [`Layout`].
 const KEYS: &str = "vltava.columns";
 /// The property that leaves all rewriting to another engine, whose commits would fail beside ours.
 pub(crate) const MERGES: &str = "vltava.merge.enabled";
+/// Iceberg's property for encrypted tables.
 pub(crate) const ENCRYPTION: &str = "encryption.key-id";
 pub(crate) const DAY_MS: Millis = 86_400_000;
 const FORMAT_VERSION: i32 = 2;
+/// A manifest with so many files takes no new ones.
 const MANIFEST_FILES_MAX: usize = 128;
 
+/// One version of a table, as it was read from the catalog.
 pub(crate) struct Table<'a, E> {
     pub(crate) catalog: &'a Catalog<E>,
     pub(crate) name: String,
@@ -43,7 +47,8 @@ pub(crate) struct Table<'a, E> {
     pub(crate) spec: Spec,
 }
 
-/// Whether a writer has made this manifest. Those of other engines have fields that a copy would lose.
+/// Whether one of our writers has made this manifest. Those of other engines have fields that a
+/// copy would lose.
 pub(crate) fn is_own(manifest: &Manifest) -> bool {
     sequence_in(&manifest.manifest_path).is_some()
 }
@@ -62,53 +67,63 @@ impl<'a, E: Entries> Table<'a, E> {
         Self::open(catalog, name).await
     }
 
-    /// Reads the table of an entry.
+    /// Reads the current version of a table. Fails if a writer cannot safely build on it.
     pub(crate) async fn open(catalog: &'a Catalog<E>, name: &str) -> Result<Self> {
         let entry = catalog.settled_entry(name).await?;
         let metadata = catalog.load(name, &entry).await?;
         let is_plain = metadata.properties.contains_key(PLAIN_MARK);
         let mark: Mark = property(&metadata, if is_plain { PLAIN_MARK } else { MARK })?;
         check_history(&entry, &metadata, &mark)?;
-        let schema = metadata.schemas.iter().find(|it| it.schema_id == metadata.current_schema_id);
+
+        let schema =
+            metadata.schemas.iter().find(|schema| schema.schema_id == metadata.current_schema_id);
         let layout = Layout {
             schema: schema.ok_or("its metadata lacks the current schema")?.clone(),
             last_id: metadata.last_column_id,
             keys: property(&metadata, KEYS)?,
         };
-        let own = spec_of(&layout, mark.kind)?;
-        let spec = metadata.partition_specs.iter().find(|it| it.is_like(&own));
-        let spec = spec.ok_or("it no longer has the partition spec with which it began")?.clone();
+        let expected_spec = partition_spec(&layout, mark.kind)?;
+        let spec = metadata
+            .partition_specs
+            .iter()
+            .find(|spec| spec.is_like(&expected_spec))
+            .ok_or("it no longer has the partition spec with which it began")?
+            .clone();
+
         let name = name.to_owned();
         let folder = catalog.folder(&entry);
         let table = Self { catalog, name, entry, folder, metadata, mark, layout, spec };
-        table.obstacle().map_or(Ok(table), |why| Err(why.into()))
+        match table.obstacle() {
+            Some(why) => Err(why.into()),
+            None => Ok(table),
+        }
     }
 
-    /// A change by another engine that the writer's files would violate.
+    /// Describes a change by another engine that the writer's files would violate, if there is one.
     fn obstacle(&self) -> Option<String> {
         let Metadata { format_version: version, location, properties, .. } = &self.metadata;
         if *version != FORMAT_VERSION {
             Some(format!("it has the format version {version}, and only 2 can be written"))
-        } else if let Some(name) = required(&self.layout.schema.fields) {
+        } else if let Some(name) = find_required(&self.layout.schema.fields) {
             Some(format!("its column {name} is required, and a record may have no value for it"))
         } else if properties.contains_key(ENCRYPTION) {
             Some(format!("it has the property {ENCRYPTION}, and the writer cannot encrypt"))
         } else if self.mark.kind != Kind::Plain && !self.folder.contains(&format!("{location}/")) {
             Some(format!("its catalog has it at {location}, and not at {}", self.folder.url))
+        } else if self.mark.kind == Kind::Last {
+            let path = last::COLUMNS.iter().find(|path| self.layout.find(path).is_empty())?;
+            Some(format!("its column {path} is gone"))
         } else {
-            let mut needed = last::COLUMNS.iter().filter(|_| self.mark.kind == Kind::Last);
-            needed
-                .find(|path| self.layout.find(path).is_empty())
-                .map(|path| format!("its column {path} is gone"))
+            None
         }
     }
 
-    /// The manifests of the current snapshot.
+    /// Reads the manifests of the current snapshot, without those that have no live file.
     pub(crate) async fn manifests(&self) -> Result<Vec<Manifest>> {
         let Some(current) = self.metadata.current() else { return Ok(Vec::new()) };
-        let mut all = self.folder.manifests(current).await?;
-        all.retain(|manifest| manifest.living() > 0);
-        if self.mark.kind == Kind::Last && !all.iter().all(is_own) {
+        let mut manifests = self.folder.manifests(current).await?;
+        manifests.retain(|manifest| manifest.living() > 0);
+        if self.mark.kind == Kind::Last && !manifests.iter().all(is_own) {
             let why = "another engine has changed the files of this table of last values";
             return Err(format!(
                 "{why}: roll it back to the sequence number {}",
@@ -116,60 +131,69 @@ impl<'a, E: Entries> Table<'a, E> {
             )
             .into());
         }
-        Ok(all)
+        Ok(manifests)
     }
 
-    /// The partition of the rows that are written at this time.
+    /// The day, and so the partition, of the rows that are written at `now`. `None` unless the
+    /// table is partitioned by day.
     pub(crate) fn day(&self, now: Millis) -> Option<i32> {
         (self.mark.kind == Kind::Daily).then_some(now.div_euclid(DAY_MS) as i32)
     }
 
-    /// The place of the manifest that takes new files with this content and this day.
-    pub(crate) fn open_among(
+    /// Returns the index of the manifest that takes new files with this `content` and this `day`.
+    pub(crate) fn find_open_manifest(
         &self,
-        all: &[Manifest],
+        manifests: &[Manifest],
         content: i32,
         day: Option<i32>,
     ) -> Option<usize> {
-        all.iter().position(|it| {
-            let has_room = it.living() < MANIFEST_FILES_MAX && !self.metadata.is_off(MERGES);
-            is_own(it)
-                && it.content == content
-                && it.days() == [day; 2]
+        manifests.iter().position(|manifest| {
+            let has_room = manifest.living() < MANIFEST_FILES_MAX && !self.metadata.is_off(MERGES);
+            is_own(manifest)
+                && manifest.content == content
+                && manifest.days() == [day; 2]
                 && (has_room || self.mark.kind == Kind::Last)
         })
     }
 
-    /// The files of one of the writer's manifests that belong to the snapshot.
+    /// Reads the live files of one of the writer's manifests. They all get the status `EXISTING`.
     pub(crate) async fn files(&self, manifest: &Manifest) -> Result<Vec<Listed>> {
-        let living =
-            self.folder.files(manifest).await?.into_iter().filter(|it| it.status != DELETED);
-        Ok(living.map(|file| Listed { status: EXISTING, ..file }).collect())
+        let live =
+            self.folder.files(manifest).await?.into_iter().filter(|file| file.status != DELETED);
+        Ok(live.map(|file| Listed { status: EXISTING, ..file }).collect())
     }
 
+    /// Whether `url` is the current metadata file, or an earlier one that the metadata still lists.
     pub(crate) fn has_metadata_file(&self, url: &str) -> bool {
-        let earlier = self.metadata.metadata_log.iter().map(|it| &it.metadata_file);
-        earlier.chain(&self.entry.metadata).any(|known| known == url)
+        let earlier = self.metadata.metadata_log.iter().map(|logged| &logged.metadata_file);
+        earlier.chain(&self.entry.metadata).any(|file| file == url)
     }
 
     /// The number of rows, if that is known.
     pub(crate) fn rows(&self) -> Option<i64> {
         let Some(current) = self.metadata.current() else { return Some(0) };
-        let deleted =
-            current.figure("total-position-deletes").filter(|_| self.mark.kind == Kind::Last);
-        Some(current.figure("total-records")?.saturating_sub(deleted.unwrap_or(0)))
+        let deleted = if self.mark.kind == Kind::Last {
+            current.figure("total-position-deletes").unwrap_or(0)
+        } else {
+            0
+        };
+        Some(current.figure("total-records")?.saturating_sub(deleted))
     }
 }
 
-fn required(fields: &[Field]) -> Option<&str> {
-    fields
-        .iter()
-        .find_map(|it| if it.required { Some(&*it.name) } else { required(it.kind.fields()) })
+/// Returns the name of the first required field, at any depth.
+fn find_required(fields: &[Field]) -> Option<&str> {
+    fields.iter().find_map(|field| {
+        if field.required { Some(&*field.name) } else { find_required(field.kind.fields()) }
+    })
 }
 
-fn spec_of(layout: &Layout, kind: Kind) -> Result<Spec> {
-    let is_written = |it: &&Field| {
-        layout.keys.get(&it.id).map_or(it.name == WRITTEN, |keys| keys.contains(WRITTEN))
+/// The partition spec for the writer's files: by the day of [`WRITTEN`] in a daily table, and
+/// without partitions in any other.
+fn partition_spec(layout: &Layout, kind: Kind) -> Result<Spec> {
+    // The column's key finds it even after a rename. It has no key before the first rows.
+    let is_written = |field: &&Field| {
+        layout.keys.get(&field.id).map_or(field.name == WRITTEN, |keys| keys.contains(WRITTEN))
     };
     match (kind, layout.schema.fields.iter().find(is_written)) {
         (Kind::Daily, None) => Err(format!("its column {WRITTEN} is gone").into()),
@@ -186,13 +210,17 @@ fn check_history(entry: &Entry, metadata: &Metadata, mark: &Mark) -> Result<()> 
     if entry.claimed.is_some_and(|claimed| claimed < mark.sequence) {
         return Err(format!("the catalog {UNKNOWN_COMMIT}").into());
     }
+
     let history = metadata.history();
-    let has_last_commit = match history.iter().find(|it| it.sequence_number <= mark.sequence) {
-        Some(snapshot) => snapshot.sequence_number == mark.sequence,
-        None => {
-            mark.sequence == 0 || history.last().is_some_and(|it| it.parent_snapshot_id.is_some())
-        }
-    };
+    let has_last_commit =
+        match history.iter().find(|snapshot| snapshot.sequence_number <= mark.sequence) {
+            Some(snapshot) => snapshot.sequence_number == mark.sequence,
+            // There was no commit yet, or its snapshot has expired.
+            None => {
+                mark.sequence == 0
+                    || history.last().is_some_and(|oldest| oldest.parent_snapshot_id.is_some())
+            }
+        };
     if !has_last_commit {
         let sequence = mark.sequence;
         return Err(format!(
@@ -203,7 +231,8 @@ fn check_history(entry: &Entry, metadata: &Metadata, mark: &Mark) -> Result<()> 
     Ok(())
 }
 
-/// Each commit writes the property again, so it must have no field that would be lost.
+/// Parses the JSON in the property `name`. Fails if it has a field that this release does not know,
+/// because each commit writes the property again and would lose that field.
 fn property<T: Serialize + DeserializeOwned>(metadata: &Metadata, name: &str) -> Result<T> {
     let text = metadata.properties.get(name).map_or("", String::as_str);
     let value = serde_json::from_str(text)
@@ -215,13 +244,15 @@ fn property<T: Serialize + DeserializeOwned>(metadata: &Metadata, name: &str) ->
     }
 }
 
+/// The properties in which the writer stores its mark and the keys of the columns.
 pub(crate) fn own_properties(mark: &Mark, layout: &Layout) -> Properties {
     let name = if mark.kind == Kind::Plain { PLAIN_MARK } else { MARK };
-    let both = [(name, json!(mark)), (KEYS, json!(layout.keys))];
-    both.map(|(name, value)| (name.to_owned(), value.to_string())).into()
+    let properties = [(name, json!(mark)), (KEYS, json!(layout.keys))];
+    properties.map(|(name, value)| (name.to_owned(), value.to_string())).into()
 }
 
-/// A catalog gives the first columns ids of its own, so they get their keys only with the first rows.
+/// The metadata of a new, empty table. A catalog gives the first columns ids of its own, so they
+/// get their keys only with the first rows.
 fn first_metadata(entry: &Entry, kind: Kind, now: Millis) -> Result<Metadata> {
     let (layout, _) = Layout::default().with(&own_members(kind))?;
     let mark = Mark { folder: entry.folder.clone(), kind, ..Mark::default() };
@@ -231,7 +262,7 @@ fn first_metadata(entry: &Entry, kind: Kind, now: Millis) -> Result<Metadata> {
         location: entry.folder.clone(),
         last_updated_ms: now,
         last_column_id: layout.last_id,
-        partition_specs: vec![spec_of(&layout, kind)?],
+        partition_specs: vec![partition_spec(&layout, kind)?],
         schemas: vec![layout.schema],
         properties: own_properties(&mark, &Layout::default()),
         ..Metadata::default()

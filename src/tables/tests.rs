@@ -12,7 +12,7 @@ use crate::columns::plan::Plan;
 use crate::commit::{Change, Moment};
 use crate::iceberg::manifest::read_list;
 use crate::mark::{Kind, Position};
-use crate::retention::{DAYS, ends};
+use crate::retention::{DAYS, expiry_times};
 use crate::rows::Rows;
 use crate::table::{DAY_MS, Table};
 use crate::testing::read_table;
@@ -63,10 +63,10 @@ impl Site {
             claimed: None,
             lacking: Default::default(),
         };
-        Self::of(Memory::new(Clock::System), entry)
+        Self::from_store(Memory::new(Clock::System), entry)
     }
 
-    fn of(memory: Memory, entry: Entry) -> Self {
+    fn from_store(memory: Memory, entry: Entry) -> Self {
         let lake =
             Lake { store: memory.store(), url: "s3://a-bucket-of-the-company/lake".to_owned() };
         let catalog = Catalog { entries: entry.into(), lake, remote: None };
@@ -190,7 +190,7 @@ async fn a_copy_of_the_cluster_leaves_a_table_alone_that_has_gone_on() {
     let site = Site::new();
     let mut table = site.open().await;
     site.turns(&mut table, 2, HOUR).await;
-    let copy = Site::of(site.memory.clone(), table.entry.clone());
+    let copy = Site::from_store(site.memory.clone(), table.entry.clone());
     for turns in [1, 10] {
         site.turns(&mut table, turns, HOUR).await;
         let refusal = Table::open(&copy.catalog, "t").await.err().unwrap().to_string();
@@ -203,7 +203,7 @@ async fn a_cluster_that_stopped_before_its_hint_can_go_on_from_the_commit_of_its
     let site = Site::new();
     let mut table = site.open().await;
     site.turns(&mut table, 2, HOUR).await;
-    let copy = Site::of(site.memory.clone(), table.entry.clone());
+    let copy = Site::from_store(site.memory.clone(), table.entry.clone());
     let key = &site.keys("version-hint")[0];
     let hint = site.memory.object(key);
     site.turns(&mut table, 1, HOUR).await;
@@ -336,7 +336,7 @@ fn branches_and_tags_hold_their_snapshots_for_their_own_times() {
         },
     });
     let metadata = serde_json::from_value(metadata).unwrap();
-    let found = ends(&metadata, 10).unwrap().snapshots;
+    let found = expiry_times(&metadata, 10).unwrap().snapshots;
     assert_eq!(
         Vec::from_iter(found.iter().map(|(it, end)| (it.snapshot_id, *end))),
         [(2, 103), (5, 106), (1, 501)]

@@ -1,6 +1,7 @@
 //! The writer of one table. In each turn it reads the table, appends one file, and merges and expires what is due.
 //!
-//! All that it remembers only saves work or informs the operator. Where to go on is read from the table each time.
+//! What it remembers between turns only saves work or informs the operator. The position at which
+//! to go on is read from the table each time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -44,49 +45,58 @@ pub(crate) const BACKOFF: Backoff = Backoff::new(100, 30_000);
 /// A failure is reported once it has lasted so long. Leaders change, and commits meet those of other engines.
 const FAILING_MIN: Duration = Duration::from_secs(5);
 
+/// An end offset for each partition.
 type Ends = BTreeMap<PartitionId, Offset>;
 type Open<'a> = Table<'a, Arc<Context>>;
 
 #[derive(Default)]
 struct Writer {
     topic_id: TopicId,
+    /// The name of the table; empty until the first turn has found it.
     name: String,
     /// The mark of the table as it was last read, and the time of its next expiry.
-    known: Option<(Mark, Option<Millis>)>,
+    last_seen: Option<(Mark, Option<Millis>)>,
     /// A file whose commit has failed, with the layout on which it was begun.
     pending: Option<(Change, Layout)>,
+    /// Whether merging and expiry have not run yet, or did not run to their end the last time.
     is_upkeep_due: bool,
     /// Whether the last turn has left records that could have been read.
     has_more: bool,
-    /// The ends of the partitions when a record began to wait for its schema.
+    /// The time at which a record began to wait for its schema, and the ends of the partitions
+    /// then.
     waiting: Option<(Instant, Ends)>,
+    /// The offsets below which records have waited long enough for their schemas.
     settled: Ends,
     /// The partitions whose logs were found to have the history that the table has.
     verified: BTreeSet<PartitionId>,
-    /// The start of the last turn that has read all.
+    /// The start of the last turn that has read all records.
     current_at: Option<Millis>,
-    /// Whether an order is waiting. An erasure would have to search merged files again.
+    /// Whether an order is waiting. Files are not merged then, because an erasure would have to
+    /// search the merged files again.
     has_order: bool,
     job: Job,
     report: Writing,
 }
 
-/// Writes the table of a topic, for ever.
+/// Writes the table of a topic, for ever. Between the turns it carries out the operator's orders,
+/// and waits for the commit interval or backs off after a failure.
 pub(crate) async fn run(shared: Rc<Shared>, topic_id: TopicId) {
     let context = shared.context();
     let report = Writing { current_at: context.clock.now(), ..Writing::default() };
     let mut writer = Writer { topic_id, report, is_upkeep_due: true, ..Writer::default() };
     let mut backoff = BACKOFF;
     let mut failing_since = None;
+
     loop {
         writer.publish(context);
         let began = Instant::now();
         let order = context.tables.orders.open().remove(&writer.name);
         writer.has_order = order.is_some();
-        let failure = writer.turn(&shared).await.err().map(|it| it.to_string());
-        failing_since = failure.as_ref().and(failing_since.or(Some(began)));
-        let lasting =
-            failure.filter(|_| failing_since.is_some_and(|it| it.elapsed() >= FAILING_MIN));
+        let failure = writer.turn(&shared).await.err().map(|failure| failure.to_string());
+
+        failing_since = if failure.is_some() { failing_since.or(Some(began)) } else { None };
+        let is_lasting = failing_since.is_some_and(|since| since.elapsed() >= FAILING_MIN);
+        let lasting = if is_lasting { failure } else { None };
         if let Some(why) = lasting.as_ref()
             && writer.report.failure.is_none()
         {
@@ -94,13 +104,13 @@ pub(crate) async fn run(shared: Rc<Shared>, topic_id: TopicId) {
         }
         writer.report.failure = lasting;
         writer.publish(context);
+
+        // An erasure waits until the table has caught up, so that it finds all rows.
+        let has_caught_up = failing_since.is_none() && !writer.has_more;
         match (order, &writer.report.failure) {
-            (Some(order), _)
-                if !matches!(order.task, Task::Erase { .. })
-                    || (failing_since.is_none() && !writer.has_more) =>
-            {
+            (Some(order), _) if !matches!(order.task, Task::Erase { .. }) || has_caught_up => {
                 writer.job.advance(&shared, &writer.name, &order).await;
-                writer.known = None;
+                writer.last_seen = None;
                 continue;
             }
             (Some(order), Some(why)) => {
@@ -110,6 +120,7 @@ pub(crate) async fn run(shared: Rc<Shared>, topic_id: TopicId) {
             (Some(_), None) => {}
             (None, _) => writer.job = Job::default(),
         }
+
         let interval = Duration::from_millis(
             context.config.load().iceberg_commit_interval_ms().unsigned_abs().into(),
         );
@@ -125,6 +136,7 @@ pub(crate) async fn run(shared: Rc<Shared>, topic_id: TopicId) {
     }
 }
 
+/// The current time for a commit, and the time up to which snapshots and rows may expire.
 pub(crate) fn moment(context: &Context) -> Moment {
     let deletions = context.partitions.deletions();
     let now = deletions.times(&context.clock).map_or(context.clock.now(), |(_, agreed)| agreed);
@@ -140,29 +152,38 @@ fn masked_tags(image: &Image, topic: &str) -> BTreeSet<String> {
 }
 
 impl Writer {
+    /// Makes the writer's report visible to the rest of the broker.
     fn publish(&self, context: &Context) {
         context.tables.writers.lock().insert(self.topic_id, self.report.clone());
     }
 
+    /// Takes one turn: appends the new records to the table as one file, and then merges and
+    /// expires what is due. The table is created if it does not exist.
+    ///
+    /// If some partitions cannot be read, the others are written before the turn fails.
     async fn turn(&mut self, shared: &Shared) -> Result<()> {
         self.has_more = false;
         let _turn = shared.turns.acquire().await?;
         let context = shared.context();
         let image = context.image();
         let topic = image.topics.by_id(self.topic_id).ok_or("the topic is deleted")?;
+
         let began = context.clock.now();
         let mut reader = Reader::begin(&shared.peers, &image, topic).await;
         if reader.ends.is_empty() {
             return Err(reader.failure.unwrap_or_default().into());
         }
+
         if context.get(&self.name).is_none_or(|entry| entry.topic_id != topic.id) {
-            self.known = None;
-            self.name = naming::table_of(&shared.catalog, &topic.name, topic.id).await?;
+            self.last_seen = None;
+            self.name =
+                naming::find_or_reserve_table(&shared.catalog, &topic.name, topic.id).await?;
         }
-        let mut outcome = Ok(());
         let is_last = tables::mode(&image, &topic.name) == Some(Mode::Last);
         let is_of_kind = |mark: &Mark| is_last == (mark.kind == Kind::Last);
-        self.known.take_if(|(mark, _)| !is_of_kind(mark));
+        self.last_seen.take_if(|(mark, _)| !is_of_kind(mark));
+
+        let mut outcome = Ok(());
         if !self.is_at_rest(context, &reader) {
             let kind = if is_last { Kind::Last } else { Kind::Daily };
             let mut table =
@@ -175,19 +196,22 @@ impl Writer {
             if table.entry.topic_id != topic.id {
                 return Err("the table has passed to another topic".into());
             }
-            self.note(context, &table, &reader);
-            if let Err(failure) =
-                self.append(shared, &mut table, &mut reader, (&image, topic)).await
+            self.update_report(context, &table, &reader);
+
+            if let Err(failure) = self.append(shared, &mut table, &mut reader, &image, topic).await
             {
-                // The metadata may be too large for another snapshot. The first failure is the one to report.
+                // The metadata may be too large for another snapshot, so expire old ones anyway.
+                // The first failure is the one to report.
                 let _ = table.expire(retention_ms(context), moment(context)).await;
                 return Err(failure);
             }
             self.has_more = !reader.is_done(&table.mark);
-            self.note(context, &table, &reader);
-            outcome = self.keep_up(shared, &mut table).await;
-            self.note(context, &table, &reader);
+            self.update_report(context, &table, &reader);
+
+            outcome = self.run_upkeep(shared, &mut table).await;
+            self.update_report(context, &table, &reader);
         }
+
         if !self.has_more && reader.failure.is_none() {
             self.report.current_at = began;
             self.current_at = Some(began);
@@ -197,25 +221,29 @@ impl Writer {
 
     /// Whether there is nothing to do. An idle table costs no request to the store or the catalog.
     fn is_at_rest(&mut self, context: &Context, reader: &Reader<'_>) -> bool {
-        let Some((mark, due)) = &self.known else { return false };
+        let Some((mark, due)) = &self.last_seen else { return false };
         self.report.lag = Some(reader.lag(mark));
         let expires = due.is_some() && *due <= moment(context).expiry;
         self.is_read(reader, mark) && !expires && !self.is_upkeep_due
     }
 
+    /// Whether a table with this mark has all records, and all partitions are verified.
     fn is_read(&self, reader: &Reader<'_>, mark: &Mark) -> bool {
         reader.is_done(mark) && reader.ends.keys().all(|number| self.verified.contains(number))
     }
 
-    fn note(&mut self, context: &Context, table: &Open<'_>, reader: &Reader<'_>) {
+    /// Remembers the state of `table` for the next turn, and publishes it in the report.
+    fn update_report(&mut self, context: &Context, table: &Open<'_>, reader: &Reader<'_>) {
         let mark = &table.mark;
-        let midnight = table
-            .metadata
-            .properties
-            .get(DAYS)
-            .map(|_| (moment(context).now / DAY_MS + 1) * DAY_MS);
+        // In a table that keeps its rows for some days, the next day may have to go at midnight.
+        let midnight = if table.metadata.properties.contains_key(DAYS) {
+            Some((moment(context).now / DAY_MS + 1) * DAY_MS)
+        } else {
+            None
+        };
         let due = table.expiry_due(retention_ms(context)).into_iter().chain(midnight).min();
-        self.known = Some((mark.clone(), due));
+        self.last_seen = Some((mark.clone(), due));
+
         self.report = Writing {
             rows: table.rows(),
             stale: mark.stale.clone(),
@@ -229,12 +257,15 @@ impl Writer {
         self.publish(context);
     }
 
+    /// Writes a file with the new records and commits it. If the last commit has failed, its file
+    /// is committed instead, as long as the table is still the one for which it was written.
     async fn append(
         &mut self,
         shared: &Shared,
         table: &mut Open<'_>,
         reader: &mut Reader<'_>,
-        topic: (&Image, &TopicImage),
+        image: &Image,
+        topic: &TopicImage,
     ) -> Result<()> {
         // If any writer has committed since, the table has these records, or the file may be deleted.
         let still_fits = |(change, layout): &(Change, Layout)| {
@@ -245,8 +276,9 @@ impl Writer {
         let change = match self.pending.take().filter(still_fits) {
             Some((change, _)) => change,
             None if self.is_read(reader, &table.mark) => return Ok(()),
-            None => self.write_file(shared, table, reader, topic).await?,
+            None => self.write_file(shared, table, reader, image, topic).await?,
         };
+
         if change.mark.has_news(&table.mark) {
             self.pending = Some((change.clone(), table.layout.clone()));
             table.commit(&change, moment(shared.context())).await?;
@@ -257,34 +289,43 @@ impl Writer {
         Ok(())
     }
 
+    /// Reads the new records, and uploads them as one data file. Returns the change that adds the
+    /// file to the table, which the caller commits.
+    ///
+    /// Reading ends when all records are read, the file is full, or [`READING_MAX`] has passed.
     async fn write_file(
         &mut self,
         shared: &Shared,
         table: &Open<'_>,
         reader: &mut Reader<'_>,
-        (image, topic): (&Image, &TopicImage),
+        image: &Image,
+        topic: &TopicImage,
     ) -> Result<Change> {
         let context = shared.context();
         let schemas = match tables::mode(image, &topic.name).ok_or("iceberg.mode is off")? {
-            Mode::Schema | Mode::Last => Some(registry(context, image, topic).await?),
+            Mode::Schema | Mode::Last => Some(load_registry(context, image, topic).await?),
             Mode::Bytes => None,
         };
         let _buffer = shared.buffers.acquire().await?;
+
         let mut mark = table.mark.clone();
-        let known = mark.positions.keys().last().map(|last| last + 1);
-        mark.partitions.get_or_insert(known.unwrap_or(topic.partitions.len() as PartitionId));
+        let partitions_in_table = mark.positions.keys().last().map(|last| last + 1);
+        mark.partitions
+            .get_or_insert(partitions_in_table.unwrap_or(topic.partitions.len() as PartitionId));
         if let Some((_, ends)) = self.waiting.take_if(|(since, _)| since.elapsed() >= SCHEMA_WAIT) {
             self.settled = ends;
         }
         let mut rows = Rows::new(table.layout.clone(), mark.kind, schemas, moment(context).now);
         rows.settled = self.settled.clone();
         reader.verify(&mut mark, &mut self.verified, context.clock.now()).await;
+
         let deadline = Instant::now() + READING_MAX;
         let mut upload = None;
         'file: while !reader.is_done(&mark) && Instant::now() < deadline {
             for chunk in reader.next(&mut mark, context.clock.now()).await {
                 let partition = chunk.place.partition;
                 let end = reader.ends[&partition];
+                // The rows and the mark go to another thread, and come back with the result.
                 let stop;
                 (stop, rows, mark) = compute(move || {
                     let position = mark.positions.entry(partition).or_default();
@@ -304,14 +345,18 @@ impl Writer {
                 }
             }
         }
+
         mark.rejected.add(rows.rejected, context.clock.now());
         let mut added = Vec::new();
         if let Some((upload, file)) = upload.zip(rows.file) {
             added.push(upload.finish(file).await?.in_day(table.day(rows.written)));
+            // A tag counts as masked only if it was masked before and after the reading, and in all
+            // earlier files.
             let masked =
                 &masked_tags(image, &topic.name) & &masked_tags(&context.image(), &topic.name);
             mark.masked = Some(mark.masked.as_ref().unwrap_or(&masked) & &masked);
         }
+
         let mut change =
             Change { operation: "append", mark, layout: rows.layout, added, ..Change::default() };
         if table.mark.kind == Kind::Last {
@@ -321,7 +366,10 @@ impl Writer {
         Ok(change)
     }
 
-    /// Notes if a table of last values may have missed the end of a row, which no later record need mend.
+    /// Marks a table of last values as stale if it may have missed a tombstone. The deleted row
+    /// would stay for ever, unless a later record happens to have its key.
+    ///
+    /// It also moves `mark.current_at` to `began`, the start of the reading, if all was read.
     fn check_tombstones(
         &self,
         context: &Context,
@@ -342,20 +390,25 @@ impl Writer {
                 "it was behind for longer than delete.retention.ms".to_owned()
             });
         }
+
         mark.current_at =
             Some(if reader.is_done(mark) && reader.failure.is_none() { began } else { current_at });
     }
 
-    async fn keep_up(&mut self, shared: &Shared, table: &mut Open<'_>) -> Result<()> {
+    /// Drops old days, merges files, and expires snapshots. Snapshots expire even if one of the
+    /// first two steps fails.
+    async fn run_upkeep(&mut self, shared: &Shared, table: &mut Open<'_>) -> Result<()> {
         let context = shared.context();
-        // An expiry may have ended before its deletions.
+        // If the last upkeep did not finish, its expiry may have ended before its deletions.
         let is_unswept = std::mem::replace(&mut self.is_upkeep_due, true);
+
         let mut merged = table.drop_old_days(moment(context)).await;
         if !self.has_order {
             merged = merged.and(
                 table.merge(&shared.buffers, &mut self.report.damaged, || moment(context)).await,
             );
         }
+
         if is_unswept && moment(context).expiry.is_some() && !table.metadata.is_off(COLLECTS) {
             table.sweep().await?;
         }
@@ -365,12 +418,15 @@ impl Writer {
     }
 }
 
-async fn registry(context: &Context, image: &Image, topic: &TopicImage) -> Result<Registry> {
+/// Waits until this broker has the latest schemas, and collects what is needed to find those of
+/// the records of `topic`.
+async fn load_registry(context: &Context, image: &Image, topic: &TopicImage) -> Result<Registry> {
     let loaded = context
         .schemas
         .latest()
         .await
         .ok_or("this broker cannot catch up with the schemas topic")?;
+
     let source = mirrors::mirror_of(image, topic.id).map(|mirror| {
         let progress = match mirrors::link(image, &mirror.link) {
             _ if mirror.phase == Phase::Stopped => Progress::Stopped,
@@ -379,13 +435,18 @@ async fn registry(context: &Context, image: &Image, topic: &TopicImage) -> Resul
         };
         (mirror.registry(), progress)
     });
-    let stop = |number| mirrors::stored(image, topic.id, number).stop.map_or(0, |it| it.at.offset);
-    let stopped =
-        topic.partitions.iter().filter(|_| matches!(source, Some((_, Progress::Stopped))));
+    let mut stops = BTreeMap::new();
+    if matches!(source, Some((_, Progress::Stopped))) {
+        for (number, _) in topic.partitions.iter() {
+            let stop = mirrors::stored(image, topic.id, number).stop;
+            stops.insert(number, stop.map_or(0, |stop| stop.at.offset));
+        }
+    }
+
     Ok(Registry {
         state: loaded.state.clone(),
         strategies: strategies(image.configs.topic(&topic.name).ok_or("iceberg.mode is off")?),
-        stops: stopped.map(|(number, _)| (number, stop(number))).collect(),
+        stops,
         source,
     })
 }

@@ -24,10 +24,11 @@ pub(crate) const UNKNOWN_COMMIT: &str = "has a commit that this cluster does not
 
 /// The entries of the cluster's tables.
 pub(crate) trait Entries {
-    /// An entry, which may be out of date.
+    /// Returns the entry of a table. It may be out of date.
     fn get(&self, name: &str) -> Option<Entry>;
 
-    /// Replaces an entry if it is still `before`. After a failure that may have happened, or may still happen.
+    /// Replaces an entry if it is still `before`. After an error, the entry may have been replaced
+    /// all the same, or may still be replaced later.
     async fn swap(&self, name: &str, before: Option<&Entry>, after: &Entry) -> Result<()>;
 }
 
@@ -42,6 +43,7 @@ impl Entries for Arc<Context> {
     }
 }
 
+/// Loads and commits the metadata of tables, in whichever catalog each table is.
 pub(crate) struct Catalog<E> {
     pub(crate) entries: E,
     pub(crate) lake: Lake,
@@ -53,27 +55,39 @@ impl<E: Entries> Catalog<E> {
         Folder { lake: self.lake.clone(), url: entry.folder.clone() }
     }
 
+    /// Returns the remote catalog if the table of `entry` is in it.
     fn remote_of(&self, entry: &Entry) -> Result<Option<&Remote>> {
+        if !entry.is_external {
+            return Ok(None);
+        }
         let why = "it is in another catalog, and this broker has no iceberg.catalog.uri";
-        Ok(entry.is_external.then(|| self.remote.as_deref().ok_or(why)).transpose()?)
+        Ok(Some(self.remote.as_deref().ok_or(why)?))
     }
 
-    /// The entry of a table, after its move to the remote catalog is finished or taken back, if one has begun. A move
-    /// begins by a change of the entry, so that the file which the catalog gets is the last one.
+    /// Returns the entry of a table. If a move to the remote catalog has begun, it first finishes
+    /// the move, or takes it back and fails.
+    ///
+    /// A move begins by a change of the entry, so that the metadata file which the remote catalog
+    /// gets is the last one.
     pub(crate) async fn settled_entry(&self, name: &str) -> Result<Entry> {
         let entry = self.entries.get(name).ok_or("it was dropped")?;
-        let file = entry.metadata.as_ref().filter(|it| !it.is_empty());
+        // An external table has a metadata file in its entry only while it is moving.
+        let file = entry.metadata.as_ref().filter(|file| !file.is_empty());
         let Some((remote, file)) = self.remote_of(&entry)?.zip(file) else { return Ok(entry) };
+
+        // What the catalog has afterwards decides, whatever it has answered to the registration.
         let registered = remote.register(name, file).await;
-        let is_it = |it: Metadata| {
-            it.location == entry.folder && Some(it.last_sequence_number) >= entry.claimed
-        };
-        if !remote.load(name).await?.is_some_and(is_it) {
+        let has_arrived = remote.load(name).await?.is_some_and(|metadata| {
+            metadata.location == entry.folder
+                && Some(metadata.last_sequence_number) >= entry.claimed
+        });
+        if !has_arrived {
             let back = Entry { is_external: false, claimed: None, ..entry.clone() };
             self.entries.swap(name, Some(&entry), &back).await?;
             own::announce(&self.folder(&entry), file).await?;
             return Err(registered.err().unwrap_or_else(|| "the catalog has not taken it".into()));
         }
+
         own::announce(&self.folder(&entry), own::MOVED).await?;
         let moved = Entry { metadata: Some(String::new()), ..entry.clone() };
         self.entries.swap(name, Some(&entry), &moved).await.map(|()| moved)
@@ -88,15 +102,18 @@ impl<E: Entries> Catalog<E> {
         self.entries.swap(name, Some(entry), &Entry { metadata: Some(file), ..entry.clone() }).await
     }
 
+    /// Reads the current metadata of a table.
     pub(crate) async fn load(&self, name: &str, entry: &Entry) -> Result<Metadata> {
         match self.remote_of(entry)? {
-            // Not created again: it may only have another name now, and the new table would delete its files.
+            // A missing table is not created again: it may only have been renamed, and the new
+            // table would delete its files.
             Some(remote) => Ok(remote.load(name).await?.ok_or("the catalog no longer has it")?),
             None => own::load(&self.folder(entry), entry).await,
         }
     }
 
-    /// Commits if the table is still `base`. After a failure that may have happened, or may still happen.
+    /// Commits if the table is still at `base`. After an error, the commit may have happened all
+    /// the same, or may still happen later.
     pub(crate) async fn commit(
         &self,
         name: &str,
@@ -105,12 +122,15 @@ impl<E: Entries> Catalog<E> {
         commit: &Commit,
     ) -> Result<()> {
         if let Some(remote) = self.remote_of(entry)? {
+            // The entry claims the sequence number first, so that a commit with a higher number is
+            // known to be another cluster's.
             let claimed = entry.claimed.max(Some(commit.snapshot.sequence_number));
             if claimed != entry.claimed {
                 self.entries.swap(name, Some(entry), &Entry { claimed, ..entry.clone() }).await?;
             }
             return remote.commit(name, &base.request(commit)).await;
         }
+
         let folder = self.folder(entry);
         let next = base.after(commit, entry.metadata.clone().unwrap_or_default());
         let file = own::write(&folder, &next).await?;

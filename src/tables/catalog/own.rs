@@ -30,10 +30,13 @@ pub(super) async fn write(folder: &Folder, metadata: &Metadata) -> Result<String
     folder.put(&url, text).await.map(|()| url)
 }
 
+/// Writes the hint, which names the metadata file at `url` as the current one.
 pub(super) async fn announce(folder: &Folder, url: &str) -> Result<()> {
     folder.put(&hint_url(folder), file_name(url).replace(METADATA_ENDING, "")).await
 }
 
+/// Reads the metadata file that `entry` names, and repairs an outdated hint. Fails if the hint
+/// shows that another cluster has committed to the table, or has moved it.
 pub(super) async fn load(folder: &Folder, entry: &Entry) -> Result<Metadata> {
     let current = entry.metadata.as_ref().ok_or("it is not created yet")?;
     let loaded = folder.json::<Metadata>(current).await;
@@ -41,16 +44,24 @@ pub(super) async fn load(folder: &Folder, entry: &Entry) -> Result<Metadata> {
     if hint == MOVED {
         return Err("it has moved to another catalog, and this cluster does not know that".into());
     }
+
     let hint =
         format!("{}{:.100}{METADATA_ENDING}", folder.metadata(), String::from_utf8_lossy(&hint));
-    let earlier = loaded.iter().flat_map(|it| &it.metadata_log).map(|it| &it.metadata_file);
-    let known = Vec::from_iter(earlier.chain([current]));
-    // The hint is old if its last writes have failed, or a slow one has arrived late.
-    if known.contains(&&hint) || version_in(&hint) < version_in(known[0]) {
-        if hint != *current && loaded.as_ref().is_ok_and(|it| it.current().is_some()) {
-            announce(folder, current).await?;
-        }
-        return loaded;
+    let earlier = loaded
+        .iter()
+        .flat_map(|metadata| &metadata.metadata_log)
+        .map(|logged| &logged.metadata_file);
+    let known_files = Vec::from_iter(earlier.chain([current]));
+    let is_ours = known_files.contains(&&hint) || version_in(&hint) < version_in(known_files[0]);
+    if !is_ours {
+        return Err(
+            format!("the store {UNKNOWN_COMMIT}. The newest metadata file is {hint}").into()
+        );
     }
-    Err(format!("the store {UNKNOWN_COMMIT}. The newest metadata file is {hint}").into())
+
+    // The hint is old if its last writes have failed, or a slow one has arrived late.
+    if hint != *current && loaded.as_ref().is_ok_and(|metadata| metadata.current().is_some()) {
+        announce(folder, current).await?;
+    }
+    loaded
 }

@@ -47,37 +47,43 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// The catalog that the settings name, if any. It sends nothing.
+    /// Creates the client of the catalog that the settings name, if any. It sends no request.
     ///
     /// # Errors
-    /// The setting that is wrong.
+    /// A message that names the setting that is wrong.
     pub fn of(config: &Config) -> Result<Option<Self>, String> {
         let uri = config.iceberg_catalog_uri().trim_end_matches('/');
         if uri.is_empty() {
             return Ok(None);
         }
-        let trusted = config.iceberg_catalog_truststore_location();
-        let options = [("ssl.truststore.location", trusted), ("ssl.truststore.type", "PEM")]
-            .into_iter()
-            .filter(|_| !trusted.is_empty());
-        let options = BTreeMap::from_iter(options.map(|(key, it)| (key.to_owned(), it.to_owned())));
+
+        let truststore = config.iceberg_catalog_truststore_location();
+        let mut options = BTreeMap::new();
+        if !truststore.is_empty() {
+            options.insert("ssl.truststore.location".to_owned(), truststore.to_owned());
+            options.insert("ssl.truststore.type".to_owned(), "PEM".to_owned());
+        }
         let endpoint = |key: &str, uri: &str| {
             let url = Url::parse(uri)
                 .ok_or(format!("{key} must be an http or https URL without a user"))?;
-            let made = Endpoint::new(url, &options).map(Endpoint::for_logins);
-            made.map_err(|why| format!("iceberg.catalog.truststore.location cannot be used: {why}"))
+            Endpoint::new(url, &options)
+                .map(Endpoint::for_logins)
+                .map_err(|why| format!("iceberg.catalog.truststore.location cannot be used: {why}"))
         };
         let catalog = endpoint("iceberg.catalog.uri", uri)?;
+
+        // A token, an OAuth2 credential and signing for AWS exclude each other.
         let given = [config.iceberg_catalog_token(), config.iceberg_catalog_credential()];
-        let service = Some(config.iceberg_catalog_signing_name()).filter(|it| !it.is_empty());
+        let service = Some(config.iceberg_catalog_signing_name()).filter(|name| !name.is_empty());
         let (secret, issuer) = match given.map(Option::unwrap_or_default) {
             [token, ""] if token.is_empty() || service.is_none() => {
                 (Secret::new("iceberg.catalog.token", token.to_owned()), None)
             }
             ["", credential] if service.is_none() => {
-                let named =
-                    Some(config.iceberg_catalog_oauth2_server_uri()).filter(|it| !it.is_empty());
-                let uri = named.map_or(format!("{uri}/v1/oauth/tokens"), str::to_owned);
+                let uri = match config.iceberg_catalog_oauth2_server_uri() {
+                    "" => format!("{uri}/v1/oauth/tokens"),
+                    named => named.to_owned(),
+                };
                 let issuer = endpoint("iceberg.catalog.oauth2.server.uri", &uri)?;
                 let secret = Secret::new("iceberg.catalog.credential", credential.to_owned());
                 (secret, Some((issuer, config.iceberg_catalog_scope().to_owned())))
@@ -87,19 +93,20 @@ impl Remote {
                     .to_owned());
             }
         };
+
         Ok(Some(Self {
             endpoint: catalog,
             warehouse: config.iceberg_catalog_warehouse().to_owned(),
             secret,
             issuer,
             token: Mutex::default(),
-            signer: service.map(|it| (it.to_owned(), Identity::default())),
+            signer: service.map(|service| (service.to_owned(), Identity::default())),
             namespaces: OnceCell::new(),
             dependency: Dependency::on("iceberg-catalog"),
         }))
     }
 
-    /// None if the catalog has no such table.
+    /// Reads the metadata of a table. `None` if the catalog has no such table.
     pub(crate) async fn load(&self, name: &str) -> Result<Option<Metadata>> {
         #[derive(Deserialize)]
         struct Loaded {
@@ -110,27 +117,28 @@ impl Remote {
             return Ok(None);
         }
         let loaded: Loaded =
-            serde_json::from_slice(&response.body).map_err(|it| self.strange(&it))?;
+            serde_json::from_slice(&response.body).map_err(|error| self.unreadable(&error))?;
         Ok(Some(loaded.metadata))
     }
 
-    /// The path of a namespace, which is created if need be.
-    async fn namespace(&self, namespace: &str) -> Result<String> {
-        let all = self.namespaces().await?;
-        if self.call(&format!("{all}/{namespace}"), None, &[403, 404]).await?.status == 404 {
-            self.call(all, Some(&json!({"namespace": [namespace], "properties": {}})), &[409])
-                .await?;
+    /// Creates a namespace if the catalog lacks it, and returns its path.
+    async fn ensure_namespace(&self, namespace: &str) -> Result<String> {
+        let root = self.namespaces().await?;
+        let path = format!("{root}/{namespace}");
+        if self.call(&path, None, &[403, 404]).await?.status == 404 {
+            let request = json!({"namespace": [namespace], "properties": {}});
+            self.call(root, Some(&request), &[409]).await?;
         }
-        Ok(format!("{all}/{namespace}"))
+        Ok(path)
     }
 
-    /// Gives the catalog a table that exists.
+    /// Registers an existing table, whose current metadata is in `file`.
     pub(super) async fn register(&self, name: &str, file: &str) -> Result<()> {
         let (namespace, table) = split_name(name);
         let request = json!({"name": table, "metadata-location": file});
-        self.call(&(self.namespace(namespace).await? + "/register"), Some(&request), &[409])
-            .await
-            .map(drop)
+        let path = self.ensure_namespace(namespace).await? + "/register";
+        self.call(&path, Some(&request), &[409]).await?;
+        Ok(())
     }
 
     /// Creates a table, unless there is one of its name.
@@ -144,8 +152,12 @@ impl Remote {
             "properties": first.properties,
         });
         request["properties"]["format-version"] = first.format_version.to_string().into();
-        TIDY.iter().for_each(|&(name, value)| request["properties"][name] = value.into());
-        self.call(&(self.namespace(namespace).await? + "/tables"), Some(&request), &[409]).await?;
+        for (name, value) in TIDY {
+            request["properties"][name] = value.into();
+        }
+
+        let path = self.ensure_namespace(namespace).await? + "/tables";
+        self.call(&path, Some(&request), &[409]).await?;
         self.load(name).await?.map(drop).ok_or_else(|| "the catalog has not created it".into())
     }
 
@@ -159,24 +171,28 @@ impl Remote {
         Ok(format!("{}/{namespace}/tables/{table}", self.namespaces().await?))
     }
 
+    /// The path of the namespaces. The catalog is asked for it only once.
     async fn namespaces(&self) -> Result<&String> {
-        let ask = async || {
-            let root = format!("{}/v1", self.endpoint.url.path().trim_end_matches('/'));
-            let path = match self.warehouse.as_str() {
-                "" => format!("{root}/config"),
-                warehouse => format!("{root}/config?warehouse={}", escaped(warehouse)),
-            };
-            let body = self.call(&path, None, &[]).await?.body;
-            let config: Value = serde_json::from_slice(&body).map_err(|it| self.strange(&it))?;
-            Ok(
-                match ["overrides", "defaults"].iter().find_map(|it| config[it]["prefix"].as_str())
-                {
-                    None | Some("") => format!("{root}/namespaces"),
-                    Some(prefix) => format!("{root}/{}/namespaces", prefix.trim_matches('/')),
-                },
-            )
+        self.namespaces.get_or_try_init(|| self.ask_for_namespaces()).await
+    }
+
+    /// Reads the catalog's configuration, which may have a prefix for the path of the namespaces.
+    async fn ask_for_namespaces(&self) -> Result<String> {
+        let root = format!("{}/v1", self.endpoint.url.path().trim_end_matches('/'));
+        let path = match self.warehouse.as_str() {
+            "" => format!("{root}/config"),
+            warehouse => format!("{root}/config?warehouse={}", escaped(warehouse)),
         };
-        self.namespaces.get_or_try_init(ask).await
+        let body = self.call(&path, None, &[]).await?.body;
+        let config: Value =
+            serde_json::from_slice(&body).map_err(|error| self.unreadable(&error))?;
+
+        let prefix =
+            ["overrides", "defaults"].iter().find_map(|key| config[key]["prefix"].as_str());
+        Ok(match prefix {
+            None | Some("") => format!("{root}/namespaces"),
+            Some(prefix) => format!("{root}/{}/namespaces", prefix.trim_matches('/')),
+        })
     }
 
     /// Sends a GET, or a POST of `body`. Any status but a success or one of `expected` is a failure.
@@ -185,23 +201,33 @@ impl Remote {
         let credential = Fingerprint::of(&[&self.endpoint.url.origin(), &secret]);
         self.dependency.admit(credential)?;
         let (token, is_fresh) = self.token(secret, credential).await?;
+
         let bearer = format!("Bearer {token}");
         let mut headers = vec![("Content-Type", "application/json")];
-        headers.extend((!token.is_empty()).then_some(("Authorization", bearer.as_str())));
+        if !token.is_empty() {
+            headers.push(("Authorization", bearer.as_str()));
+        }
         let body = body.map(Value::to_string);
         let mut signature = Vec::new();
         if let Some((service, identity)) = &self.signer {
             signature = identity.sign(service, (&self.endpoint.url, path), body.as_deref()).await?;
         }
         headers.extend(signature.iter().map(|(name, value)| (*name, value.as_str())));
+
         let response = self.send(&self.endpoint, path, &headers, body).await?;
         if (200..300).contains(&response.status) || expected.contains(&response.status) {
             self.dependency.accepted();
             return Ok(response);
         }
-        // AWS repeats the headers of a request whose signature it refuses.
-        let secrets = signature.iter().map(|it| &it.1).chain([&token]).filter(|it| !it.is_empty());
+
+        // AWS repeats the headers of a request whose signature it refuses, so hide the secrets.
+        let secrets = signature
+            .iter()
+            .map(|(_, value)| value)
+            .chain([&token])
+            .filter(|secret| !secret.is_empty());
         let why = secrets.fold(refusal(&response), |why, secret| why.replace(secret, "…"));
+        // A remembered token may only have expired, so the next call asks for a new one.
         match response.status {
             401 | 419 if is_fresh => self.dependency.refused(credential, PAUSE, &why),
             401 | 419 => *self.token.lock().await = None,
@@ -210,13 +236,17 @@ impl Remote {
         Err(why.into())
     }
 
-    /// The token for a request, and whether there can be no better one.
+    /// Returns the token for a request: the configured one, a remembered one, or a new one from the
+    /// OAuth2 server. The flag is `false` for a remembered token, which asking again could improve.
     async fn token(&self, secret: String, credential: Fingerprint) -> Result<(String, bool)> {
         let Some((issuer, scope)) = &self.issuer else { return Ok((secret, true)) };
-        let mut known = self.token.lock().await;
-        if let Some((token, _)) = known.as_ref().filter(|(_, until)| Instant::now() < *until) {
+        let mut remembered = self.token.lock().await;
+        if let Some((token, until)) = remembered.as_ref()
+            && Instant::now() < *until
+        {
             return Ok((token.clone(), false));
         }
+
         self.dependency.admit(credential)?;
         let (id, secret) = secret.split_once(':').unwrap_or(("", &secret));
         let [id, secret, scope] = [id, secret, scope].map(escaped);
@@ -234,11 +264,15 @@ impl Remote {
             self.dependency.refused(credential, PAUSE, &why);
             return Err(why.into());
         };
+
+        // Renew the token after half of its lifetime.
         let seconds = answer["expires_in"].as_u64().unwrap_or(u64::MAX).min(TOKEN_SECONDS_MAX);
-        *known = Some((token.to_owned(), Instant::now() + Duration::from_secs(seconds) / 2));
+        *remembered = Some((token.to_owned(), Instant::now() + Duration::from_secs(seconds) / 2));
         Ok((token.to_owned(), true))
     }
 
+    /// Sends one HTTP request. No answer, a server error and throttling are failures, and mark the
+    /// catalog as unavailable.
     async fn send(
         &self,
         endpoint: &Endpoint,
@@ -263,7 +297,9 @@ impl Remote {
         Err(why.into())
     }
 
-    fn strange(&self, error: &serde_json::Error) -> Failure {
+    /// Marks the catalog as unavailable because its answer cannot be parsed, and returns the
+    /// failure.
+    fn unreadable(&self, error: &serde_json::Error) -> Failure {
         let why = format!(
             "{} does not answer as an Iceberg catalog: {:.200}",
             self.endpoint.url,
@@ -274,6 +310,7 @@ impl Remote {
     }
 }
 
+/// Describes an error response of the catalog, with its message unless that is very long.
 fn refusal(response: &Response) -> String {
     let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
     let message = answer.get("error").unwrap_or(&answer)["message"]

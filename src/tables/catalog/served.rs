@@ -24,7 +24,7 @@ const ENDPOINTS: [&str; 6] = [
     "HEAD /v1/{prefix}/namespaces/{namespace}/tables/{table}",
 ];
 
-/// Whether a path is the catalog's.
+/// Whether the catalog handles requests for `path`.
 pub fn serves(path: &str) -> bool {
     path.starts_with(ROOT)
 }
@@ -48,30 +48,38 @@ pub async fn answer(registry: &Registry, caller: &Caller, head: &Head) -> Answer
     }
 }
 
+/// One client of the catalog, with its permissions.
 struct Reader<'a> {
     registry: &'a Registry,
     caller: &'a Caller,
 }
 
 impl Reader<'_> {
+    /// Returns the JSON body of the answer to a request, or the error to send.
     async fn route(&self, head: &Head) -> Result<Vec<u8>, Answer> {
         if !matches!(head.method.as_str(), "GET" | "HEAD") {
             let why =
                 "This catalog is only for reading, and gives out no tokens: see docs/tables.md";
             return Err(error(403, "ForbiddenException", why));
         }
+
         let path = head.path.trim_start_matches(ROOT).trim_end_matches('/');
         let content: Value = match Vec::from_iter(path.split('/'))[..] {
             ["v1", "config"] => json!({"defaults": {}, "overrides": {}, "endpoints": ENDPOINTS}),
             ["v1", "namespaces"] => {
+                // Namespaces are not nested, so there are none under any parent.
                 let has_parent = head
                     .target()
                     .split(['?', '&'])
-                    .any(|it| it.starts_with("parent=") && it != "parent=");
-                let names = self.names().await?;
-                let own = self.own_namespace();
-                let all = names.iter().map(|name| split_name(name).0).chain([own.as_str()]);
-                json!({"namespaces": BTreeSet::from_iter(all.filter(|_| !has_parent).map(|it| [it]))})
+                    .any(|parameter| parameter.starts_with("parent=") && parameter != "parent=");
+                let names = self.visible_tables().await?;
+                let configured = self.configured_namespace();
+                let mut namespaces = BTreeSet::new();
+                if !has_parent {
+                    namespaces.extend(names.iter().map(|name| [split_name(name).0]));
+                    namespaces.insert([configured.as_str()]);
+                }
+                json!({"namespaces": namespaces})
             }
             ["v1", "namespaces", namespace] => {
                 self.tables_in(namespace).await?;
@@ -88,10 +96,12 @@ impl Reader<'_> {
         Ok(content.to_string().into())
     }
 
-    fn own_namespace(&self) -> String {
+    /// The namespace for new tables, which exists even while it is empty.
+    fn configured_namespace(&self) -> String {
         self.registry.context().config.load().iceberg_namespace().to_owned()
     }
 
+    /// Whether the table exists in the cluster's own catalog, and the caller may read its topic.
     async fn sees(&self, entry: &Entry) -> Result<bool, Answer> {
         if entry.is_external || entry.metadata.is_none() {
             return Ok(false);
@@ -100,26 +110,32 @@ impl Reader<'_> {
         may.ok_or_else(|| unavailable("The permissions cannot be checked now"))
     }
 
-    async fn names(&self) -> Result<Vec<String>, Answer> {
+    async fn visible_tables(&self) -> Result<Vec<String>, Answer> {
         let mut names = Vec::new();
         for (name, entry) in tables::entries(&self.registry.context().image()) {
-            names.extend(self.sees(&entry).await?.then(|| name.to_owned()));
+            if self.sees(&entry).await? {
+                names.push(name.to_owned());
+            }
         }
         Ok(names)
     }
 
+    /// The identifiers of the visible tables in `namespace`. Fails if that namespace does not exist
+    /// for the caller.
     async fn tables_in(&self, namespace: &str) -> Result<Vec<Value>, Answer> {
-        let mut names = self.names().await?;
+        let mut names = self.visible_tables().await?;
         names.retain(|name| split_name(name).0 == namespace);
-        if names.is_empty() && namespace != self.own_namespace() {
+        if names.is_empty() && namespace != self.configured_namespace() {
             return Err(error(404, "NoSuchNamespaceException", "There is no such namespace"));
         }
         Ok(names
             .iter()
-            .map(|it| json!({"namespace": [namespace], "name": split_name(it).1}))
+            .map(|name| json!({"namespace": [namespace], "name": split_name(name).1}))
             .collect())
     }
 
+    /// Returns the answer that loads the table `name`: its current metadata file, as the store has
+    /// it, wrapped in the fields of the protocol.
     async fn table(&self, name: &str) -> Result<Vec<u8>, Answer> {
         let context = self.registry.context();
         let why = "There is no such table, or this user may not read its topic";
@@ -134,11 +150,12 @@ impl Reader<'_> {
                 .get()
                 .cloned()
                 .ok_or_else(|| unavailable("This broker has no iceberg.location"))?;
+
             let url = entry.metadata.as_deref().unwrap_or_default();
             let head = format!(r#"{{"metadata-location":{},"config":{{}},"metadata":"#, json!(url));
             match (Folder { lake, url: entry.folder.clone() }).find(url).await {
                 Ok(Some(file)) => return Ok([head.as_bytes(), &file, b"}"].concat()),
-                // Later commits have removed the file meanwhile.
+                // Later commits have removed the file meanwhile, so try the newer entry.
                 Ok(None) if tables::entry(&context.image(), name).as_ref() != Some(&entry) => {}
                 Ok(None) => return Err(unavailable(&format!("The store lacks {url}"))),
                 Err(failure) => return Err(unavailable(&failure.to_string())),

@@ -1,4 +1,4 @@
-//! Writes a Parquet file with the memory of one row group.
+//! Writes a Parquet file, with only one row group in memory at a time.
 //!
 //! The footer has a checksum of the row groups. Without it, a merge could turn a damaged file into a valid one.
 //! The identities of keys are read on their own, so each of their chunks has a checksum too.
@@ -18,26 +18,29 @@ use crate::Result;
 use crate::iceberg::manifest::DataFile;
 use vltava_schemas::typed::Cell;
 
-/// The memory of the values at which a row group is written.
+/// A row group is written when its values take so much memory.
 pub(crate) const GROUP_BYTES: usize = 24 << 20;
-/// The size at which a file is complete. Its footer grows with each column in each row group.
+/// A file is complete at this size, or with so many row groups or column chunks, because its footer
+/// grows with each of them.
 const FILE_BYTES: usize = 128 << 20;
 const GROUPS_MAX: usize = 64;
 const CHUNKS_MAX: usize = 16_384;
 /// A column with more distinct bytes gains little from a dictionary.
 const DICTIONARY_BYTES: usize = 256 << 10;
+/// The key in the footer's metadata for the length and the checksum of the row groups.
 pub(crate) const CHECKSUM: &str = "vltava.crc32c";
 pub(crate) const CRC: CrcAlgorithm = CrcAlgorithm::Crc32Iscsi;
 
-/// The name of the note with the checksum of one chunk.
+/// The key in the footer's metadata for the checksum of one column chunk.
 pub(crate) fn sum_note(group: usize, column: usize) -> String {
     format!("vltava.sum.{group}.{column}")
 }
 
 pub(crate) struct FileWriter {
     writer: SerializedFileWriter<Vec<u8>>,
+    /// The values of the next row group, for each column.
     leaves: Vec<Leaf>,
-    /// The memory of the leaves.
+    /// The memory of the leaves, in bytes.
     cost: usize,
     /// The checksum of the bytes that were taken.
     digest: Digest,
@@ -52,16 +55,18 @@ impl FileWriter {
             .set_statistics_truncate_length(Some(BOUND_BYTES))
             .set_offset_index_disabled(true);
         let writer = SerializedFileWriter::new(Vec::new(), schema, properties.build().into())?;
-        let leaves = writer.schema_descr().columns().iter().map(|it| Leaf::new(it)).collect();
+        let leaves =
+            writer.schema_descr().columns().iter().map(|column| Leaf::new(column)).collect();
         Ok(Self { writer, leaves, cost: 0, digest: Digest::new(CRC) })
     }
 
     /// A text that is the same for files with the same columns.
     pub(crate) fn fingerprint(&self) -> String {
         let mut digest = Digest::new(CRC);
-        for it in self.writer.schema_descr().columns() {
-            let column = (it.get_basic_info().id(), it.physical_type(), it.type_precision());
-            digest.update(format!("{} {column:?}", it.path()).as_bytes());
+        for column in self.writer.schema_descr().columns() {
+            let id = column.get_basic_info().id();
+            let traits = (id, column.physical_type(), column.type_precision());
+            digest.update(format!("{} {traits:?}", column.path()).as_bytes());
         }
         format!("{:08x}", digest.finalize())
     }
@@ -73,14 +78,15 @@ impl FileWriter {
         self.write_group(GROUP_BYTES)
     }
 
-    /// Appends a row group with the same columns, but for the rows that are `dropped`.
+    /// Appends a row group of another file with the same columns, without the rows that are
+    /// `dropped`. `column` decodes the column with the given index.
     pub(crate) fn copy(
         &mut self,
         column: impl Fn(usize) -> Result<Leaf>,
         dropped: &[bool],
     ) -> Result<()> {
-        for (at, leaf) in self.leaves.iter_mut().enumerate() {
-            for (row, levels, cell) in column(at)?.entries() {
+        for (index, leaf) in self.leaves.iter_mut().enumerate() {
+            for (row, levels, cell) in column(index)?.entries() {
                 if dropped.get(row) != Some(&true) {
                     leaf.push(&cell, levels);
                 }
@@ -94,17 +100,26 @@ impl FileWriter {
         self.writer.schema_descr().root_schema_ptr()
     }
 
+    /// Writes the leaves as a row group, if they take at least `cost_min` bytes of memory.
     fn write_group(&mut self, cost_min: usize) -> Result<()> {
         if self.cost < cost_min {
             return Ok(());
         }
-        for (at, leaf) in self.leaves.iter().enumerate() {
-            if self.writer.schema_descr().column(at).path().string().starts_with("_kafka.identity.")
+
+        for (index, leaf) in self.leaves.iter().enumerate() {
+            if self
+                .writer
+                .schema_descr()
+                .column(index)
+                .path()
+                .string()
+                .starts_with("_kafka.identity.")
             {
-                let name = sum_note(self.writer.flushed_row_groups().len(), at);
+                let name = sum_note(self.writer.flushed_row_groups().len(), index);
                 self.writer.append_key_value_metadata(KeyValue::new(name, leaf.sum()));
             }
         }
+
         let mut group = self.writer.next_row_group()?;
         for leaf in &mut self.leaves {
             let mut column = group.next_column()?.expect("each leaf has its column");
@@ -125,19 +140,20 @@ impl FileWriter {
             || groups * self.leaves.len() >= CHUNKS_MAX
     }
 
-    /// The next bytes of the file.
+    /// Takes the bytes of the file that were written since the last call.
     pub(crate) fn take(&mut self) -> Vec<u8> {
         self.digest.update(self.writer.inner());
         std::mem::take(self.writer.inner_mut())
     }
 
-    /// The last bytes of the file, and its description.
+    /// Ends the file. Returns its remaining bytes, and its description for a manifest.
     pub(crate) fn finish(mut self) -> Result<(Vec<u8>, DataFile)> {
         self.write_group(1)?;
         self.writer.flush()?;
         self.digest.update(self.writer.inner());
         let note = format!("{} {}", self.writer.bytes_written(), self.digest.finalize());
         self.writer.append_key_value_metadata(KeyValue::new(CHECKSUM.to_owned(), note));
+
         let described = describe(&self.writer.finish()?);
         let mut rest = std::mem::take(self.writer.inner_mut());
         name_old_orders(&mut rest, self.leaves.len());
@@ -145,12 +161,21 @@ impl FileWriter {
     }
 }
 
-/// The library gives floats a column order of 2026, for which older readers refuse the whole file. Their bounds also
-/// hold in the old order. The orders are the footer's last field, before its end, its length and the magic number.
+/// Changes the column orders in the footer of `file` to the old order.
+///
+/// The library gives floats a column order of 2026, for which older readers refuse the whole file.
+/// Their bounds also hold in the old order.
 fn name_old_orders(file: &mut [u8], columns: usize) {
     const OLD: [u8; 3] = [0x1c, 0, 0];
     const NEW: [u8; 3] = [0x2c, 0, 0];
+
+    // The orders are the footer's last field. Only the footer's end, its length and the magic
+    // number follow them.
     let end = file.len().saturating_sub(1 + 4 + 4);
-    let orders = file[..end].rchunks_exact_mut(OLD.len()).take(columns);
-    orders.take_while(|it| **it == OLD || **it == NEW).for_each(|it| it.copy_from_slice(&OLD));
+    for order in file[..end].rchunks_exact_mut(OLD.len()).take(columns) {
+        if *order != OLD && *order != NEW {
+            break;
+        }
+        order.copy_from_slice(&OLD);
+    }
 }

@@ -15,38 +15,44 @@ use vltava_schemas::typed::{Member, Scalar, Shape};
 /// The most columns of a table, nested ones included.
 const COLUMNS_MAX: i32 = 4_000;
 const NAME_CHARS_MAX: usize = 200;
-/// The end of the keys of a text of JSON. In one column, nobody could tell that from a plain text.
+/// The suffix of the keys of a field that is stored as JSON text. It keeps such a field out of a
+/// column of plain texts, in which nobody could tell the two apart.
 const AS_JSON: &str = " as JSON";
-/// The key of a column that a version of its message has lacked. Its number may be given to another field.
+/// The key that marks a column whose field was missing in a version of its Protobuf message. The
+/// field's number may have been given to another field.
 const DROPPED: &str = "was dropped";
 
+/// The strings by which a column is recognized as that of a field.
 type Keys = BTreeSet<String>;
 
 /// For the id of each column, the position of its value in the struct around it.
 pub(crate) type Sources = BTreeMap<i32, usize>;
 
+/// The schema of a table, and which fields of the records go into which of its columns.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Layout {
     pub(crate) schema: Schema,
+    /// The highest id that a column has had.
     pub(crate) last_id: i32,
     /// The [keys](Member::keys) of the fields that each column takes. The writer leaves other columns out of its files.
     pub(crate) keys: BTreeMap<i32, Keys>,
 }
 
 impl Layout {
-    /// The layout that also has room for rows with these members.
+    /// Returns a layout that also has columns for rows with these members, and where in such a row
+    /// each column finds its value.
     pub(crate) fn with(&self, members: &[Member]) -> Result<(Self, Sources), String> {
         let mut next = self.clone();
         let mut sources = Sources::new();
         let mut fields = std::mem::take(&mut next.schema.fields);
         next.place_all(&mut fields, members, &mut sources);
         next.schema.fields = fields;
+
         // A row with only the writer's struct must always fit.
         if members.len() > 1 && next.last_id > COLUMNS_MAX.max(self.last_id) {
-            Err(format!("the table would have more than {COLUMNS_MAX} columns"))
-        } else {
-            Ok((next, sources))
+            return Err(format!("the table would have more than {COLUMNS_MAX} columns"));
         }
+        Ok((next, sources))
     }
 
     /// Whether files of both layouts have the same columns.
@@ -54,96 +60,117 @@ impl Layout {
         self.schema == other.schema && self.keys.keys().eq(other.keys.keys())
     }
 
-    /// The column at a path with dots, and those that its field has got for other types or in other messages.
+    /// Finds the column at a dotted `path`, and the further columns that the same field has got for
+    /// other types or in other messages.
     pub(crate) fn find(&self, path: &str) -> Vec<&Field> {
-        let mut found = Vec::new();
+        let mut matches: Vec<&Field> = Vec::new();
         let mut within = vec![&self.schema.fields[..]];
         for name in path.split('.') {
-            let is_its_key =
+            let ends_with_name =
                 |key: &String| key.trim_end_matches(AS_JSON).rsplit('.').next() == Some(name);
-            let is_meant = |it: &&Field| {
-                it.name.eq_ignore_ascii_case(name)
-                    || self.keys.get(&it.id).is_some_and(|keys| keys.iter().any(is_its_key))
-            };
-            found = within.into_iter().flatten().filter(is_meant).collect();
-            within = found.iter().map(|it: &&Field| it.kind.fields()).collect();
+            matches = within
+                .into_iter()
+                .flatten()
+                .filter(|field| {
+                    field.name.eq_ignore_ascii_case(name)
+                        || self
+                            .keys
+                            .get(&field.id)
+                            .is_some_and(|keys| keys.iter().any(ends_with_name))
+                })
+                .collect();
+            within = matches.iter().map(|field| field.kind.fields()).collect();
         }
-        found
+        matches
     }
 
-    /// For each member, the place of its column among `fields`, if it has one.
+    /// Matches the `members` of a struct with its existing columns, the `fields`. Returns for each
+    /// member the index of its column, or `None` if it needs a new one.
+    ///
+    /// The rules are tried in turn, from the most certain to the least. Each matches only members
+    /// and columns that are still free, and whose types fit.
     fn assign(&self, fields: &[Field], members: &[Member]) -> Vec<Option<usize>> {
-        let none = Keys::new();
-        let known = Vec::from_iter(fields.iter().map(|it| self.keys.get(&it.id).unwrap_or(&none)));
-        let keys = Vec::from_iter(members.iter().map(keys_of));
+        let no_keys = Keys::new();
+        let column_keys =
+            Vec::from_iter(fields.iter().map(|field| self.keys.get(&field.id).unwrap_or(&no_keys)));
+        let member_keys = Vec::from_iter(members.iter().map(keys_of));
         let numbers = Vec::from_iter(members.iter().map(number_key));
-        let is_named = |one: usize, at: usize| members[one].name == fields[at].name;
-        let has_key = |one: usize, at: usize| !known[at].is_disjoint(&keys[one]);
-        let has_number =
-            |one: usize, at: usize| numbers[one].as_ref().is_some_and(|it| known[at].contains(it));
-        let claim = |places: &mut [Option<usize>], is_its: &dyn Fn(usize, usize) -> bool| {
-            for (one, member) in members.iter().enumerate() {
-                let is_free = |&at: &usize| {
-                    is_its(one, at)
-                        && fits(&fields[at].kind, &member.shape)
-                        && !places.contains(&Some(at))
-                };
-                places[one] = places[one].or_else(|| (0..fields.len()).find(is_free));
-            }
+
+        // Each of these compares a member with a column, both given by their index.
+        let has_name = |member: usize, column: usize| members[member].name == fields[column].name;
+        let has_key =
+            |member: usize, column: usize| !column_keys[column].is_disjoint(&member_keys[member]);
+        let has_number = |member: usize, column: usize| {
+            numbers[member].as_ref().is_some_and(|number| column_keys[column].contains(number))
         };
+
+        // First by the name, unless the keys contradict it, and then by the keys alone.
         let mut places = vec![None; members.len()];
-        claim(&mut places, &|one, at| {
-            is_named(one, at) && (known[at].is_empty() || has_key(one, at))
+        claim(&mut places, fields, members, |member, column| {
+            has_name(member, column) && (column_keys[column].is_empty() || has_key(member, column))
         });
-        claim(&mut places, &has_key);
-        let Some((message, _)) = members.last().and_then(|it| it.number.as_ref()) else {
-            return places;
-        };
-        // Release 0.3.0 has noted only numbers.
-        let [by_number, by_name] = [' ', '.'].map(|it| format!("{message}{it}"));
-        claim(&mut places, &|one, at| {
-            let has = |start: &str| {
-                known[at].iter().any(|key| {
-                    key.starts_with(start) && key.ends_with(AS_JSON) == is_json(&members[one].shape)
+        claim(&mut places, fields, members, has_key);
+
+        // The other rules are only for Protobuf.
+        let Some(message) = protobuf_message(members) else { return places };
+
+        // Release 0.3.0 has noted only numbers as keys. Match its columns by their names, and a
+        // field's further columns, such as `name_2`, also by the number.
+        let number_prefix = format!("{message} ");
+        let name_prefix = format!("{message}.");
+        claim(&mut places, fields, members, |member, column| {
+            let has_key_with = |prefix: &str| {
+                column_keys[column].iter().any(|key| {
+                    key.starts_with(prefix)
+                        && key.ends_with(AS_JSON) == is_json(&members[member].shape)
                 })
             };
-            let is_second = fields[at]
-                .name
-                .rsplit_once('_')
-                .is_some_and(|(stem, end)| stem == members[one].name && end.parse::<u16>().is_ok());
-            (is_named(one, at) || (is_second && has_number(one, at)))
-                && has(&by_number)
-                && !has(&by_name)
+            let is_further_column =
+                fields[column].name.rsplit_once('_').is_some_and(|(stem, end)| {
+                    stem == members[member].name && end.parse::<u16>().is_ok()
+                });
+            (has_name(member, column) || (is_further_column && has_number(member, column)))
+                && has_key_with(&number_prefix)
+                && !has_key_with(&name_prefix)
         });
-        let has_moved = |one: usize| {
-            numbers[one].is_some() && places[one].is_some_and(|at| !has_number(one, at))
-        };
-        if !is_connects(message) && !(0..members.len()).any(has_moved) {
-            let is_in_use =
-                |at| (0..members.len()).any(|other| is_named(other, at) || has_key(other, at));
-            claim(&mut places, &|one, at| {
-                has_number(one, at) && !known[at].contains(DROPPED) && !is_in_use(at)
+
+        // Last, a renamed field is found by its number. That is safe only if the numbers are
+        // stable: the message is not Connect's, and no matched field has a new number.
+        let is_renumbered = (0..members.len()).any(|member| {
+            numbers[member].is_some()
+                && places[member].is_some_and(|column| !has_number(member, column))
+        });
+        if !is_named_by_connect(message) && !is_renumbered {
+            claim(&mut places, fields, members, |member, column| {
+                has_number(member, column)
+                    && !column_keys[column].contains(DROPPED)
+                    && !(0..members.len())
+                        .any(|other| has_name(other, column) || has_key(other, column))
             });
         }
         places
     }
 
+    /// Gives each of the `members` of a struct a column among `fields`, which it adds or widens if
+    /// necessary. Notes in `sources` which member each column takes.
     fn place_all(&mut self, fields: &mut Vec<Field>, members: &[Member], sources: &mut Sources) {
         let places = self.assign(fields, members);
-        if let Some((message, _)) = members.last().and_then(|it| it.number.as_ref()) {
-            let start = format!("{message} ");
-            for (_, field) in
-                fields.iter().enumerate().filter(|(at, _)| !places.contains(&Some(*at)))
-            {
-                if let Some(keys) = self.keys.get_mut(&field.id)
-                    && keys.iter().any(|key| key.starts_with(&start))
+
+        // Mark the columns of this Protobuf message that this version has no field for.
+        if let Some(message) = protobuf_message(members) {
+            let number_prefix = format!("{message} ");
+            for (column, field) in fields.iter().enumerate() {
+                if !places.contains(&Some(column))
+                    && let Some(keys) = self.keys.get_mut(&field.id)
+                    && keys.iter().any(|key| key.starts_with(&number_prefix))
                 {
                     keys.insert(DROPPED.to_owned());
                 }
             }
         }
+
         for (position, member) in members.iter().enumerate() {
-            let at = places[position].unwrap_or_else(|| {
+            let column = places[position].unwrap_or_else(|| {
                 fields.push(Field {
                     id: self.next_id(),
                     name: free_name(fields, members, &member.name),
@@ -153,15 +180,17 @@ impl Layout {
                 });
                 fields.len() - 1
             });
-            sources.insert(fields[at].id, position);
+            let field = &mut fields[column];
+            sources.insert(field.id, position);
             self.keys
-                .entry(fields[at].id)
+                .entry(field.id)
                 .or_insert_with(|| Keys::from_iter(number_key(member)))
                 .extend(keys_of(member));
-            self.place(&mut fields[at].kind, &member.shape, sources);
+            self.place(&mut field.kind, &member.shape, sources);
         }
     }
 
+    /// Extends the type of a column, at any depth, so that it takes the values of `shape`.
     fn place(&mut self, kind: &mut Type, shape: &Shape, sources: &mut Sources) {
         match (kind, shape) {
             (Type::Struct { fields }, Shape::Struct(members)) => {
@@ -172,17 +201,18 @@ impl Layout {
                 self.place(inner, shape, sources);
             }
             (kind, Shape::Scalar(new)) if kind.scalar().is_some_and(|old| widens(old, *new)) => {
-                *kind = Type::of(*new);
+                *kind = Type::from_scalar(*new);
             }
             _ => {}
         }
     }
 
-    /// The type for a shape, whose structs are still empty.
+    /// The type of a new column for `shape`. Its structs are still empty, until [`Self::place`]
+    /// fills them.
     fn new_type(&mut self, shape: &Shape) -> Type {
         match shape {
-            Shape::Scalar(scalar) => Type::of(*scalar),
-            Shape::Json => Type::of(Scalar::String),
+            Shape::Scalar(scalar) => Type::from_scalar(*scalar),
+            Shape::Json => Type::from_scalar(Scalar::String),
             Shape::Meant(_, stored) => self.new_type(stored),
             Shape::Struct(_) => Type::Struct { fields: Vec::new() },
             Shape::List(element) => Type::List {
@@ -192,7 +222,7 @@ impl Layout {
             },
             Shape::Map(key, value) => Type::Map {
                 key_id: self.next_id(),
-                key: Type::of(*key).into(),
+                key: Type::from_scalar(*key).into(),
                 value_id: self.next_id(),
                 value: self.new_type(value).into(),
                 value_required: false,
@@ -206,6 +236,32 @@ impl Layout {
     }
 }
 
+/// Gives each member that has no entry in `places` yet the first free column that `matches` it and
+/// can take its values. `matches` gets the index of the member and that of the column.
+fn claim(
+    places: &mut [Option<usize>],
+    fields: &[Field],
+    members: &[Member],
+    matches: impl Fn(usize, usize) -> bool,
+) {
+    for (index, member) in members.iter().enumerate() {
+        if places[index].is_none() {
+            places[index] = (0..fields.len()).find(|&column| {
+                matches(index, column)
+                    && fits(&fields[column].kind, &member.shape)
+                    && !places.contains(&Some(column))
+            });
+        }
+    }
+}
+
+/// The name of the Protobuf message whose fields are the `members`, if they are from one. It asks
+/// the last member, because in a row the writer's own columns come first.
+fn protobuf_message(members: &[Member]) -> Option<&str> {
+    let (message, _) = members.last()?.number.as_ref()?;
+    Some(message)
+}
+
 fn key_of(member: &Member, key: &str) -> String {
     format!("{key}{}", if is_json(&member.shape) { AS_JSON } else { "" })
 }
@@ -214,13 +270,16 @@ fn keys_of(member: &Member) -> Keys {
     member.keys.iter().map(|key| key_of(member, key)).collect()
 }
 
+/// The key for the number of a Protobuf field.
 fn number_key(member: &Member) -> Option<String> {
     member.number.as_ref().map(|(message, number)| key_of(member, &format!("{message} {number}")))
 }
 
 /// Whether a message has a name that Connect's converter or Debezium gives.
-fn is_connects(message: &str) -> bool {
-    message.split('.').any(|it| ["Key", "Value"].contains(&it) || it.starts_with("ConnectDefault"))
+fn is_named_by_connect(message: &str) -> bool {
+    message
+        .split('.')
+        .any(|part| ["Key", "Value"].contains(&part) || part.starts_with("ConnectDefault"))
 }
 
 fn is_json(shape: &Shape) -> bool {
@@ -248,6 +307,7 @@ fn fits(kind: &Type, shape: &Shape) -> bool {
     }
 }
 
+/// Whether Iceberg allows a column to change from the type `old` to the wider type `new`.
 const fn widens(old: Scalar, new: Scalar) -> bool {
     match (old, new) {
         (Scalar::Int, Scalar::Long) | (Scalar::Float, Scalar::Double) => true,
@@ -256,16 +316,20 @@ const fn widens(old: Scalar, new: Scalar) -> bool {
     }
 }
 
-/// Engines ignore the case of names, and take a dot for a step into a struct. A name that a member has as it is stays
-/// free for that member.
+/// Chooses the name of a new column beside `fields`, as close to `wanted` as possible.
+///
+/// Engines ignore the case of names, and take a dot for a step into a struct. A name that another
+/// of the `members` has as it is stays free for that member.
 fn free_name(fields: &[Field], members: &[Member], wanted: &str) -> String {
     let letters = wanted.chars().take(NAME_CHARS_MAX);
-    let stem = String::from_iter(letters.map(|it| if it.is_alphanumeric() { it } else { '_' }));
+    let stem = String::from_iter(letters.map(|c| if c.is_alphanumeric() { c } else { '_' }));
     let taken = BTreeSet::from_iter(fields.iter().map(|field| field.name.to_lowercase()));
     let is_free = |name: &String| {
-        let small = name.to_lowercase();
-        let is_anothers = |it: &Member| it.name != wanted && (it.name == small || it.name == *name);
-        !name.is_empty() && !taken.contains(&small) && !members.iter().any(is_anothers)
+        let lowercase = name.to_lowercase();
+        let is_reserved = members.iter().any(|member| {
+            member.name != wanted && (member.name == lowercase || member.name == *name)
+        });
+        !name.is_empty() && !taken.contains(&lowercase) && !is_reserved
     };
     crate::naming::numbered(&stem).find(is_free).expect("there are more numbers than fields")
 }

@@ -10,7 +10,7 @@ use parquet::schema::types::ColumnDescriptor;
 
 use vltava_schemas::typed::Cell;
 
-/// The memory for a null, for a number, and beside the bytes of a text.
+/// The bytes of memory for a null, for a number, and for a text without its own bytes.
 pub(super) const LEVELS_COST: usize = size_of::<Levels>();
 pub(super) const NUMBER_COST: usize = LEVELS_COST + size_of::<i64>();
 pub(super) const BYTES_COST: usize = NUMBER_COST + size_of::<ByteArray>();
@@ -22,10 +22,12 @@ pub(crate) struct Levels {
     pub(super) repetition: i16,
 }
 
+/// The values and the nulls of one column in one row group.
 #[derive(Default)]
 pub(crate) struct Leaf {
     /// The level of definition at which there is a value.
     defined: i16,
+    /// Whether the values are byte arrays.
     has_bytes: bool,
     /// The size of a decimal that is stored as bytes; 0 in other columns.
     width: usize,
@@ -56,7 +58,8 @@ impl Leaf {
         let mut bytes = &self.bytes[..];
         self.definitions.iter().zip(&self.repetitions).map(move |(&definition, &repetition)| {
             rows += usize::from(repetition == 0);
-            let cell = match (definition == self.defined).then(|| numbers.next()).flatten() {
+            let number = if definition == self.defined { numbers.next() } else { None };
+            let cell = match number {
                 Some(&length) if self.has_bytes => {
                     Cell::Bytes(bytes.split_off(..length as usize).unwrap_or_default().into())
                 }
@@ -70,7 +73,7 @@ impl Leaf {
     pub(crate) fn sum(&self) -> String {
         self.numbers
             .iter()
-            .fold(0_i64, |sum, it| sum.wrapping_mul(31).wrapping_add(*it))
+            .fold(0_i64, |sum, number| sum.wrapping_mul(31).wrapping_add(*number))
             .to_string()
     }
 
@@ -97,9 +100,10 @@ impl Leaf {
         self.bytes.extend_from_slice(bytes);
     }
 
+    /// The bytes of memory that the values take while they are written.
     pub(super) fn cost(&self) -> usize {
-        let each = if self.bytes.is_empty() { NUMBER_COST } else { BYTES_COST } - LEVELS_COST;
-        self.definitions.len() * LEVELS_COST + self.numbers.len() * each + self.bytes.len()
+        let value_cost = if self.bytes.is_empty() { NUMBER_COST } else { BYTES_COST } - LEVELS_COST;
+        self.definitions.len() * LEVELS_COST + self.numbers.len() * value_cost + self.bytes.len()
     }
 
     /// Writes all values, and frees their memory.
@@ -108,16 +112,16 @@ impl Leaf {
         let mut next = |length: i64| ByteArray::from(bytes.split_to(length as usize));
         let double = |bits: i64| f64::from_bits(bits as u64);
         match writer {
-            ColumnWriter::BoolColumnWriter(to) => self.write_as(to, |it| it != 0),
-            ColumnWriter::Int32ColumnWriter(to) => self.write_as(to, |it| it as i32),
-            ColumnWriter::Int64ColumnWriter(to) => self.write_as(to, |it| it),
-            ColumnWriter::FloatColumnWriter(to) => self.write_as(to, |it| double(it) as f32),
+            ColumnWriter::BoolColumnWriter(to) => self.write_as(to, |number| number != 0),
+            ColumnWriter::Int32ColumnWriter(to) => self.write_as(to, |number| number as i32),
+            ColumnWriter::Int64ColumnWriter(to) => self.write_as(to, |number| number),
+            ColumnWriter::FloatColumnWriter(to) => self.write_as(to, |bits| double(bits) as f32),
             ColumnWriter::DoubleColumnWriter(to) => self.write_as(to, double),
             ColumnWriter::ByteArrayColumnWriter(to) => self.write_as(to, next),
             ColumnWriter::FixedLenByteArrayColumnWriter(to) => {
-                self.write_as(to, |it| next(it).into())
+                self.write_as(to, |length| next(length).into())
             }
-            ColumnWriter::Int96ColumnWriter(_) => Err(foreign()),
+            ColumnWriter::Int96ColumnWriter(_) => Err(unsupported_int96()),
         }
     }
 
@@ -132,22 +136,26 @@ impl Leaf {
         writer.write_batch(&values, Some(&full.definitions), Some(&full.repetitions)).map(drop)
     }
 
-    /// Appends the `rows` of this column in another file.
+    /// Appends the values of `rows` rows, which `reader` reads from this column in another file.
     pub(crate) fn read(&mut self, reader: ColumnReader, rows: usize) -> Result<()> {
         use ColumnReader::*;
         match reader {
-            BoolColumnReader(from) => self.read_as(from, rows, |it| Cell::Long((*it).into())),
-            Int32ColumnReader(from) => self.read_as(from, rows, |it| Cell::Long((*it).into())),
-            Int64ColumnReader(from) => self.read_as(from, rows, |it| Cell::Long(*it)),
-            FloatColumnReader(from) => self.read_as(from, rows, |it| Cell::Double((*it).into())),
-            DoubleColumnReader(from) => self.read_as(from, rows, |it| Cell::Double(*it)),
+            BoolColumnReader(from) => self.read_as(from, rows, |value| Cell::Long((*value).into())),
+            Int32ColumnReader(from) => {
+                self.read_as(from, rows, |value| Cell::Long((*value).into()))
+            }
+            Int64ColumnReader(from) => self.read_as(from, rows, |value| Cell::Long(*value)),
+            FloatColumnReader(from) => {
+                self.read_as(from, rows, |value| Cell::Double((*value).into()))
+            }
+            DoubleColumnReader(from) => self.read_as(from, rows, |value| Cell::Double(*value)),
             ByteArrayColumnReader(from) => {
-                self.read_as(from, rows, |it| Cell::Bytes(it.data().into()))
+                self.read_as(from, rows, |value| Cell::Bytes(value.data().into()))
             }
             FixedLenByteArrayColumnReader(from) => {
-                self.read_as(from, rows, |it| Cell::Bytes(it.data().into()))
+                self.read_as(from, rows, |value| Cell::Bytes(value.data().into()))
             }
-            Int96ColumnReader(_) => Err(foreign()),
+            Int96ColumnReader(_) => Err(unsupported_int96()),
         }
     }
 
@@ -159,15 +167,21 @@ impl Leaf {
     ) -> Result<()> {
         let mut values = Vec::new();
         let Self { definitions, repetitions, .. } = self;
-        if reader.read_records(rows, Some(definitions), Some(repetitions), &mut values)?.0 != rows {
+        let (rows_read, ..) =
+            reader.read_records(rows, Some(definitions), Some(repetitions), &mut values)?;
+        if rows_read != rows {
             return Err(ParquetError::EOF("a column has too few rows".to_owned()));
         }
+
+        // A column that is in no list has no repetition levels in its file.
         repetitions.resize(definitions.len(), 0);
-        values.iter().for_each(|value| self.push_value(&convert(value)));
+        for value in &values {
+            self.push_value(&convert(value));
+        }
         Ok(())
     }
 }
 
-fn foreign() -> ParquetError {
+fn unsupported_int96() -> ParquetError {
     ParquetError::General("tables have no columns of 96 bits".to_owned())
 }

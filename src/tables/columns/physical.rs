@@ -15,13 +15,19 @@ impl Layout {
         Ok(Parquet::group_type_builder("table").with_fields(fields).build()?.into())
     }
 
+    /// The Parquet types of those `fields` that the writer fills, which are the ones with keys.
     fn columns(&self, fields: &[Field]) -> Result<Vec<TypePtr>> {
-        let own = fields.iter().filter(|field| self.keys.contains_key(&field.id));
-        let column = |it: &Field| self.column(it.id, &it.name, &it.kind, Repetition::OPTIONAL);
-        own.filter_map(|field| column(field).transpose()).collect()
+        fields
+            .iter()
+            .filter(|field| self.keys.contains_key(&field.id))
+            .filter_map(|field| {
+                self.column(field.id, &field.name, &field.kind, Repetition::OPTIONAL).transpose()
+            })
+            .collect()
     }
 
-    /// None if another engine has removed all that the writer had in this column.
+    /// The Parquet type of one column. `None` if the writer has nothing to put into it, because
+    /// another engine has removed all of the writer's fields in it.
     fn column(
         &self,
         id: i32,
@@ -31,7 +37,8 @@ impl Layout {
     ) -> Result<Option<TypePtr>> {
         let (logical, fields) = match kind {
             Type::Primitive(_) => {
-                return kind.scalar().map(|it| primitive(id, name, it, repetition)).transpose();
+                let column = kind.scalar().map(|scalar| primitive(id, name, scalar, repetition));
+                return column.transpose();
             }
             Type::Struct { fields } => (None, self.columns(fields)?),
             Type::List { element_id, element, .. } => {
@@ -47,13 +54,14 @@ impl Layout {
         if fields.is_empty() {
             return Ok(None);
         }
+
         let group = Parquet::group_type_builder(name).with_id(Some(id)).with_repetition(repetition);
         Ok(Some(group.with_logical_type(logical).with_fields(fields).build()?.into()))
     }
 }
 
 /// The schema of a file of deletions, whose columns have these ids.
-pub(crate) fn of_deletions([path, position]: [i32; 2]) -> Result<TypePtr> {
+pub(crate) fn deletions_schema([path, position]: [i32; 2]) -> Result<TypePtr> {
     let fields = vec![
         primitive(path, "file_path", Scalar::String, Repetition::REQUIRED)?,
         primitive(position, "pos", Scalar::Long, Repetition::REQUIRED)?,
@@ -61,12 +69,15 @@ pub(crate) fn of_deletions([path, position]: [i32; 2]) -> Result<TypePtr> {
     Ok(Parquet::group_type_builder("table").with_fields(fields).build()?.into())
 }
 
+/// The repeated group within a list or a map, as the only field. Empty if any of `fields` is
+/// missing.
 fn repeated(name: &str, fields: Vec<Option<TypePtr>>) -> Result<Vec<TypePtr>> {
     let Some(fields) = fields.into_iter().collect() else { return Ok(Vec::new()) };
     let group = Parquet::group_type_builder(name).with_repetition(Repetition::REPEATED);
     Ok(vec![group.with_fields(fields).build()?.into()])
 }
 
+/// The Parquet type of a column of `scalar` values.
 fn primitive(id: i32, name: &str, scalar: Scalar, repetition: Repetition) -> Result<TypePtr> {
     let plain = |physical| Parquet::primitive_type_builder(name, physical);
     let with = |physical, logical| plain(physical).with_logical_type(Some(logical));
@@ -84,6 +95,7 @@ fn primitive(id: i32, name: &str, scalar: Scalar, repetition: Repetition) -> Res
         Scalar::LocalTime => with(Physical::INT64, LogicalType::timestamp(false, TimeUnit::MICROS)),
         Scalar::Decimal(precision, scale) => {
             let logical = LogicalType::decimal(scale as i32, precision as i32);
+            // The fewest bytes that hold all digits and the sign.
             let bytes = (10_u128.pow(precision).ilog2() + 2).div_ceil(8);
             let builder = match precision {
                 ..=9 => with(Physical::INT32, logical),

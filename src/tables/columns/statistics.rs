@@ -11,26 +11,32 @@ pub(super) const BOUND_BYTES: usize = 16;
 /// Only the first columns get figures, because each commit writes those of many files again.
 const COLUMNS_MAX: usize = 48;
 
-/// A bound with its order: the number, or else the bytes.
+/// A bound as a number and as its bytes. Bounds are ordered by the number, which is 0 for texts.
 type Bound<'a> = (i64, &'a [u8]);
 
-/// Describes a file, but for its address and its size.
+/// Describes a file for its manifest, without its URL and its size. Columns within lists get no
+/// statistics.
 pub(super) fn describe(footer: &ParquetMetaData) -> DataFile {
     let record_count = footer.file_metadata().num_rows();
     let mut file =
         DataFile { file_format: "PARQUET".to_owned(), record_count, ..DataFile::default() };
+
     let columns = footer.file_metadata().schema_descr().columns().iter().enumerate();
-    for (at, column) in columns.filter(|(_, it)| it.max_rep_level() == 0).take(COLUMNS_MAX) {
+    let unrepeated = columns.filter(|(_, column)| column.max_rep_level() == 0);
+    for (index, column) in unrepeated.take(COLUMNS_MAX) {
         let key = column.get_basic_info().id();
-        let chunks = footer.row_groups().iter().map(|group| group.column(at));
+        let chunks = footer.row_groups().iter().map(|group| group.column(index));
         file.value_counts.push(OfColumn { key, value: record_count });
-        let all_nulls: Option<u64> = chunks.clone().map(nulls).sum();
-        file.null_value_counts.extend(all_nulls.map(|value| OfColumn { key, value }));
+        if let Some(value) = chunks.clone().map(nulls).sum::<Option<u64>>() {
+            file.null_value_counts.push(OfColumn { key, value });
+        }
+
+        // The file has bounds only if each chunk with a value has them.
         let filled = chunks.filter(|chunk| nulls(chunk) != chunk.num_values().try_into().ok());
-        let Some(all) = filled.map(bounds).collect::<Option<Vec<_>>>() else { continue };
+        let Some(ranges) = filled.map(bounds).collect::<Option<Vec<_>>>() else { continue };
         let entry = |(_, bytes): Bound<'_>| OfColumn { key, value: bound(bytes) };
-        file.lower_bounds.extend(all.iter().map(|[lower, _]| *lower).min().map(entry));
-        file.upper_bounds.extend(all.iter().map(|[_, upper]| *upper).max().map(entry));
+        file.lower_bounds.extend(ranges.iter().map(|[lower, _]| *lower).min().map(entry));
+        file.upper_bounds.extend(ranges.iter().map(|[_, upper]| *upper).max().map(entry));
     }
     file
 }
@@ -44,11 +50,13 @@ fn bounds(chunk: &ColumnChunkMetaData) -> Option<[Bound<'_>; 2]> {
     let statistics = chunk.statistics()?;
     let [least, most] = match (statistics, chunk.column_descr().converted_type()) {
         (_, ConvertedType::DECIMAL) => return None,
-        (Statistics::Int32(it), _) => [*it.min_opt()?, *it.max_opt()?].map(i64::from),
-        (Statistics::Int64(it), _) => [*it.min_opt()?, *it.max_opt()?],
+        (Statistics::Int32(numbers), _) => {
+            [*numbers.min_opt()?, *numbers.max_opt()?].map(i64::from)
+        }
+        (Statistics::Int64(numbers), _) => [*numbers.min_opt()?, *numbers.max_opt()?],
         (Statistics::ByteArray(_), ConvertedType::UTF8) => [0, 0],
         _ => return None,
     };
-    let both = [(least, statistics.min_bytes_opt()?), (most, statistics.max_bytes_opt()?)];
-    both.iter().all(|(_, bytes)| bytes.len() <= BOUND_BYTES).then_some(both)
+    let bounds = [(least, statistics.min_bytes_opt()?), (most, statistics.max_bytes_opt()?)];
+    bounds.iter().all(|(_, bytes)| bytes.len() <= BOUND_BYTES).then_some(bounds)
 }

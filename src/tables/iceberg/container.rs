@@ -22,12 +22,13 @@ const BLOCK_RECORDS: usize = 32;
 const BLOCK_BYTES_MAX: usize = 16 << 20;
 const DAMAGED: &str = "it is not a whole Avro file";
 
+/// The codec for arrays of records with this schema.
 fn array_of(record: &str) -> Result<Schema> {
     let text = format!(r#"{{"type": "array", "items": {record}}}"#);
     Ok(Schema::parse(Format::Avro, &text, &[], Strictness::Lenient)?)
 }
 
-/// A file of `records`, with further entries in its header.
+/// Encodes `records` as a container file. `header` has further entries for the file's header.
 pub(super) fn write(
     schema: &Value,
     header: &[(&str, &str)],
@@ -36,6 +37,7 @@ pub(super) fn write(
     let schema = schema.to_string();
     let header = [header, &[("avro.schema", &schema), ("avro.codec", "deflate")]].concat();
     let sync = entropy();
+
     let mut file = MAGIC.to_vec();
     write_varlong(&mut file, header.len() as i64);
     for text in header.into_iter().flat_map(<[&str; 2]>::from) {
@@ -43,39 +45,54 @@ pub(super) fn write(
     }
     file.push(0);
     file.extend(sync);
+
     let codec = array_of(&schema)?;
     for block in records.chunks(BLOCK_RECORDS) {
         let mut array = Vec::new();
         codec.encode(&[], &json!(block), &mut array)?;
-        let mut bare = &array[..array.len() - 1];
-        write_varlong(&mut file, long(&mut bare)?);
+        // The array is the count, the records, and a 0 at its end. A block has the count, and then
+        // the records in compressed form.
+        let mut rest = &array[..array.len() - 1];
+        write_varlong(&mut file, read_long(&mut rest)?);
         let mut packer = DeflateEncoder::new(Vec::new(), flate2::Compression::default());
-        packer.write_all(bare)?;
+        packer.write_all(rest)?;
         write_sized(&mut file, &packer.finish()?);
         file.extend(sync);
     }
     Ok(file)
 }
 
-/// The records of a file, by the schema in its header.
+/// Decodes the records of a container file, by the schema in its header.
 pub(super) fn read<T: DeserializeOwned>(file: &[u8]) -> Result<Vec<T>> {
     let rest = &mut file.strip_prefix(MAGIC).ok_or(DAMAGED)?;
+
+    // The header is a map of Avro. A negative count is followed by a size, which is skipped.
     let mut header = BTreeMap::new();
-    while let Some(count) = Some(long(rest)?).filter(|count| *count != 0) {
+    loop {
+        let count = read_long(rest)?;
+        if count == 0 {
+            break;
+        }
         if count < 0 {
-            long(rest)?;
+            read_long(rest)?;
         }
         for _ in 0..count.unsigned_abs() {
-            header.insert(str::from_utf8(sized(rest)?)?, String::from_utf8_lossy(sized(rest)?));
+            header.insert(
+                str::from_utf8(read_sized(rest)?)?,
+                String::from_utf8_lossy(read_sized(rest)?),
+            );
         }
     }
     let codec = array_of(header.get("avro.schema").ok_or(DAMAGED)?)?;
     let sync = rest.split_off(..SYNC_BYTES).ok_or(DAMAGED)?;
+
+    let compression = header.get("avro.codec").map_or("null", |name| name);
     let mut records = Vec::new();
     while !rest.is_empty() {
+        // Turn the block into an array.
         let mut array = Vec::new();
-        write_varlong(&mut array, long(rest)?);
-        unpack(header.get("avro.codec").map_or("null", |it| it), sized(rest)?, &mut array)?;
+        write_varlong(&mut array, read_long(rest)?);
+        unpack(compression, read_sized(rest)?, &mut array)?;
         array.push(0);
         *rest = rest.strip_prefix(sync).ok_or(DAMAGED)?;
         records.extend(serde_json::from_value::<Vec<T>>(codec.decode_readable(&[], &array)?)?);
@@ -83,6 +100,7 @@ pub(super) fn read<T: DeserializeOwned>(file: &[u8]) -> Result<Vec<T>> {
     Ok(records)
 }
 
+/// Decompresses a block and appends it to `out`.
 fn unpack(codec: &str, block: &[u8], out: &mut Vec<u8>) -> Result<()> {
     let plain;
     let reader: Box<dyn Read> = match codec {
@@ -102,13 +120,13 @@ fn unpack(codec: &str, block: &[u8], out: &mut Vec<u8>) -> Result<()> {
     }
 }
 
-fn long(rest: &mut &[u8]) -> Result<i64> {
+fn read_long(rest: &mut &[u8]) -> Result<i64> {
     let zigzag = take_unsigned(rest).ok_or(DAMAGED)?;
     Ok((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64))
 }
 
-fn sized<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8]> {
-    let length = usize::try_from(long(rest)?)?;
+fn read_sized<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8]> {
+    let length = usize::try_from(read_long(rest)?)?;
     Ok(rest.split_off(..length).ok_or(DAMAGED)?)
 }
 

@@ -26,7 +26,7 @@ pub(crate) struct Manifest {
     pub(crate) manifest_length: u64,
     pub(crate) partition_spec_id: i32,
     pub(crate) content: i32,
-    /// The number of the commit that has written it.
+    /// The sequence number of the commit that has written the manifest.
     pub(crate) sequence_number: i64,
     min_sequence_number: i64,
     pub(crate) added_snapshot_id: i64,
@@ -43,7 +43,8 @@ pub(crate) struct Manifest {
     key_metadata: Option<String>,
 }
 
-/// A file in a manifest. Other engines leave the numbers out where they are the manifest's.
+/// A file in a manifest. Other engines leave out the snapshot's id and the sequence numbers where
+/// they are those of the manifest.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Listed<F = DataFile> {
     pub(crate) status: i32,
@@ -53,7 +54,7 @@ pub(crate) struct Listed<F = DataFile> {
     pub(crate) data_file: F,
 }
 
-/// Any engine's file.
+/// A file that any engine may have written, of which only the URL is read.
 #[derive(Deserialize)]
 pub(crate) struct AnyFile {
     pub(crate) file_path: String,
@@ -88,11 +89,12 @@ pub(crate) fn bound(bytes: &[u8]) -> String {
 }
 
 impl DataFile {
-    /// Its partition, in days since 1970.
+    /// The file's partition, in days since 1970; `None` in a table without partitions.
     pub(crate) fn day(&self) -> Option<i32> {
         self.partition.get(DAY.0)?.as_i64()?.try_into().ok()
     }
 
+    /// Puts the file into the partition of `day`, or into none.
     pub(crate) fn in_day(self, day: Option<i32>) -> Self {
         Self {
             partition: day.map(|day| (DAY.0.to_owned(), day.into())).into_iter().collect(),
@@ -106,18 +108,22 @@ impl Manifest {
     pub(crate) fn days(&self) -> [Option<i32>; 2] {
         ["lower_bound", "upper_bound"].map(|name| {
             let bytes =
-                self.partitions.as_ref()?.first()?[name].as_str()?.chars().map(|it| it as u8);
+                self.partitions.as_ref()?.first()?[name].as_str()?.chars().map(|byte| byte as u8);
             Some(i32::from_le_bytes(Vec::from_iter(bytes).try_into().ok()?))
         })
     }
-    /// The manifest of `files` for a new snapshot, and its bytes.
+
+    /// Encodes a manifest of `files` for a new snapshot. Returns its entry for the snapshot's list,
+    /// and its bytes.
     pub(crate) fn write(
         manifest_path: String,
-        (added_snapshot_id, sequence_number): (i64, i64),
-        (schema, spec): (&Schema, &Spec),
+        added_snapshot_id: i64,
+        sequence_number: i64,
+        schema: &Schema,
+        spec: &Spec,
         files: &[Listed],
     ) -> Result<(Self, Vec<u8>)> {
-        let content = files.first().map_or(DATA, |it| it.data_file.content);
+        let content = files.first().map_or(DATA, |file| file.data_file.content);
         let header = [
             ("schema", &*json!(schema).to_string()),
             ("schema-id", &schema.schema_id.to_string()),
@@ -127,15 +133,25 @@ impl Manifest {
             ("content", if content == DATA { "data" } else { "deletes" }),
         ];
         let bytes = container::write(&manifest_schema(spec), &header, files)?;
+
+        // The range of days is that of the live files, or of the deleted ones if none is live.
+        let is_empty = files.iter().all(|file| file.status == DELETED);
+        let days = files
+            .iter()
+            .filter(|file| is_empty || file.status != DELETED)
+            .filter_map(|file| file.data_file.day());
+        let lower = days.clone().min().map(|day| bound(&day.to_le_bytes()));
+        let upper = days.max().map(|day| bound(&day.to_le_bytes()));
+        let days = json!({
+            "contains_null": false,
+            "contains_nan": false,
+            "lower_bound": lower,
+            "upper_bound": upper,
+        });
+
         let with = |status| files.iter().filter(move |file| file.status == status);
         let rows = |status| with(status).map(|file| file.data_file.record_count).sum();
         let earlier = with(EXISTING).filter_map(|file| file.sequence_number);
-        let is_empty = files.iter().all(|it| it.status == DELETED);
-        let counted = files.iter().filter(|it| is_empty || it.status != DELETED);
-        let days = counted.filter_map(|it| it.data_file.day());
-        let [lower, upper] =
-            [days.clone().min(), days.max()].map(|day| Some(bound(&day?.to_le_bytes())));
-        let days = json!({"contains_null": false, "contains_nan": false, "lower_bound": lower, "upper_bound": upper});
         let manifest = Self {
             manifest_path,
             content,
@@ -156,7 +172,8 @@ impl Manifest {
         Ok((manifest, bytes))
     }
 
-    /// The files in the manifest's bytes. One that is cut off at the end of a block would still be valid Avro.
+    /// Decodes the files in the manifest's `bytes`, and checks their number. A manifest that is cut
+    /// off at the end of a block would still be valid Avro.
     pub(crate) fn read<F: DeserializeOwned>(&self, bytes: &[u8]) -> Result<Vec<Listed<F>>> {
         let files: Vec<Listed<F>> = container::read(bytes)?;
         if files.iter().filter(|file| file.status != DELETED).count() == self.living() {
@@ -192,6 +209,7 @@ fn record(name: &str, fields: &[Value]) -> Value {
     json!({"type": "record", "name": name, "fields": fields})
 }
 
+/// The Avro type of a map from the ids of columns to values of the type `kind`.
 fn by_column(key_id: i32, kind: &str) -> Value {
     let value_id = key_id + 1;
     let fields = [field(key_id, "key", "int"), field(value_id, "value", kind)];
@@ -199,6 +217,7 @@ fn by_column(key_id: i32, kind: &str) -> Value {
     json!({"type": "array", "items": items, "logicalType": "map"})
 }
 
+/// The Avro schema of the entries of a manifest, for files that are partitioned by `spec`.
 fn manifest_schema(spec: &Spec) -> Value {
     let file = [
         field(134, "content", "int"),
@@ -226,6 +245,7 @@ fn manifest_schema(spec: &Spec) -> Value {
     record("manifest_entry", &fields)
 }
 
+/// The Avro schema of the entries of a manifest list.
 fn list_schema() -> Value {
     let summary = [
         field(509, "contains_null", "boolean"),

@@ -78,7 +78,7 @@ impl Spec {
     /// Whether it puts each row where `other` does. Engines rename the fields of earlier specs.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         let parts =
-            |field: &Value| ["source-id", "field-id", "transform"].map(|it| field[it].clone());
+            |field: &Value| ["source-id", "field-id", "transform"].map(|key| field[key].clone());
         self.fields.iter().map(parts).eq(other.fields.iter().map(parts))
     }
 }
@@ -95,10 +95,11 @@ pub(crate) struct Commit {
     pub(crate) snapshot: Snapshot,
     /// A new schema, with the highest id of a column.
     pub(crate) schema: Option<(Schema, i32)>,
-    /// Those with an empty value are removed.
+    /// The properties to set. Those with an empty value are removed.
     pub(crate) properties: Properties,
-    /// The ids of the snapshots that it removes, and the names of such branches and tags.
+    /// The ids of the snapshots that it removes.
     pub(crate) expired: Vec<i64>,
+    /// The names of the branches and tags that it removes.
     pub(crate) expired_refs: Vec<String>,
 }
 
@@ -111,26 +112,30 @@ impl Snapshot {
 
 impl Metadata {
     pub(crate) fn current(&self) -> Option<&Snapshot> {
-        self.snapshots.iter().find(|it| Some(it.snapshot_id) == self.current_snapshot_id)
+        self.snapshots
+            .iter()
+            .find(|snapshot| Some(snapshot.snapshot_id) == self.current_snapshot_id)
     }
 
     /// The current snapshot and its ancestors, the newest first.
     pub(crate) fn history(&self) -> Vec<&Snapshot> {
-        let mut all = BTreeMap::from_iter(self.snapshots.iter().map(|it| (it.snapshot_id, it)));
-        std::iter::successors(self.current(), |it| all.remove(&it.parent_snapshot_id?)).collect()
+        let mut by_id = BTreeMap::from_iter(
+            self.snapshots.iter().map(|snapshot| (snapshot.snapshot_id, snapshot)),
+        );
+        std::iter::successors(self.current(), |snapshot| {
+            by_id.remove(&snapshot.parent_snapshot_id?)
+        })
+        .collect()
     }
 
-    /// A property that is a number. One that cannot be read must not count as absent: the default may delete sooner.
+    /// Reads a property that is a number; `None` if it is not set. A value that cannot be parsed is
+    /// an error and does not count as absent, because the default may delete data sooner.
     pub(crate) fn number(&self, name: &str) -> Result<Option<i64>, String> {
-        let number =
-            self.properties.get(name).map(|text| text.trim().parse().ok().filter(|it| *it >= 0));
-        number
-            .map(|it| {
-                it.ok_or_else(|| {
-                    format!("its property {name} must be a whole number, and not negative")
-                })
-            })
-            .transpose()
+        let Some(text) = self.properties.get(name) else { return Ok(None) };
+        match text.trim().parse::<i64>() {
+            Ok(number) if number >= 0 => Ok(Some(number)),
+            _ => Err(format!("its property {name} must be a whole number, and not negative")),
+        }
     }
 
     /// Whether a property is set to `false`.
@@ -138,26 +143,30 @@ impl Metadata {
         self.properties.get(name).is_some_and(|text| text.trim().eq_ignore_ascii_case("false"))
     }
 
-    /// The metadata after `commit`. `file` is the address of the present one.
+    /// Returns the metadata after `commit`. `file` is the URL of the present metadata file.
     pub(crate) fn after(&self, commit: &Commit, file: String) -> Self {
         let mut next = self.clone();
         next.metadata_log
             .push(EarlierFile { metadata_file: file, timestamp_ms: self.last_updated_ms });
         next.metadata_log.drain(..next.metadata_log.len().saturating_sub(EARLIER_FILES));
-        next.snapshots.retain(|it| !commit.expired.contains(&it.snapshot_id));
+
+        next.snapshots.retain(|snapshot| !commit.expired.contains(&snapshot.snapshot_id));
         next.snapshots.push(commit.snapshot.clone());
         next.current_snapshot_id = Some(commit.snapshot.snapshot_id);
         next.last_sequence_number = commit.snapshot.sequence_number;
         next.last_updated_ms = commit.snapshot.timestamp_ms;
+
         next.properties.extend(commit.properties.clone());
         next.properties.retain(|_, value| !value.is_empty());
+
         if let Some((schema, last_column_id)) = &commit.schema {
             next.current_schema_id = schema.schema_id;
             next.last_column_id = *last_column_id;
             next.schemas.push(schema.clone());
         }
+        // Keep only the schemas that a snapshot uses.
         next.schemas.retain(|schema| {
-            next.snapshots.iter().any(|it| it.schema_id == Some(schema.schema_id))
+            next.snapshots.iter().any(|snapshot| snapshot.schema_id == Some(schema.schema_id))
         });
         next
     }
@@ -167,8 +176,13 @@ impl Metadata {
         let log = self
             .snapshots
             .iter()
-            .map(|it| json!({"snapshot-id": it.snapshot_id, "timestamp-ms": it.timestamp_ms}));
-        let main = |id| json!({MAIN: {"snapshot-id": id, "type": "branch"}});
+            .map(|snapshot| json!({"snapshot-id": snapshot.snapshot_id, "timestamp-ms": snapshot.timestamp_ms}));
+        let refs = match self.current() {
+            Some(current) => json!({MAIN: {"snapshot-id": current.snapshot_id, "type": "branch"}}),
+            None => json!({}),
+        };
+        let is_unpartitioned = self.partition_specs.iter().all(|spec| spec.fields.is_empty());
+
         json!({
             "format-version": self.format_version,
             "table-uuid": self.table_uuid,
@@ -180,19 +194,20 @@ impl Metadata {
             "schemas": self.schemas,
             "default-spec-id": 0,
             "partition-specs": self.partition_specs,
-            "last-partition-id": DAY.1 - i32::from(self.partition_specs.iter().all(|it| it.fields.is_empty())),
+            "last-partition-id": DAY.1 - i32::from(is_unpartitioned),
             "default-sort-order-id": 0,
             "sort-orders": [{"order-id": 0, "fields": []}],
             "properties": self.properties,
             "current-snapshot-id": self.current_snapshot_id.unwrap_or(-1),
-            "refs": self.current().map_or(json!({}), |it| main(it.snapshot_id)),
+            "refs": refs,
             "snapshots": self.snapshots,
             "snapshot-log": Vec::from_iter(log),
             "metadata-log": self.metadata_log,
         })
     }
 
-    /// The request for `commit`, which a catalog refuses unless the table is still as it is here.
+    /// The body of the request by which a REST catalog applies `commit`. The catalog refuses it
+    /// unless the table is still as it is in `self`.
     pub(crate) fn request(&self, commit: &Commit) -> Value {
         let Commit { snapshot, properties, expired, .. } = commit;
         let mut requirements = vec![
@@ -201,18 +216,21 @@ impl Metadata {
             json!({"type": "assert-current-schema-id", "current-schema-id": self.current_schema_id}),
             json!({"type": "assert-last-assigned-field-id", "last-assigned-field-id": self.last_column_id}),
         ];
+
         let mut updates = Vec::new();
         if let Some((schema, last_id)) = &commit.schema {
             updates
                 .push(json!({"action": "add-schema", "schema": schema, "last-column-id": last_id}));
             updates.push(json!({"action": "set-current-schema", "schema-id": -1}));
         }
-        // A catalog replaces the whole reference, with its retention.
+
+        // A catalog replaces the whole reference, so repeat its retention.
         let mut main = json!({"action": "set-snapshot-ref", "ref-name": MAIN, "type": "branch"});
         main["snapshot-id"] = snapshot.snapshot_id.into();
-        for (name, value) in self.refs.get(MAIN).iter().flat_map(|it| &it.others) {
+        for (name, value) in self.refs.get(MAIN).iter().flat_map(|reference| &reference.others) {
             main[name] = value.clone();
         }
+
         let (removed, set): (Properties, Properties) =
             properties.clone().into_iter().partition(|(_, value)| value.is_empty());
         updates.extend([
@@ -220,20 +238,29 @@ impl Metadata {
             main,
             json!({"action": "set-properties", "updates": set}),
         ]);
-        updates.extend(
-            removed.keys().map(|it| json!({"action": "remove-properties", "removals": [it]})),
-        );
-        let refs = commit.expired_refs.iter();
-        updates.extend(refs.map(|it| json!({"action": "remove-snapshot-ref", "ref-name": it})));
-        // Catalogs before Iceberg 1.9 take only one snapshot in each update.
-        updates.extend(
-            expired.iter().map(|id| json!({"action": "remove-snapshots", "snapshot-ids": [id]})),
-        );
-        for (name, other) in
-            self.refs.iter().filter(|(name, _)| !expired.is_empty() && *name != MAIN)
-        {
-            requirements.push(json!({"type": "assert-ref-snapshot-id", "ref": name, "snapshot-id": other.snapshot_id}));
+        for name in removed.keys() {
+            updates.push(json!({"action": "remove-properties", "removals": [name]}));
         }
+
+        for name in &commit.expired_refs {
+            updates.push(json!({"action": "remove-snapshot-ref", "ref-name": name}));
+        }
+        // Catalogs before Iceberg 1.9 take only one snapshot in each update.
+        for id in expired {
+            updates.push(json!({"action": "remove-snapshots", "snapshot-ids": [id]}));
+        }
+        // What has expired was worked out from all branches and tags, so none of them may have
+        // moved.
+        if !expired.is_empty() {
+            for (name, other) in self.refs.iter().filter(|(name, _)| *name != MAIN) {
+                requirements.push(json!({
+                    "type": "assert-ref-snapshot-id",
+                    "ref": name,
+                    "snapshot-id": other.snapshot_id,
+                }));
+            }
+        }
+
         json!({"requirements": requirements, "updates": updates})
     }
 }

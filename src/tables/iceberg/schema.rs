@@ -62,10 +62,12 @@ pub(crate) enum Type {
 }
 
 impl Type {
-    pub(crate) fn of(scalar: Scalar) -> Self {
+    pub(crate) fn from_scalar(scalar: Scalar) -> Self {
         Self::Primitive(match scalar {
             Scalar::Decimal(precision, scale) => format!("decimal({precision}, {scale})"),
-            _ => NAMES.iter().filter(|(it, _)| *it == scalar).map(|(_, name)| *name).collect(),
+            _ => {
+                NAMES.iter().filter(|(other, _)| *other == scalar).map(|(_, name)| *name).collect()
+            }
         })
     }
 
@@ -78,11 +80,12 @@ impl Type {
         }
     }
 
-    /// None for a nested type, and for one that the writer never uses.
+    /// The scalar of a primitive type. `None` for a nested type, and for a type that the writer
+    /// never uses.
     pub(crate) fn scalar(&self) -> Option<Scalar> {
         let Self::Primitive(name) = self else { return None };
         let Some(digits) = name.strip_prefix("decimal(") else {
-            return NAMES.iter().find(|(_, it)| it == name).map(|(scalar, _)| *scalar);
+            return NAMES.iter().find(|(_, other)| other == name).map(|(scalar, _)| *scalar);
         };
         let (precision, scale) = digits.strip_suffix(')')?.split_once(',')?;
         let precision = precision.trim().parse().ok().filter(|digits| *digits <= 38)?;
