@@ -4,9 +4,10 @@
 //! is written from the memory in which it was received. The batches were checked before; their records are not read
 //! here.
 //!
-//! Each write has three steps: *measure* (do the records end with a whole batch, do they fit), *place* (assign offsets,
-//! epoch and timestamp; stage the producers' state), *commit* (`commit`). Nothing is visible before the write, so a
-//! rejection in the second step changes nothing.
+//! Each write has three steps: `measure` (do the records end with a whole batch, do they fit),
+//! `add_to_buffer` (assign offsets, epoch and timestamp; stage the producers' state), and the write
+//! itself (module `commit`). A *staged* change is tentative: it takes effect when the write has
+//! succeeded. So a rejection in the second step changes nothing.
 
 use bytes::Bytes;
 
@@ -101,9 +102,11 @@ impl Log {
         now: Millis,
     ) -> Result<AppendSummary, Error> {
         let mut summary = AppendSummary::default();
-        // No other replica can supply records that the leader lacks, so any gap in its log is accepted.
+        // A gap is a range of records that was lost to damage on the disk. A follower would fetch
+        // them again, but a leader has no replica to fetch from, so it goes on without them.
         self.accept_gap();
 
+        // The buffer's memory is borrowed from the thread for this call, so idle logs hold none.
         self.buffer.take_spare();
         let outcome = self.append_all(appends, leader_epoch, now, &mut summary);
         self.buffer.recycle();
@@ -193,6 +196,7 @@ impl Log {
                 }
             };
 
+            // What is buffered so far belongs to the old segment, and is written before the roll.
             if self.should_roll(&size, self.buffer.next_offset, now) {
                 self.write_buffer(appends, now, summary)?;
                 self.roll(None, now)?;
@@ -200,7 +204,8 @@ impl Log {
                 self.begin_buffer()?;
             }
 
-            match self.place(&appends[index], leader_epoch, now) {
+            // The append gets a successful result only once the buffer is written.
+            match self.add_to_buffer(&appends[index], leader_epoch, now) {
                 Ok(appended) => self.buffer.results.push((index, appended)),
                 Err(error) => appends[index].result = Some(Err(error)),
             }
@@ -238,6 +243,8 @@ impl Log {
         let mut size =
             Size { bytes: records.len() as u64, max_timestamp: NO_TIMESTAMP, offsets: 0 };
         let mut batches = split(records);
+        // In a diskless topic the log has small references, and the batches that they stand for are
+        // in object storage. This is the size by which those batches exceed their references.
         let mut referenced_bytes = 0;
         for batch in &mut batches {
             let batch = batch.map_err(|error| ApiError::new(error.code(), error.to_string()))?;
@@ -250,6 +257,7 @@ impl Log {
             size.max_timestamp = size.max_timestamp.max(header.max_timestamp);
             size.offsets += Offset::from(header.last_offset_delta) + 1;
         }
+
         if batches.position() != records.len() || records.is_empty() {
             return Err(ApiError::new(
                 ErrorCode::InvalidRecord,
@@ -257,6 +265,7 @@ impl Log {
             ));
         }
 
+        // The overhead is what encryption adds to the batches.
         let overhead = self.buffer.overhead(self.buffer.parsed.len());
         if size.bytes > u64::from(self.settings.segment_bytes)
             || size.bytes + overhead > i32::MAX as u64
@@ -277,13 +286,14 @@ impl Log {
     ///
     /// If a producer repeats a batch, nothing is added, and the result has the offsets that the
     /// batch got the first time.
-    fn place(
+    fn add_to_buffer(
         &mut self,
         append: &PendingAppend,
         leader_epoch: LeaderEpoch,
         now: Millis,
     ) -> Result<Appended, ApiError> {
         let uses_append_time = self.settings.log_append_time;
+        // Taken out of the buffer so that `self` can be borrowed, and put back below for reuse.
         let mut parsed = std::mem::take(&mut self.buffer.parsed);
         let mut next_offset = self.buffer.next_offset;
         for header in &mut parsed {
@@ -297,6 +307,7 @@ impl Log {
         }
 
         // Staged only after the batches have their offsets, because the producers' state includes offsets.
+        // An error is returned only after `parsed` is put back.
         let duplicate = self.stage_all(append, &parsed);
         let base_offset = self.buffer.next_offset;
         let log_start_offset = self.log_start_offset();
@@ -308,9 +319,12 @@ impl Log {
             }
         }
 
-        let last_stamped =
-            parsed.last().filter(|last| last.timestamp_type() == TimestampType::LogAppendTime);
-        let append_time = last_stamped.map_or(NO_TIMESTAMP, |last| last.max_timestamp);
+        let append_time = match parsed.last() {
+            Some(last) if last.timestamp_type() == TimestampType::LogAppendTime => {
+                last.max_timestamp
+            }
+            _ => NO_TIMESTAMP,
+        };
         self.buffer.parsed = parsed;
 
         Ok(match duplicate? {
@@ -353,6 +367,8 @@ impl Log {
                 continue;
             }
 
+            // A client may be retrying a batch that the producers' snapshot has left out. That
+            // batch is then looked up in the log, so that the retry is recognized as a duplicate.
             if append.origin == Origin::Client {
                 self.recall_batches(header);
             }

@@ -61,8 +61,10 @@ impl Ring {
     /// Adds a segment that costs `cost`, then calls `evict` on the oldest segments until the total
     /// is at most `limit`.
     ///
-    /// A segment moves to the back of the ring instead if it was used since the hand last passed
-    /// it, or, a limited number of times, if `should_keep` accepts it.
+    /// This is the clock algorithm: the front of the ring is the hand. A segment there moves to the
+    /// back instead of being evicted if it was used since the hand last passed it, or, a limited
+    /// number of times, if `should_keep` accepts it. The last entry stays even if it exceeds
+    /// `limit`.
     fn admit(
         &mut self,
         segment: &Arc<Segment>,
@@ -71,6 +73,7 @@ impl Ring {
         should_keep: impl Fn(&Segment) -> bool,
         evict: impl Fn(&Segment),
     ) {
+        // Purge the entries of dropped segments whenever the ring has about doubled in length.
         if self.segments.len() >= self.purge_at {
             self.segments.retain(|(segment, _)| segment.strong_count() > 0);
             self.total = self.segments.iter().map(|(_, cost)| cost).sum();
@@ -100,6 +103,7 @@ impl Ring {
                     evict(&unused);
                     self.total -= cost;
                 }
+                // The segment's log has dropped it, so there is nothing to evict.
                 None => self.total -= cost,
             }
         }

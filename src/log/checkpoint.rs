@@ -43,8 +43,9 @@ pub fn encode<T: Display>(lines: impl ExactSizeIterator<Item = T>) -> String {
     text
 }
 
-/// Parses a checkpoint file, calling `parse_entry` with the words of each line. The error
-/// describes the damage.
+/// Parses a checkpoint file: a line with the version, a line with the number of entries, and the
+/// entries. `parse_entry` gets the words of each entry's line, and returns `None` if they are
+/// malformed. The error describes the damage.
 pub fn decode<T>(
     bytes: &[u8],
     parse_entry: impl Fn(&[&str]) -> Option<T>,

@@ -97,7 +97,7 @@ impl CheckpointedOffsets {
     /// beginnings.
     pub(super) fn read(files: &dyn Files, dir: &Path) -> Result<Self, Error> {
         let mut checkpointed = Self::default();
-        for (file, name) in FILES.into_iter().enumerate() {
+        for (file_index, name) in FILES.into_iter().enumerate() {
             let offsets = match checkpoint::read(files, &dir.join(name)) {
                 Err(Error::Corrupt(what)) => {
                     tracing::warn!(%what, "ignoring a damaged checkpoint file");
@@ -106,11 +106,12 @@ impl CheckpointedOffsets {
                 other => other?,
             };
             for (partition, offset) in offsets {
-                checkpointed.logs.entry(partition).or_default().offsets[file] =
+                checkpointed.logs.entry(partition).or_default().offsets[file_index] =
                     offset.max(NONE_OFFSET);
             }
         }
 
+        // Drop the offsets of logs whose directory is gone, and remember those that had records.
         let existing: HashSet<_> = files
             .list(dir)
             .map_err(Error::io(dir.display()))?

@@ -49,6 +49,8 @@ impl Log {
         if published.is_err() {
             self.fail();
         }
+
+        // `flush.ms` counts from the first unsynced record, and `flush.messages` counts offsets.
         if self.unflushed == 0 {
             self.last_flush = now;
         }
@@ -92,10 +94,13 @@ impl Log {
 
     /// Tries once to write the buffer at `position` of the active segment.
     ///
-    /// An inner error leaves the file as it was, so the write may be repeated. After an outer error
-    /// the log is unusable.
+    /// * `Ok(Ok(()))`: the buffer is written.
+    /// * `Ok(Err(_))`: the write has failed, but the file is as it was, so it may be repeated.
+    /// * `Err(_)`: the write has failed, and the log is marked as unusable.
     fn write_at(&mut self, position: u64) -> Result<io::Result<()>, Error> {
         let file = match self.active.segment.file() {
+            // The process is short of a resource such as file descriptors; the log itself is
+            // intact.
             Err(error) if is_shortage(&error) => return Ok(Err(error)),
             Err(error) => {
                 self.fail();
@@ -118,7 +123,9 @@ impl Log {
         // Truncating the partial write restores the file. After any other error, or if the truncation fails as well,
         // the file's content is unknown.
         let restored = file.truncate(position);
-        // A power failure could bring the partial write back, behind the journal's last entry. This forces a sync.
+        // A power failure could undo the truncation and bring the partial write back. The journal
+        // (the file that all logs share to make appends durable) would not cover that, so have the
+        // next flush sync this log's own files.
         self.unsynced.names_changed();
         if restored.is_ok() && (is_disk_full(&error) || is_too_large(&error)) {
             return Ok(Err(error));
@@ -159,6 +166,7 @@ impl Log {
                     Newest { timestamp: header.max_timestamp, offset: header.last_offset() };
             }
             self.active.first_timestamp.get_or_insert(header.max_timestamp);
+            // The indexes are sparse: one entry for each `index.interval.bytes`.
             if self.active.since_index > interval {
                 segment.index(header.last_offset(), position, self.active.newest)?;
                 self.active.since_index = 0;
@@ -170,8 +178,9 @@ impl Log {
         self.buffer.batches = batches;
         segment.set_newest(self.active.newest);
 
-        // The producers are updated after the indexes: `keep` returns the last stable offset after each completed
-        // transaction, which goes into its `.txnindex` entry.
+        // Make the staged changes of the producers' state final. That yields the transactions that
+        // these batches have completed, and each aborted one needs an entry in the `.txnindex`
+        // file.
         let completed = self.producers.keep();
         for (txn, last_stable_offset) in &completed {
             let Some(aborted) = AbortedTxn::from_completed(txn, *last_stable_offset) else {

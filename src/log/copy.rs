@@ -76,10 +76,12 @@ pub struct Checked {
     pub damage: Option<String>,
 }
 
-/// Checks the whole batches in `bytes`, which must lie within `offsets`. `is_end` says whether the segment ends with
-/// the bytes.
+/// Checks the batches in `bytes`, which must lie within `offsets`, and returns how many bytes at
+/// the beginning are valid. `is_end` says whether the segment ends with `bytes`; if it does not, an
+/// incomplete last batch is no damage.
 ///
-/// A batch that does not continue the one before it counts only when the next header or the segment's end confirms its
+/// The crc does not cover a batch's base offset, so a gap before a batch may come from compaction
+/// or from damage. Such a batch counts only once the next header or the segment's end confirms its
 /// offsets. So `bytes` should have one header more than the wanted batches.
 pub fn check_batches(bytes: &[u8], offsets: Range<Offset>, is_end: bool) -> Checked {
     // The bytes before `confirmed_len` are valid. A batch that follows a gap in the offsets lies
@@ -93,6 +95,7 @@ pub fn check_batches(bytes: &[u8], offsets: Range<Offset>, is_end: bool) -> Chec
         let header = match BatchHeader::parse(rest) {
             Ok(Some(header)) => header,
             Ok(None) if is_end && !rest.is_empty() => break Some("a header is cut short".into()),
+            // The bytes are used up.
             Ok(None) => {
                 if is_end {
                     confirmed_len = position;
@@ -122,6 +125,7 @@ pub fn check_batches(bytes: &[u8], offsets: Range<Offset>, is_end: bool) -> Chec
         if let Err(error) = batch.check_crc() {
             break Some(format!("the batch at offset {base}: {error}"));
         }
+        // These two forms exist only in local logs, and are never uploaded.
         if is_encrypted(&header) {
             break Some(format!("the batch at offset {base} is encrypted with a node's key"));
         }

@@ -73,12 +73,16 @@ impl Digest {
 
     /// Reads the next megabyte or so of batches from the disk. Returns [`Answer::Pending`] as long
     /// as more steps are needed.
+    ///
+    /// A compacted log is read twice: the first pass (`is_mapping`) finds the last offset of each
+    /// key, and the second pass sums up the records at those offsets.
     pub fn step(&mut self) -> Result<Answer, Error> {
         let end = if self.is_mapping { self.scope.stable } else { self.scope.to };
-        // A digest may take hours, and the files of replaced segments do not stay that long.
+        // Fetched anew in each step: a digest may take hours, and the files of replaced segments do
+        // not stay that long.
         let segments = self.view.segments().to_vec();
-        if self.is_overtaken() {
-            return Ok(overtaken());
+        if self.may_have_lost_records() {
+            return Ok(log_changed_answer());
         }
 
         let index = segments
@@ -91,7 +95,7 @@ impl Digest {
 
         let next_before = self.next;
         let answer = match self.read(segment, end) {
-            Err(_) if segment.is_deleted() => overtaken(),
+            Err(_) if segment.is_deleted() => log_changed_answer(),
             Err(Error::Corrupt(_)) => Answer::Damaged(self.next),
             answer => answer?,
         };
@@ -114,7 +118,7 @@ impl Digest {
     }
 
     /// Whether compaction or retention may have removed records that the digest must cover.
-    fn is_overtaken(&self) -> bool {
+    fn may_have_lost_records(&self) -> bool {
         let Scope { from, stable, keys, .. } = self.scope;
         // Compaction below `stable` removes none of the last values of keys.
         let compaction_allowed_to = if keys.is_some() { stable } else { from };
@@ -123,24 +127,26 @@ impl Digest {
             || self.view.local_start_offset() > first_needed
     }
 
-    /// Adds about [`STEP_BYTES`] of the batches of `segment`, from `self.next` up to the offset
-    /// `end`.
+    /// Adds about [`STEP_BYTES`] of the batches of `segment` to the digest, from `self.next` up to
+    /// the offset `end`, and advances `self.next`. Any answer but [`Answer::Pending`] ends the
+    /// digest.
     fn read(&mut self, segment: &Arc<Segment>, end: Offset) -> Result<Answer, Error> {
         let size = segment.size();
         // A handle of its own, so that the kernel's read-ahead for consumers stays as it is.
         let file = segment.open_file()?;
+        // An empty range stands for the whole file.
         advise(&*file, 0, 0, Advice::Random);
 
         let from = self.next.max(segment.base_offset());
         let Some(first) = segment.locate(from, size)? else { return Ok(Answer::Pending) };
-        let stop = size.min(first.position + STEP_BYTES);
-        let was_cold = is_cold(&*file, first.position, stop);
+        let stop_position = size.min(first.position + STEP_BYTES);
+        let was_uncached = is_uncached(&*file, first.position, stop_position);
 
-        let mut scanner =
-            Scanner::batches(&*file, first.position, size, segment.base_offset()).stopping_at(stop);
+        let mut scanner = Scanner::batches(&*file, first.position, size, segment.base_offset())
+            .stopping_at(stop_position);
         let mut answer = Answer::Pending;
         let mut buffer = Vec::new();
-        while answer == Answer::Pending && self.next < end && scanner.position() < stop {
+        while answer == Answer::Pending && self.next < end && scanner.position() < stop_position {
             let position = scanner.position();
             let corrupt = |bad: Bad| segment.corrupt(position, &bad);
             let Some(located) = scanner.next_header().map_err(corrupt)? else { break };
@@ -151,9 +157,14 @@ impl Digest {
         }
 
         // Leave the page cache as it was, so that a digest does not push out what consumers need.
-        if was_cold {
+        if was_uncached {
             let from = first.position / PAGE_BYTES * PAGE_BYTES;
-            advise(&*file, from, scanner.position().max(stop) + PAGE_BYTES, Advice::DontNeed);
+            advise(
+                &*file,
+                from,
+                scanner.position().max(stop_position) + PAGE_BYTES,
+                Advice::DontNeed,
+            );
         }
         Ok(answer)
     }
@@ -162,10 +173,13 @@ impl Digest {
     /// Any answer but [`Answer::Pending`] ends the digest.
     fn add(&mut self, batch: &Batch<'_>) -> Result<Answer, Error> {
         let header = batch.header();
+        // A diskless topic's log has references, which stand for batches in object storage.
         let reference = Reference::of(batch)?;
         let is_aborted = self.is_aborted(header);
 
         let Some(keys) = self.scope.keys else {
+            // Whole batches are compared. A reference counts with the crc of the batch that it
+            // stands for.
             let crc = reference.map_or(header.crc, |real| real.crc);
             let epoch = header.partition_leader_epoch;
             let fields = [header.last_offset(), epoch.into(), crc.into(), is_aborted.into()];
@@ -194,6 +208,8 @@ impl Digest {
     ///
     /// Returns `false` if there is no memory for the key.
     fn add_record(&mut self, record: &Record<'_>, keys: Keys) -> bool {
+        // If not all keys fit into memory, they are divided by hash into shares, one for each
+        // digest.
         let key_hash = XxHash3_64::oneshot(record.key.unwrap_or_default());
         let is_in_share = key_hash.checked_rem(keys.shares) == Some(keys.share);
         // The first batch may begin before `self.next`. The map has no room for those records, and
@@ -203,7 +219,7 @@ impl Digest {
             return true;
         }
 
-        let counts = match record.key {
+        let is_last_value = match record.key {
             Some(key) if self.is_mapping => return self.latest.put(key, record.offset),
             Some(key) => {
                 record.value.is_some()
@@ -211,7 +227,7 @@ impl Digest {
             }
             None => keys.with_keyless && !self.is_mapping,
         };
-        if counts {
+        if is_last_value {
             let headers =
                 record.headers.flat_map(|header| [header.key, header.value.unwrap_or_default()]);
             let fields = record.value.into_iter().chain(headers);
@@ -242,7 +258,7 @@ impl Digest {
 }
 
 /// The answer for a log that has lost records which the digest needs.
-fn overtaken() -> Answer {
+fn log_changed_answer() -> Answer {
     Answer::Unknown("retention or compaction has changed its log meanwhile".into())
 }
 
@@ -254,7 +270,7 @@ fn advise(file: &dyn File, from: u64, to: u64, advice: Advice) {
 }
 
 /// Whether the file system says that the bytes from `from` to `to` are not in the page cache, by two samples.
-fn is_cold(file: &dyn File, from: u64, to: u64) -> bool {
+fn is_uncached(file: &dyn File, from: u64, to: u64) -> bool {
     [from.midpoint(to), to.saturating_sub(1)].into_iter().any(|position| {
         file.read_cached_at(&mut [0], position)
             .is_err_and(|error| error.kind() == ErrorKind::WouldBlock)

@@ -1,5 +1,8 @@
 //! The data key that a log writes with, and the periodic maintenance of its keys.
 //!
+//! Each encrypted segment has a random *data key*, which is stored encrypted by a *master key*. The
+//! topic's setting `encryption.key` names that master key.
+//!
 //! All batches of a segment have the same key, or none. If the topic's setting or the master key has changed, the next
 //! append begins a new segment.
 //!
@@ -87,11 +90,12 @@ impl Log {
         self.settings.encryption_key.as_ref().or(self.kept_master.as_ref())
     }
 
-    /// Returns the master key that the log keeps using while the topic's setting is missing. `None`
-    /// if the setting is there, or if the log is not encrypted.
+    /// Returns the fallback master key: the one that the log has used last, and goes on using while
+    /// the topic's `encryption.key` is missing. `None` if the setting is there, or if the log is
+    /// not encrypted.
     ///
     /// Fails with `KAFKA_STORAGE_ERROR` if the log is encrypted and its master key is unknown.
-    fn find_kept_master(&self) -> Result<Option<Arc<str>>, Error> {
+    fn find_fallback_master(&self) -> Result<Option<Arc<str>>, Error> {
         if self.settings.encryption_key.is_some() || self.settings.encryption_off {
             return Ok(None);
         }
@@ -101,12 +105,16 @@ impl Log {
         let newest = segments.iter().rfind(|segment| segment.size() > 0);
         // If plain records follow all encrypted ones, the encryption was switched off on purpose.
         if let Some(newest) = newest
-            && keys.base_offset.is_none_or(|keyed| keyed < newest.base_offset())
+            && keys
+                .base_offset
+                .is_none_or(|last_encrypted_base| last_encrypted_base < newest.base_offset())
             && newest.data_key_id()?.is_none()
         {
             return Ok(None);
         }
 
+        // The log has encrypted records or damaged keys. Writing plain records could expose
+        // secrets.
         if keys.master.is_none() && (newest.is_some() || keys.has_damaged) {
             let text = format!(
                 "{} is encrypted, and neither encryption.key nor its data keys name a master key: set encryption.key, to none for plain records",
@@ -158,17 +166,17 @@ impl Log {
     /// Chooses the data key for the next batches, and creates a key if they are the first batches
     /// of their segment. Fails with `KAFKA_STORAGE_ERROR` if the topic's master key is missing.
     pub(super) fn choose_data_key(&mut self) -> Result<(), Error> {
-        let kept = self.find_kept_master()?;
-        if let Some(master) = kept.as_ref()
+        let fallback = self.find_fallback_master()?;
+        if let Some(master) = fallback.as_ref()
             && self.kept_master.is_none()
         {
             tracing::warn!(partition = %self.topic_partition, %master,
                 "encryption.key is missing, so the log keeps its master key: set it again, to none for plain records");
         }
-        self.kept_master = kept;
+        self.kept_master = fallback;
 
-        let wanted = self.settings.encryption_key.as_ref().or(self.kept_master.as_ref());
-        if wanted.is_none() && matches!(self.active.encryption, Encryption::Plain) {
+        let wanted_master = self.settings.encryption_key.as_ref().or(self.kept_master.as_ref());
+        if wanted_master.is_none() && matches!(self.active.encryption, Encryption::Plain) {
             return Ok(());
         }
 
@@ -181,11 +189,13 @@ impl Log {
 
         // Only an empty segment can change its key.
         if self.active.segment.size() == 0 && self.is_encrypted_otherwise() {
-            self.active.encryption = match wanted {
+            self.active.encryption = match wanted_master {
                 None => Encryption::Plain,
                 Some(master) => {
                     let base_offset = self.active.segment.base_offset();
                     let key = self.place.add_data_key(base_offset, master)?;
+                    // The next flush must sync the key file, which may be new, along with the
+                    // records.
                     self.unsynced.keys_changed();
                     self.unsynced.names_changed();
                     Encryption::With(key)
@@ -211,7 +221,7 @@ impl Log {
             .filter_map(|path| path.file_name()?.to_str())
             .filter_map(names::leading_offset)
             .collect();
-        let master = self.settings.encryption_key.clone().or(self.find_kept_master()?);
+        let master = self.settings.encryption_key.clone().or(self.find_fallback_master()?);
         KeysTask::prepare(&self.place, self.view.segments(), &waiting, master)
     }
 }

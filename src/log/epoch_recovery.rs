@@ -84,9 +84,12 @@ fn epochs_of_batches(segments: &[Arc<Segment>], end: Offset) -> Result<Epochs, E
     Ok(epochs)
 }
 
-/// Adds the epochs of deleted records that have reappeared because the log start offset was not checkpointed before a
-/// crash. Without them, a leader would tell a follower that the epoch before the first known one includes these
-/// offsets.
+/// Completes the `stored` leader epochs, so that they cover the whole log from the offset `start`
+/// to the offset `end`. The missing ones are read from the batches.
+///
+/// Deleted records reappear if the log start offset was not checkpointed before a crash, but their
+/// epochs may be gone from the file. Without them, a leader would tell a follower that the epoch
+/// before the first known one includes these offsets.
 pub(super) fn with_earlier_epochs(
     stored: Epochs,
     segments: &[Arc<Segment>],
@@ -103,10 +106,12 @@ pub(super) fn with_earlier_epochs(
     };
 
     let mut merged = epochs_of_batches(segments, first.start_offset)?;
+    // The earlier batches have no epoch to add, or contradict the file, which then wins.
     if merged.latest().is_none_or(|last| last.epoch > first.epoch) {
         return Ok(stored);
     }
     for entry in stored.entries() {
+        // The first stored epoch may have begun earlier, and is then in `merged` already.
         if merged.latest().is_some_and(|last| last.epoch < entry.epoch) {
             merged.assign(entry.epoch, entry.start_offset);
         }

@@ -199,12 +199,16 @@ impl FlushTask {
         for segment in &self.sealed {
             segment.sync_indexes()?;
         }
+        // Of the active segment's indexes only that of aborted transactions is synced. The other
+        // two are rebuilt after a crash.
         self.active.sync_aborted()?;
+
         let dir = self.place.dir();
-        let written = self.written.iter().map(|name| dir.join(name));
-        for path in self.snapshots.iter().cloned().chain(written) {
+        let small_files = self.written.iter().map(|name| dir.join(name));
+        for path in self.snapshots.iter().cloned().chain(small_files) {
             match self.place.files.open(&path) {
                 Ok(file) => file.fdatasync()?,
+                // The file was removed since the task was prepared.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error.into()),
             }
@@ -254,8 +258,12 @@ impl Log {
             .filter(|segment| segment.base_offset() < up_to)
             .map(|segment| Ok((segment.clone(), segment.file()?)))
             .collect::<io::Result<Vec<_>>>()?;
+
+        // The closed segments whose index files are unsynced.
         let sealed = self.unsynced.indexes.values().map(|(_, segment)| segment.clone()).collect();
 
+        // The log's directory is synced if a file in it is new or renamed, and its parent if the
+        // log's directory itself may be new.
         let dir = self.dir();
         let mut dirs = Vec::new();
         if self.unsynced.names.is_some() {

@@ -36,7 +36,11 @@ impl Log {
         Ok(appended)
     }
 
-    /// Like [`Log::append_as_follower`], but never syncs: a sync that is due is left to the caller.
+    /// Appends a leader's batches, which have their offsets and epochs already, without syncing
+    /// them. A sync that is due is left to the caller.
+    ///
+    /// Stops at a batch with an epoch above `leader_epoch_max` (−1: no limit). Returns `None` if no
+    /// batch was appended. The errors are those of [`Log::append_as_follower`].
     pub fn append_unsynced(
         &mut self,
         records: &Bytes,
@@ -44,6 +48,9 @@ impl Log {
         now: Millis,
     ) -> Result<Option<Appended>, Error> {
         self.check_usable()?;
+
+        // Remember when an empty log began to copy its leader, and at which offset the batches of
+        // the current leader begin: see `Log::first_copy` and `Log::open_before_leader`.
         if self.active.segment.size() == 0 && self.size() == 0 {
             self.first_copy = Some((leader_epoch_max, now));
         }
@@ -51,6 +58,7 @@ impl Log {
             self.followed_from = self.log_end_offset();
         }
 
+        // The buffer's memory is borrowed from the thread for this call, so idle logs hold none.
         self.buffer.take_spare();
         // If a batch is refused, the collected ones are dropped, except for those that a roll has written already.
         // These are in the log, in order, and the leader continues after them.
@@ -65,6 +73,7 @@ impl Log {
         // Staged batches are left over only after an error; drop them from the producers' state.
         self.producers.drop_staged();
         if base_offset.is_err() {
+            // An epoch is stored before its first batch, which may now be missing.
             self.drop_unwritten_epochs();
         }
 
@@ -152,7 +161,7 @@ impl Log {
     ) -> Result<Option<Offset>, Error> {
         self.begin_buffer()?;
         let refuse = |error: RecordsError| ApiError::new(error.code(), error.to_string());
-        let mut first = None;
+        let mut first_offset = None;
         let mut position = 0;
 
         for batch in split(records) {
@@ -175,23 +184,28 @@ impl Log {
                 return Err(ApiError::new(ErrorCode::OffsetOutOfRange, text).into());
             }
 
-            // A mirror's leader has a higher epoch than its batches, and may have recorded that
-            // epoch without any records.
-            if first.is_none() && (0..self.latest_epoch).contains(&header.partition_leader_epoch) {
+            // A mirror (a topic that copies one of another cluster) keeps the epochs of the
+            // source's batches. Its leader has a higher epoch, which the log may have recorded
+            // without any records. Such an epoch must go before a batch of a lower one can follow.
+            if first_offset.is_none()
+                && (0..self.latest_epoch).contains(&header.partition_leader_epoch)
+            {
                 self.drop_epochs_without_records()?;
             }
 
             self.make_room(&header, extra_referenced_bytes(&header, batch.bytes()), now)?;
             self.assign_epoch(header.partition_leader_epoch, header.base_offset)?;
             if header.has_producer_id() {
+                // Replicated batches are not checked, so the empty append only supplies the origin.
                 let append = PendingAppend::new(Bytes::new(), Origin::Replication);
                 self.stage(&append, &header, batch.bytes())?;
             }
-            first.get_or_insert(header.base_offset);
-            self.buffer.push(&header, records, position, false);
+            first_offset.get_or_insert(header.base_offset);
+            let stamps_append_time = false;
+            self.buffer.push(&header, records, position, stamps_append_time);
             position += header.size_in_bytes();
         }
-        Ok(first)
+        Ok(first_offset)
     }
 
     /// Removes the epochs that begin at the log end. If their file cannot be written, they stay.
@@ -205,14 +219,18 @@ impl Log {
     }
 
     /// Rolls a new segment if the batch does not fit, after writing the batches buffered before it.
-    /// `referenced_bytes` is what a reference to a diskless batch adds to its stored size.
+    ///
+    /// In a diskless topic the log has small references to batches in object storage, which count
+    /// with the size of those batches. `referenced_bytes` is the difference, or 0 for an ordinary
+    /// batch.
     fn make_room(
         &mut self,
         header: &BatchHeader,
         referenced_bytes: i64,
         now: Millis,
     ) -> Result<(), Error> {
-        let stored = header.size_in_bytes() as u64 + self.buffer.overhead(1);
+        let batch_count = 1;
+        let stored = header.size_in_bytes() as u64 + self.buffer.overhead(batch_count);
         let size = Size {
             bytes: stored.saturating_add_signed(referenced_bytes),
             max_timestamp: header.max_timestamp,
@@ -226,7 +244,8 @@ impl Log {
             // two segments looks like lost records. The exception is a gap that is too wide for the
             // 32-bit relative offsets of one segment.
             let is_far = header.last_offset() - self.log_end_offset() > Offset::from(i32::MAX);
-            self.roll(is_far.then_some(header.base_offset), now)?;
+            let new_base_offset = is_far.then_some(header.base_offset);
+            self.roll(new_base_offset, now)?;
             self.begin_buffer()?;
             self.buffer.next_offset = header.base_offset;
         }

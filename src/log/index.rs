@@ -203,8 +203,10 @@ impl<E: IndexEntry> Index<E> {
         Ok(last)
     }
 
-    /// Appends an entry. It is written to the file later, and kept in memory while the disk is full. An entry that does
-    /// not grow is ignored: the newest timestamp is added with each batch's entry, and has often not changed.
+    /// Appends an entry in memory. Entries are written to the file [`PENDING_MAX`] at a time.
+    ///
+    /// An entry that is not greater than the last one is ignored. That is usual for the time index,
+    /// which is offered the segment's newest timestamp again and again, changed or not.
     pub(crate) fn push(
         &self,
         files: &dyn Files,
@@ -212,6 +214,7 @@ impl<E: IndexEntry> Index<E> {
         entry: E,
     ) -> io::Result<()> {
         let mut state = self.0.write();
+        // The file has never been read, so its last entry is not known yet.
         if state.stored.is_none() {
             state.load(files, &path())?;
         }
@@ -225,6 +228,7 @@ impl<E: IndexEntry> Index<E> {
             return Ok(());
         }
         match state.store(files, &path()) {
+            // On a full disk the entries stay in memory, and are written with a later call.
             Err(error) if is_shortage(&error) => Ok(()),
             stored => stored,
         }
@@ -333,12 +337,14 @@ impl<E: IndexEntry> State<E> {
                 Some(entry) if entries.last().is_none_or(|last| entry.follows(*last)) => {
                     entries.push(entry)
                 }
+                // Padding or damage: the index ends here.
                 _ => break,
             }
         }
 
         self.has_invalid_tail |= bytes.len() != entries.len() * E::SIZE;
         self.stored = Some(entries.len());
+        // Until now `self.entries` had only the entries that are not written yet.
         entries.append(&mut self.entries);
         self.last = entries.last().copied();
         self.entries = entries;
@@ -349,7 +355,7 @@ impl<E: IndexEntry> State<E> {
     /// Appends the pending entries to the file, and cuts off its invalid tail. Does nothing if the
     /// file has never been read, because the index is then unchanged.
     fn store(&mut self, files: &dyn Files, path: &Path) -> io::Result<()> {
-        let Some(stored) = self.stored else { return Ok(()) };
+        let Some(stored_count) = self.stored else { return Ok(()) };
         let pending = self.pending();
         let count = pending.len();
         if count == 0 && !self.has_invalid_tail {
@@ -362,17 +368,18 @@ impl<E: IndexEntry> State<E> {
         }
         self.written = true;
         // If no entry is stored, the content of the file is invalid, and creating it again empties it.
-        let file = if stored == 0 { files.create(path)? } else { files.open(path)? };
-        let position = (stored * E::SIZE) as u64;
+        let file = if stored_count == 0 { files.create(path)? } else { files.open(path)? };
+        let position = (stored_count * E::SIZE) as u64;
         if !bytes.is_empty() {
             file.write_at(&bytes, position)?;
         }
-        if self.has_invalid_tail && stored > 0 {
+        if self.has_invalid_tail && stored_count > 0 {
             file.truncate(position + bytes.len() as u64)?;
         }
 
         self.has_invalid_tail = false;
-        self.stored = Some(stored + count);
+        self.stored = Some(stored_count + count);
+        // An index that is not loaded keeps only its unwritten entries in memory.
         if !self.loaded {
             self.entries.clear();
         }

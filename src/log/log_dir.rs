@@ -117,23 +117,23 @@ impl LogDir {
     }
 }
 
-/// Locks the log directory `path`, which is created if it does not exist, and reads the files that
-/// describe it. `index` is its position among the node's log directories.
+/// Locks the log directory `path`, which is created if it does not exist. Reads its marker of a
+/// clean stop, its `meta.properties`, its checkpoints, and the journal (write-ahead log) that the
+/// last process has left. `index` is its position among the node's log directories.
 pub(super) fn open(
-    shared: &Arc<dyn Files>,
+    shared_files: &Arc<dyn Files>,
     path: &Path,
     index: usize,
     failures: &Arc<Failures>,
 ) -> Result<LogDir, Error> {
-    let files = &**shared;
+    let files = &**shared_files;
     files.create_dir(path).map_err(Error::io(path.display()))?;
-    let lock = files.lock(&path.join(LOCK)).map_err(Error::io(path.display()))?;
-    let lock = lock.ok_or_else(|| {
-        Error::Config(format!(
+    let Some(lock) = files.lock(&path.join(LOCK)).map_err(Error::io(path.display()))? else {
+        return Err(Error::Config(format!(
             "The file .lock in {} is held. Another process is using this directory.",
             path.display()
-        ))
-    })?;
+        )));
+    };
 
     let marker = path.join(CLEAN_SHUTDOWN);
     let marker_content = match files.read(&marker) {
@@ -142,15 +142,20 @@ pub(super) fn open(
         Err(error) => return Err(Error::io(marker.display())(error)),
     };
 
+    let clean_shutdown = marker_content.is_some();
+
     let properties = MetaProperties::read(files, path)?;
-    let journal = Journal::open(shared.clone(), path, marker_content.is_some())?;
+    let journal = Journal::open(shared_files.clone(), path, clean_shutdown)?;
     let checkpointed = CheckpointedOffsets::read(files, path)?;
+    let earlier_ids = directory_ids::read(files, path).map_err(Error::io(path.display()))?;
+
     Ok(LogDir {
         path: path.to_owned(),
         properties,
-        earlier_ids: directory_ids::read(files, path).map_err(Error::io(path.display()))?,
-        clean_shutdown: marker_content.is_some(),
-        had_failed_sync: marker_content.is_none() && failed_sync::is_noted(files, path),
+        earlier_ids,
+        clean_shutdown,
+        // A clean stop has synced everything, so an earlier failed sync no longer matters.
+        had_failed_sync: !clean_shutdown && failed_sync::is_noted(files, path),
         previous_broker_epoch: marker_content.as_deref().and_then(broker_epoch),
         index,
         failures: failures.clone(),

@@ -100,8 +100,8 @@ fn first_since(
 
 /// Finds the first record for which `wanted` is true, in the batches of `segment` from `offset` on.
 ///
-/// If `wanted` accepts any record of a batch, it must also accept the batch's largest timestamp:
-/// other batches are skipped by their headers.
+/// Each batch is first tested by its header: `wanted` gets a stand-in record with the batch's
+/// newest timestamp. It must accept that stand-in if it accepts any record of the batch.
 fn find(
     segment: &Arc<Segment>,
     offset: Offset,
@@ -119,13 +119,13 @@ fn find(
         scanner.next_header().map_err(|bad| corrupt(scanner.position(), &bad))?
     {
         // If the newest timestamp of the batch is not wanted, no record of it is.
-        let newest = PartialRecord {
+        let stand_in = PartialRecord {
             offset: Offset::MAX,
             timestamp: located.header.max_timestamp,
             key_size: -1,
             value_size: -1,
         };
-        if !wanted(&newest) {
+        if !wanted(&stand_in) {
             continue;
         }
 
@@ -133,6 +133,8 @@ fn find(
         batch.check_crc().map_err(|bad| corrupt(located.position, &bad.into()))?;
         let batch = segment.place().plain(batch, &mut buffer)?;
         let leader_epoch = located.header.partition_leader_epoch;
+        // A diskless topic's log has only a reference to a batch in object storage. The caller must
+        // fetch that batch to find the exact record.
         if is_reference(batch.header()) {
             let timestamp = located.header.max_timestamp;
             let offset = located.header.base_offset;

@@ -63,6 +63,7 @@ fn fill(place: &Arc<Place>, dir: &Path, options: &OpenOptions) -> Result<Loaded,
     Ok(Loaded {
         segments: vec![segment],
         log_start_offset: start,
+        // No records are missing before the start of a new log.
         explained_start: start,
         log_end_offset: start,
         recovery_point: if options.clean_shutdown {

@@ -94,21 +94,17 @@ impl MetaProperties {
             .map_err(Error::io(path.display()))
     }
 
-    /// Parses the file's text. The second result is whether it is marked as having a journal.
+    /// Parses the file's text. The second result is whether the version marks the directory as
+    /// having a journal (a write-ahead log). The error says what is wrong with the text.
     fn decode(text: &str) -> Result<(Self, bool), String> {
         let values = properties(text);
-        let number = |key: &str| {
-            let value = values.get(key).map(|value| value.parse::<i32>());
-            value.transpose().map_err(|_| format!("{key} is not a number"))
-        };
-
-        let stored_version = number("version")?.ok_or("no version")?;
+        let stored_version = parse_number(&values, "version")?.ok_or("no version")?;
         let has_journal = stored_version >= JOURNAL_VERSIONS;
         let version = if has_journal { stored_version - JOURNAL_VERSIONS } else { stored_version };
 
         let node_id = match version {
-            0 => number("broker.id")?,
-            1 => number("node.id")?,
+            0 => parse_number(&values, "broker.id")?,
+            1 => parse_number(&values, "node.id")?,
             _ => return Err(format!("version {stored_version} is unknown")),
         };
         let cluster_id = values.get("cluster.id").cloned();
@@ -140,6 +136,12 @@ impl MetaProperties {
         }
         text
     }
+}
+
+/// Parses the value of `key` as a number. Returns `None` if the key is missing.
+fn parse_number(values: &BTreeMap<String, String>, key: &str) -> Result<Option<i32>, String> {
+    let value = values.get(key).map(|value| value.parse::<i32>());
+    value.transpose().map_err(|_| format!("{key} is not a number"))
 }
 
 /// The keys and values of a properties file. Continuation lines are not supported, since neither Kafka nor this node

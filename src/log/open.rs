@@ -73,7 +73,9 @@ impl Log {
         Self::open_for(view, files, dir, settings, options)
     }
 
-    /// Like [`Log::open`], but publishes the log to an existing view, which may have readers.
+    /// Opens the log in the directory `dir`, or creates it, and recovers it if it was not closed
+    /// cleanly. Its segments and offsets are published to `view`, the side of a log that readers
+    /// share, which may have readers already.
     pub(crate) fn open_for(
         view: Arc<PartitionView>,
         files: Arc<dyn Files>,
@@ -84,6 +86,9 @@ impl Log {
         let data_keys = DataKeys::new(options.master_keys.clone(), view.topic_partition());
         let place = Place::new(files, options.cache.clone(), dir.to_owned(), data_keys);
         let loaded = recovery::load(&place, view.topic_partition(), &settings, options)?;
+
+        // Records are known to have been deleted on purpose only up to this offset. If the log
+        // starts later, the records in between may have been lost.
         let explained_start = loaded.explained_start;
         let mut log = Self::assemble(view, place, settings, options, loaded);
         log.load_removals(explained_start, options)?;
@@ -100,6 +105,7 @@ impl Log {
             ignore_shortage(log.store_epochs())?;
         }
 
+        // With an empty active segment, the log may end in offsets that have no records.
         if log.active.segment.size() == 0 {
             log.find_final_gap();
         }
@@ -154,7 +160,8 @@ pub(super) fn ignore_shortage(written: Result<(), Error>) -> Result<(), Error> {
     }
 }
 
-/// Returns the files of a log that may not be synced, because an earlier process has written them.
+/// Returns the files of a log that was just opened which the next flush must sync: those that the
+/// last process may have left unsynced, and those that the recovery has written.
 pub(super) fn find_unsynced(loaded: &Loaded, options: &OpenOptions) -> Unsynced {
     let mut unsynced = Unsynced::default();
     let was_closed_cleanly = options.clean_shutdown && !loaded.new_dir;
@@ -179,6 +186,7 @@ pub(super) fn find_unsynced(loaded: &Loaded, options: &OpenOptions) -> Unsynced 
     let segments_below =
         loaded.segments.partition_point(|segment| segment.base_offset() < loaded.recovery_point);
     for (index, segment) in loaded.segments.iter().enumerate() {
+        // The last segment that begins below the recovery point, or a later one.
         let is_near_end = index + 1 >= segments_below;
         if segment.has_written_indexes() || (!was_closed_cleanly && is_near_end) {
             unsynced.indexes_stored(segment);

@@ -1,8 +1,14 @@
-//! A closed segment, prepared for upload to remote storage. Any thread may do this; it reads the whole segment.
+//! A closed segment, prepared for upload to remote storage (tiered storage). Any thread may do
+//! this; it reads the whole segment.
 //!
 //! The remote segment may soon be the only copy, so every batch is checked, and the indexes are rebuilt from the
 //! batches. Encrypted batches are handed out decrypted: a remote segment is encrypted as a whole, and Kafka must be
-//! able to read it. For the same reason references are replaced with the real batches.
+//! able to read it. For the same reason the *references* of a diskless topic, which stand for
+//! batches in object storage, are replaced with the real batches.
+//!
+//! Both change the positions of the batches. So the segment is divided into *runs* of whole
+//! batches, whose positions are known in the file on the disk (*stored*) and in the upload
+//! (*plain*).
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -139,6 +145,8 @@ impl Segment {
         let file = self.file()?;
         let size = self.size();
         let mut indexing = self.check_whole(&*file, size, end, interval, replayed.as_mut())?;
+        // Complete the time index, and the list of runs, whose last entry is the end of the
+        // segment.
         indexing.add_newest();
         indexing.runs.push(RunStart { plain: indexing.size, stored: size });
         if indexing.has_transactions {
@@ -154,24 +162,28 @@ impl Segment {
             place: place.clone(),
             runs: runs.clone(),
         });
+        let file =
+            if indexing.is_encrypted { Arc::new(Decrypting { file, place, runs }) } else { file };
+        let max_timestamp = match indexing.newest {
+            Some(newest) => newest.timestamp,
+            None => self.newest_or_modified()?,
+        };
+        let transactions = txn_index::encode(&self.aborted()?);
+        let producers = match stored_snapshot {
+            Some(bytes) => bytes,
+            None => snapshot::encode(replayed.unwrap_or_default().active()),
+        };
+
         Ok(Original {
             references,
-            file: if indexing.is_encrypted {
-                Arc::new(Decrypting { file, place, runs })
-            } else {
-                file
-            },
+            file,
             size: indexing.size,
             is_encrypted: indexing.is_encrypted,
-            max_timestamp: match indexing.newest {
-                Some(newest) => newest.timestamp,
-                None => self.newest_or_modified()?,
-            },
+            max_timestamp,
             offset_index: indexing.offsets,
             time_index: indexing.times,
-            transactions: txn_index::encode(&self.aborted()?),
-            producers: stored_snapshot
-                .unwrap_or_else(|| snapshot::encode(replayed.unwrap_or_default().active())),
+            transactions,
+            producers,
             epochs: epochs::encode(&epochs).into_bytes(),
         })
     }
@@ -200,8 +212,8 @@ impl Segment {
             let corrupt = |bad: Bad| self.corrupt(located.position, &bad);
             let last = located.header.last_offset();
             // Check the offset's range separately: the batch's crc does not cover its base offset.
-            let offset = match u32::try_from(last - self.base_offset()) {
-                Ok(offset) if last < end => offset,
+            let relative_offset = match u32::try_from(last - self.base_offset()) {
+                Ok(relative_offset) if last < end => relative_offset,
                 _ => return Err(corrupt(Bad::Order(last))),
             };
             let batch = scanner.batch(&located).map_err(corrupt)?;
@@ -214,11 +226,13 @@ impl Segment {
                 producers.replay(&located.header, marker);
             }
 
+            // The indexes describe the upload: batches without encryption, and real ones for
+            // references.
             let plain = self.place().plain(batch, &mut buffer)?;
             let reference = Reference::of(&plain)?;
             indexing.has_references |= reference.is_some();
             let len = reference.map_or(plain.bytes().len() as u64, |real| real.size.into());
-            indexing.add(&located, offset, len, u64::from(interval));
+            indexing.add(&located, relative_offset, len, u64::from(interval));
         }
         Ok(indexing)
     }
@@ -261,13 +275,15 @@ struct Decrypting {
 }
 
 impl File for Decrypting {
-    /// Decrypts each run that overlaps the wanted bytes, and copies these out of it.
+    /// Reads decrypted bytes at `position` of the plain segment: decrypts each run that overlaps
+    /// them, and copies the wanted part out of it.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let first = self.runs.partition_point(|run| run.plain <= position).saturating_sub(1);
-        let mut done = 0;
+        let mut copied = 0;
         let mut plain = Vec::new();
+        // Each pair is the start of a run, and that of the next one.
         for run in self.runs[first..].windows(2) {
-            if done == buffer.len() {
+            if copied == buffer.len() {
                 break;
             }
 
@@ -281,13 +297,14 @@ impl File for Decrypting {
                 .decrypt(&stored, &mut plain)
                 .map_err(|error| io::Error::other(error.to_string()))?;
 
-            let from = usize::try_from(position + done as u64 - start.plain).unwrap_or(usize::MAX);
+            let from =
+                usize::try_from(position + copied as u64 - start.plain).unwrap_or(usize::MAX);
             let wanted = plain.get(from..).unwrap_or_default();
-            let len = wanted.len().min(buffer.len() - done);
-            buffer[done..done + len].copy_from_slice(&wanted[..len]);
-            done += len;
+            let len = wanted.len().min(buffer.len() - copied);
+            buffer[copied..copied + len].copy_from_slice(&wanted[..len]);
+            copied += len;
         }
-        Ok(done)
+        Ok(copied)
     }
 
     fn len(&self) -> io::Result<u64> {

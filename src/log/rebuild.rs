@@ -29,11 +29,12 @@ pub(super) fn rebuild_producers(
     now: Millis,
 ) -> Result<Producers, Error> {
     let mut producers = Producers::default();
-    let mut from = 0;
+    let mut replay_from = 0;
     // Records may already be old when they are written, so producers that wrote to the last segments do not expire.
     let recent_start =
         segments.get(segments.len().saturating_sub(2)).map(|segment| segment.base_offset());
 
+    // Try the snapshots from the newest one back. A damaged one leaves the set, so the loop ends.
     while let Some(offset) = snapshots.range(..=end).next_back().copied() {
         let path = place.dir().join(names::file(offset, names::SNAPSHOT));
         let decoded = match place.files.read(&path) {
@@ -45,7 +46,8 @@ pub(super) fn rebuild_producers(
         };
         match decoded {
             Ok(entries) => {
-                // The clock may be wrong and not compared yet, so a record must confirm its time.
+                // The node's clock may be wrong, and must not make producers expire. So the time
+                // counts only as far as the newest timestamp in the snapshot confirms it.
                 let newest = entries.iter().map(|(_, entry)| entry.last_timestamp).max();
                 let now = now.min(newest.unwrap_or(now));
                 for (id, entry) in entries {
@@ -55,7 +57,7 @@ pub(super) fn rebuild_producers(
                         producers.load(id, entry);
                     }
                 }
-                from = offset;
+                replay_from = offset;
                 break;
             }
             Err(what) => {
@@ -66,7 +68,7 @@ pub(super) fn rebuild_producers(
         }
     }
 
-    replay_all(segments, from..end, &mut producers)?;
+    replay_all(segments, replay_from..end, &mut producers)?;
     Ok(producers)
 }
 
@@ -88,6 +90,7 @@ impl Log {
     /// Reads a producer's earlier batches from the log, if `header` may repeat one that a snapshot has left out.
     pub(super) fn recall_batches(&mut self, header: &BatchHeader) {
         let Some(range) = self.producers.to_recall(header) else { return };
+        // A deliberate bug, which the simulator must find: the earlier batches stay unknown.
         if faults::is_planted("snapshot-has-one-batch") {
             return;
         }

@@ -80,7 +80,8 @@ pub(super) fn load(
     let Some(listing) = tidy::tidy(place)? else { return making::make(place, partition, options) };
     let segments = existing_segments(place, &listing.logs)?;
     let (epochs, epochs_intact) = read_epochs(place, &segments, listing.has_epochs)?;
-    let explained = explained_start(&epochs, epochs_intact, settings, options);
+    // Taken before the epochs change: up to this offset, records were deleted on purpose.
+    let explained_start = explained_start(&epochs, epochs_intact, settings, options);
 
     let mut loading = Loading {
         place,
@@ -96,10 +97,13 @@ pub(super) fn load(
     let epochs_before = loading.epochs.clone();
     let recovered = loading.recover()?;
     // The checkpointed start of the log may be above its end after a power loss.
-    let (log_end_offset, producers) = loading.settle_start(recovered)?;
+    let (log_end_offset, producers) = loading.apply_log_start(recovered)?;
     let Loading { segments, mut snapshots, mut epochs, gap, was_compacted, .. } = loading;
 
-    let first = segments.first().expect("`settle_start` leaves at least one segment").base_offset();
+    let first =
+        segments.first().expect("`apply_log_start` leaves at least one segment").base_offset();
+    // A tiered log may start before its first local segment. A deliberate bug, which the simulator
+    // must find, ignores that.
     let is_tiered = settings.tier.is_some() && !faults::is_planted("start-raised-to-local");
     let log_start_offset = options.log_start_offset.max(if is_tiered { 0 } else { first });
 
@@ -111,6 +115,7 @@ pub(super) fn load(
     epochs.truncate_from_start(log_start_offset);
 
     remove_snapshots(place, &snapshots.split_off(&(log_end_offset + 1)))?;
+    // After a crash, the check of the records has rebuilt the producers already.
     let producers = match producers {
         Some(producers) => producers,
         // A clean stop writes a snapshot if there are producers.
@@ -137,7 +142,7 @@ pub(super) fn load(
     Ok(Loaded {
         segments,
         log_start_offset,
-        explained_start: explained.min(log_start_offset),
+        explained_start: explained_start.min(log_start_offset),
         log_end_offset,
         recovery_point,
         epochs,
@@ -213,10 +218,11 @@ struct Checked {
 }
 
 impl Loading<'_> {
-    /// Rebuilds the indexes of the segments at `bases`, which have no index files.
+    /// Rebuilds the indexes of the segments with the base offsets `bases`, which lack an index
+    /// file.
     fn rebuild_missing(&mut self, bases: &BTreeSet<Offset>) -> Result<(), Error> {
         // The indexes above the recovery point are rebuilt when those segments are checked.
-        let trusted = if self.options.clean_shutdown {
+        let trusted_count = if self.options.clean_shutdown {
             usize::MAX
         } else {
             self.segment_index(self.options.recovery_point)
@@ -224,7 +230,7 @@ impl Loading<'_> {
         let unindexed: Vec<_> = self
             .segments
             .iter()
-            .take(trusted)
+            .take(trusted_count)
             .filter(|segment| bases.contains(&segment.base_offset()) && segment.size() > 0)
             .cloned()
             .collect();
@@ -233,21 +239,24 @@ impl Loading<'_> {
             tracing::warn!(path = %segment.path(names::LOG).display(), "rebuilding a missing index");
             // Do the transaction index first: once the other indexes exist, nothing shows that it may be lost.
             if self.place.files.len(&segment.path(names::TXN_INDEX)).is_err() {
+                // The scan for aborted transactions needs the producers at the segment's beginning.
+                // `aborted` runs that scan, and stores its result in the index file.
                 self.restore_snapshot(segment.base_offset())?;
                 segment.suspect_aborted()?;
                 segment.aborted()?;
             }
 
             segment.clear_indexes();
-            self.index_closed(segment, 0, segment.base_offset())?;
+            let first_position = 0;
+            self.index_closed(segment, first_position, segment.base_offset())?;
             // Sync the rebuilt indexes now: the next start trusts any that exist, and a flush may be days away.
             ignore_shortage(segment.sync_indexes())?;
         }
         Ok(())
     }
 
-    /// Writes the producers' snapshot at the beginning of a segment, if it is missing and can be derived from earlier
-    /// segments.
+    /// Writes the producers' snapshot at `offset`, the beginning of a segment, if it is missing and
+    /// can be derived from earlier segments.
     fn restore_snapshot(&mut self, offset: Offset) -> Result<(), Error> {
         let first = self.segments.first().map_or(offset, |first| first.base_offset());
         if first == offset || self.snapshots.contains(&offset) {
@@ -257,8 +266,9 @@ impl Loading<'_> {
         let place = self.place;
         let snapshots = &mut self.snapshots;
         let now = self.options.now;
+        let never_expire = Millis::MAX;
         let producers =
-            match rebuild_producers(place, &self.segments, snapshots, offset, Millis::MAX, now) {
+            match rebuild_producers(place, &self.segments, snapshots, offset, never_expire, now) {
                 // A damaged batch prevents the snapshot; readers will report the damage.
                 Err(Error::Corrupt(_)) => return Ok(()),
                 producers => producers?,
@@ -297,10 +307,12 @@ impl Loading<'_> {
     }
 
     /// Checks all batches from the last indexed one below `recovery_point` on, and rebuilds the
-    /// producers and the leader epochs from them.
+    /// producers and the leader epochs from them. Returns the log end offset and the producers.
     fn recover_from(&mut self, recovery_point: Offset) -> Result<Recovered, Error> {
         let index = self.segment_index(recovery_point);
         let first = self.segments[index].clone();
+        // If the log was synced exactly up to a roll, the previous segment's indexes may be
+        // incomplete.
         if index > 0 && first.base_offset() == recovery_point && self.settings.syncs_records() {
             self.complete_indexes(index - 1, recovery_point)?;
         }
@@ -318,6 +330,8 @@ impl Loading<'_> {
             now,
         )?;
 
+        // Forget the epochs that begin after `offset`: the check finds them again in the valid
+        // batches.
         let mut epochs = std::mem::take(&mut self.epochs);
         epochs.truncate_from_end(offset + 1);
         let checked = self.check_tail(index, position, offset, &mut producers, &mut epochs);
@@ -344,7 +358,9 @@ impl Loading<'_> {
         let size = segment.size();
         let mut producers = Producers::default();
         let mut epochs = Epochs::default();
-        let checked = self.check(segment, position, offset, &mut producers, &mut epochs, false)?;
+        let may_cut = false;
+        let checked =
+            self.check(segment, position, offset, &mut producers, &mut epochs, may_cut)?;
         if let Some(why) = checked.bad {
             tracing::error!(path = %segment.path(names::LOG).display(), %why, "a closed segment is damaged");
             // Nothing is cut below the recovery point: readers that come to the damage get an error (`verify`).
@@ -353,8 +369,10 @@ impl Loading<'_> {
         ignore_shortage(segment.store_indexes())
     }
 
-    /// Checks the segments from the index `first` on, beginning with the batch at `position`, whose
-    /// first offset is `offset`. Returns the log end offset.
+    /// Checks the segments from the index `first` on, beginning with the batch at the byte
+    /// `position`, whose first offset is `offset`. Adds the valid batches to `producers` and
+    /// `epochs`, and notes in `self.gap` the first offset from which records are missing. Returns
+    /// the log end offset.
     ///
     /// The log ends at the first damaged batch: its file is cut there, and the later segments are
     /// removed, because their offsets would not continue the log.
@@ -381,28 +399,17 @@ impl Loading<'_> {
                 segment.clear_indexes();
             }
 
-            // Put back what a damaged journal still has for this segment, then check the batches.
-            self.options
-                .mending
-                .mend(&segment, position, offset, &self.options.owner)
-                .map_err(Error::io(segment.path(names::LOG).display()))?;
-            let size = segment.size();
+            let size = self.mend_from_journal(&segment, position, offset)?;
             // An earlier process may have written the transaction index without syncing it.
             segment.mark_aborted_unsynced();
-            let checked = self.check(&segment, position, offset, producers, epochs, true)?;
+            let may_cut = true;
+            let checked = self.check(&segment, position, offset, producers, epochs, may_cut)?;
+            // The check has found the aborted transactions from `offset` on. The first reader
+            // compares the earlier entries of the index with the batches.
             segment.suspect_aborted()?;
             segment.replace_aborted(offset, &checked.aborted)?;
 
-            // After a failed sync, the page cache may have records that the disk lacks.
-            if (self.options.reopened || self.settings.syncs_records())
-                && let Err(error) = rewrite(&segment, position)
-            {
-                if !error.is_shortage() {
-                    return Err(error);
-                }
-                // The log stays readable; recording a sync failure makes the next flush retry the rewrite.
-                self.place.sync_failures.add();
-            }
+            self.rewrite_if_sync_may_have_failed(&segment, position)?;
             // Store a closed segment's indexes now, because they are never written again.
             if index + 1 < self.segments.len() {
                 ignore_shortage(segment.store_indexes())?;
@@ -410,6 +417,7 @@ impl Loading<'_> {
 
             position = 0;
             offset = checked.next_offset;
+            // Offsets that are skipped within a segment show that the log was once compacted.
             self.was_compacted |= checked.has_skips && self.gap.is_none();
             // No checksum covers a batch's offset, so a skip in the last batch may be a flipped
             // bit. Only a following segment that continues these offsets rules that out.
@@ -428,6 +436,45 @@ impl Loading<'_> {
             break;
         }
         Ok(offset)
+    }
+
+    /// Puts back the batches that a damaged journal (the log directory's write-ahead log) still has
+    /// for `segment`, behind its trusted batch at `position` and `offset`. Returns the segment's
+    /// new size.
+    fn mend_from_journal(
+        &self,
+        segment: &Segment,
+        position: u64,
+        offset: Offset,
+    ) -> Result<u64, Error> {
+        self.options
+            .mending
+            .mend(segment, position, offset, &self.options.owner)
+            .map_err(Error::io(segment.path(names::LOG).display()))?;
+        Ok(segment.size())
+    }
+
+    /// Writes the records of `segment` from `position` on again, if a sync of them may have failed.
+    /// The page cache may then have records that the disk lacks, and no later sync would write
+    /// them.
+    fn rewrite_if_sync_may_have_failed(
+        &self,
+        segment: &Arc<Segment>,
+        position: u64,
+    ) -> Result<(), Error> {
+        if !self.options.reopened && !self.settings.syncs_records() {
+            return Ok(());
+        }
+        match rewrite(segment, position) {
+            Ok(_) => Ok(()),
+            // The log stays readable; recording a sync failure makes the next flush retry the
+            // rewrite.
+            Err(error) if error.is_shortage() => {
+                self.place.sync_failures.add();
+                Ok(())
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Ends the log at the damaged batch at `offset`, and removes all later segments. The batch is
@@ -512,7 +559,7 @@ impl Loading<'_> {
         let mut has_skips = false;
         let mut last_skip = None;
 
-        let bad = loop {
+        let damage = loop {
             let (located, marker) = match self.next_valid_batch(&mut scanner, segment.base_offset())
             {
                 Ok(Some(located)) => located,
@@ -539,16 +586,17 @@ impl Loading<'_> {
             }
             last_epoch = header.partition_leader_epoch;
 
-            // A lost write leaves invalid bytes, so skipped offsets are those of a compaction or a mirror's source.
+            // A lost write leaves invalid bytes, not skipped offsets. Those come from an earlier
+            // compaction, or from the source of a mirrored topic, and the caller must know of them.
             if !self.settings.compact {
                 last_skip = self.first_missing(next_offset, header.base_offset);
                 has_skips |= last_skip.is_some();
             }
 
             if header.has_producer_id()
-                && let Some((txn, stable)) = producers.replay(header, marker)
+                && let Some((txn, last_stable_offset)) = producers.replay(header, marker)
             {
-                aborted.extend(AbortedTxn::from_completed(&txn, stable));
+                aborted.extend(AbortedTxn::from_completed(&txn, last_stable_offset));
             }
             // As in an append, the first batch with the newest timestamp counts.
             if header.max_timestamp > newest.timestamp {
@@ -568,11 +616,12 @@ impl Loading<'_> {
 
         segment.set_newest(newest);
         segment.set_size(end);
-        Ok(Checked { next_offset, has_skips, last_skip, aborted, bad })
+        Ok(Checked { next_offset, has_skips, last_skip, aborted, bad: damage })
     }
 
-    /// Reads the next batch, and checks its offsets, its crc and that its data key exists. Also
-    /// returns the batch's transaction marker, if it is a control batch.
+    /// Reads the next batch of the segment that begins at `base_offset`, and checks its offsets,
+    /// its crc, and that its key exists if it is encrypted. Also returns its transaction marker, if
+    /// it is one.
     fn next_valid_batch(
         &self,
         scanner: &mut Scanner<'_>,
@@ -586,7 +635,9 @@ impl Loading<'_> {
         let batch = scanner.batch(&located)?;
         batch.check_crc()?;
 
-        // Data keys of batches below the recovery point were synced: if one is missing, somebody removed it.
+        // A power loss may have kept an unsynced batch and lost its key, which counts as a torn
+        // write. The keys of batches below the recovery point were synced: if one is missing,
+        // somebody removed it, and the batch must not be cut off.
         if is_encrypted(&located.header)
             && located.header.base_offset >= self.options.recovery_point
         {
@@ -604,9 +655,12 @@ impl Loading<'_> {
         Ok(Some((located, marker)))
     }
 
-    /// Applies the log start offset. If all records are below it, the log becomes empty, without producers. Takes and
-    /// returns the result of [`Loading::recover`].
-    fn settle_start(&mut self, mut recovered: Recovered) -> Result<Recovered, Error> {
+    /// Applies the checkpointed log start offset. If the log ends below it, the log becomes empty,
+    /// without producers. Creates a segment if none is left.
+    ///
+    /// `recovered` is the log end offset and the producers, which are returned as they are
+    /// afterwards.
+    fn apply_log_start(&mut self, mut recovered: Recovered) -> Result<Recovered, Error> {
         let (log_end_offset, _) = recovered;
         let start = self.options.log_start_offset;
         if log_end_offset < start {

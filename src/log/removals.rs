@@ -1,5 +1,8 @@
 //! Records which offsets have left a log, and why, so that replicas can tell a deletion from a
 //! loss.
+//! A log's start is *explained* if retention or a command is known to have deleted the records
+//! before it. Records between the explained start and the real one are *missing*.
+//!
 //!
 //! They are stored in [`names::REMOVALS`], as one line: a version, four offsets and a checksum. Kafka and earlier
 //! releases would compact the log without updating that file, but they remove it when they open the log, because of
@@ -146,9 +149,12 @@ impl PartitionView {
 }
 
 impl Log {
-    /// Reads the file when the log is opened, and finds out whether records are missing before the
-    /// log's start. `explained` is the highest start that Kafka's files account for. Those files
-    /// are about to be rewritten, so a loss is stored here at once.
+    /// Reads the removals file when the log is opened, and finds out whether records are missing
+    /// before the log's start.
+    ///
+    /// `explained` is the offset up to which the leader epoch file and the checkpoint show that
+    /// records were deleted on purpose. Those files are about to be rewritten, so a loss is stored
+    /// here at once.
     pub(super) fn load_removals(
         &mut self,
         explained: Offset,
@@ -168,6 +174,7 @@ impl Log {
 
         let start = self.log_start_offset();
         let end = self.log_end_offset();
+        // Without the file, any tombstone up to the log end may be gone, and no loss is known.
         let [complete_from, compacted_to, missing_from, missing_to] =
             stored.unwrap_or([end, 0, 0, 0]);
         // A loss that was stored earlier still counts, unless a deletion has passed its end since.
@@ -182,6 +189,8 @@ impl Log {
         let shared = &self.view.removals;
         shared.set([complete_from, compacted_to, missing.start, missing.end]);
         shared.cleaned_to.store(options.cleaned.min(end), SeqCst);
+        // How far commands have deleted records is not stored. Only a tiered log's start counts as
+        // such.
         shared.ordered_start.store(if self.view.is_tiered() { start } else { 0 }, SeqCst);
         self.stored_removals = stored;
 
@@ -191,7 +200,8 @@ impl Log {
             return ignore_shortage(self.store_removals());
         }
 
-        // To lose the first version of the file is safe, so a start with many logs does not sync it.
+        // A compacted log needs the file. To lose its first version is safe, so it is not synced,
+        // which would slow down a start with many logs.
         if stored.is_none() && self.settings.compact {
             ignore_shortage(self.write_removals(Durability::None))
         } else {

@@ -149,8 +149,10 @@ impl Remaining {
 }
 
 impl Copying {
-    /// Copies batches from the leader or from a remote segment, until the segment is complete.
-    /// Returns the reason if a batch is damaged or does not match this log.
+    /// Copies the batches in `records`, from the leader or from a remote segment, until the segment
+    /// is complete. `start` is the log's local start offset, and `epochs` are its leader epochs.
+    ///
+    /// Returns `Some(reason)` if a batch is damaged or does not match this log.
     fn copy_fetched(
         &mut self,
         records: &Bytes,
@@ -171,7 +173,10 @@ impl Copying {
                 continue;
             }
 
-            if is_encrypted(header) || !self.remaining.take(header, start, epochs) {
+            // Another node's encrypted batch cannot be read here. `take` also counts the batch as
+            // copied.
+            let is_accepted = !is_encrypted(header) && self.remaining.take(header, start, epochs);
+            if !is_accepted {
                 let offset = header.base_offset;
                 let epoch = header.partition_leader_epoch;
                 return Ok(Some(format!(
@@ -188,9 +193,11 @@ impl Copying {
         let Self { old, remaining, output } = self;
         // A damaged header may block the search for the next batch. The leader's records then fill the gap.
         let Ok(Some(first)) = old.locate(remaining.next(start), old.size()) else { return Ok(()) };
+
         let file = old.file()?;
         let mut buffer = Vec::new();
         let mut scanner = Scanner::batches(&*file, first.position, old.size(), old.base_offset());
+
         while scanner.position() - first.position < STEP
             && let Ok(Some(located)) = scanner.next_header()
             && let Ok(stored) = scanner.batch(&located)
@@ -236,17 +243,22 @@ impl Log {
             return Ok(false);
         }
 
+        // While a segment is being rewritten, this call only resumes the repair.
         if self.repairs.copying.is_none() {
             self.repairs.damaged.extend(damaged);
         }
         self.copy_local_records(now)?;
 
-        // Count only the errors since the repair last made progress.
+        // Count only the errors since the repair last made progress. `errors` restarts after a
+        // success, and so may be below its earlier value.
         let next = self.repair_offset();
         let (last_asked, errors_before) = self.repairs.asked;
-        let errors_before = if next == last_asked { errors_before.min(errors) } else { errors };
+        let has_progressed = next != last_asked;
+        let errors_before = if has_progressed { errors } else { errors_before.min(errors) };
         self.repairs.asked = (next, errors_before);
-        Ok(next.is_none() || errors - errors_before < ERRORS_MAX)
+
+        let is_finished = next.is_none();
+        Ok(is_finished || errors - errors_before < ERRORS_MAX)
     }
 
     /// Starts to repair the closed segment with `offset` from remote segments. None if there is no such segment, or if
@@ -315,6 +327,7 @@ impl Log {
         let mismatch = copying.copy_fetched(records, start, &epochs)?;
         self.copy_local_records(now)?;
 
+        // As long as the repair advances, a mismatch is no error: the next fetch may do better.
         if self.repair_offset() != offset_before {
             return Ok(());
         }

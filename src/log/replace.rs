@@ -135,13 +135,15 @@ impl Log {
         now: Millis,
     ) -> Result<(), Error> {
         let old = replacement.segments();
+        // If a recent switch to compaction can still be undone, `vltava undo` needs the old
+        // segments.
         if self.settings.undo.as_ref().is_some_and(|undo| undo.keeps_compacted) {
             self.keep_for_undo(old);
         }
 
-        let mut paths = Vec::new();
+        let mut deleted_paths = Vec::new();
         for segment in old {
-            paths.extend(segment.mark_deleted()?);
+            deleted_paths.extend(segment.mark_deleted()?);
         }
         replacement.to_segment()?;
         debug_assert!(self.replacing, "segments were swapped without `begin_replacing`");
@@ -150,10 +152,11 @@ impl Log {
         segments.splice(index..index + old.len(), [replacement.segment()]);
         self.view.replace_segments(segments);
 
-        paths.extend(self.delete_snapshots(old.get(1..).unwrap_or_default())?);
+        // The new segment has the first one's base offset, so only that snapshot is still of use.
+        deleted_paths.extend(self.delete_snapshots(old.get(1..).unwrap_or_default())?);
         self.unsynced.names_changed();
-        self.deletions
-            .push(Deletion { due: now.saturating_add(self.settings.file_delete_delay_ms), paths });
+        let due = now.saturating_add(self.settings.file_delete_delay_ms);
+        self.deletions.push(Deletion { due, paths: deleted_paths });
         Ok(())
     }
 

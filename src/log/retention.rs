@@ -105,8 +105,9 @@ impl Log {
             || now.saturating_sub(newest) < retention_ms - CLOCKS_APART_MS)
     }
 
-    /// Moves the log start offset forwards, and adapts everything that depends on it. The next round deletes the
-    /// segments below. The new offset survives a crash once it is in the checkpoint.
+    /// Moves the log start offset forwards to `offset`, and adapts the leader epochs and the last
+    /// stable offset. The next round of retention deletes the segments below it. The new offset
+    /// survives a crash once it is in the checkpoint.
     pub fn advance_start(&mut self, offset: Offset) -> Result<(), Error> {
         if offset <= self.log_start_offset() {
             return Ok(());
@@ -117,6 +118,8 @@ impl Log {
             self.topic_partition
         );
 
+        // No segment goes here. But if a changed limit can be undone, `vltava undo` must note the
+        // old start before it moves.
         self.keep_for_undo(&[]);
         self.view.set_log_start_offset(offset);
         let have_epochs_changed = self.change_epochs(|epochs| epochs.truncate_from_start(offset));
@@ -150,7 +153,11 @@ impl Log {
         self.retain_as_of(now, now)
     }
 
-    /// Like [`Log::retain`], with the ages that the records have at the time `as_of`.
+    /// Runs one round of retention: deletes the segments below the log start offset, and then those
+    /// beyond the limits of size and time. Their files are only renamed here.
+    ///
+    /// The age of records is judged as of the time `as_of`. `now` is the real time, from which
+    /// `file.delete.delay.ms` counts.
     pub fn retain_as_of(&mut self, as_of: Millis, now: Millis) -> Result<Retained, Error> {
         self.check_usable()?;
         let mut retained = Retained::default();
@@ -159,21 +166,23 @@ impl Log {
             return Ok(retained);
         }
 
-        // Not the log start offset itself, because a damaged checkpoint may have moved that.
+        // Delete only up to where records are known to have been deleted on purpose. That is the
+        // log start offset, unless a damaged checkpoint has moved it.
         let start = self.view.removals().explained_start;
         self.delete_front(now, &mut retained, |_, next| {
             Ok(next.is_some_and(|next| next.base_offset() <= start))
         })?;
 
-        let (bytes, ms) = match self.copying() {
+        // While the log is uploaded to remote storage, the local limits apply, whatever the policy.
+        let (bytes_max, age_max_ms) = match self.uploading_tier() {
             Some(tier) => (tier.local_retention_bytes, tier.local_retention_ms),
             None if self.settings.delete => {
                 (self.settings.retention_bytes, self.settings.retention_ms)
             }
             None => return Ok(retained),
         };
-        self.delete_by_size(bytes, now, &mut retained)?;
-        self.delete_by_time(ms, as_of, now, &mut retained)?;
+        self.delete_by_size(bytes_max, now, &mut retained)?;
+        self.delete_by_time(age_max_ms, as_of, now, &mut retained)?;
         Ok(retained)
     }
 
@@ -218,7 +227,7 @@ impl Log {
     }
 
     /// The tiering settings, if the log's segments are being uploaded.
-    fn copying(&self) -> Option<TierSettings> {
+    fn uploading_tier(&self) -> Option<TierSettings> {
         self.settings.tier.filter(|tier| tier.is_copying)
     }
 
@@ -256,7 +265,7 @@ impl Log {
         if limit < 0 {
             return Ok(());
         }
-        let is_copying = self.copying().is_some();
+        let is_copying = self.uploading_tier().is_some();
         self.delete_front(now, retained, |segment, _| {
             // One record with a future timestamp must not keep a tiered log on the disk. The remote segment retains it
             // for its full time.
@@ -270,7 +279,7 @@ impl Log {
     }
 
     /// Deletes the oldest committed segments as long as `is_due`, which gets a segment and its
-    /// successor, is true. Adds them to `retained`.
+    /// successor, is true. Adds their number and size to the statistics in `retained`.
     ///
     /// If the active segment is due too, it is rolled first. While the log is uploaded, only the
     /// segments that are in remote storage go, and the log start offset stays.
@@ -293,13 +302,14 @@ impl Log {
             count += 1;
         }
 
-        let is_copying = self.copying().is_some();
+        let is_uploading = self.uploading_tier().is_some();
         let is_active_due = count > 0 && count == segments.len();
-        if is_copying {
+        if is_uploading {
             count = self.count_uploaded(&segments, count);
         }
 
-        // While older segments wait for their upload, rolling more would only make more small objects.
+        // If the active segment is due, roll it, because a log always needs one. While older
+        // segments wait for their upload, rolling would only make more small objects.
         if is_active_due && count + 1 >= segments.len() {
             match self.roll(None, now) {
                 Ok(()) => segments = self.view.segments().to_vec(),
@@ -315,8 +325,9 @@ impl Log {
         if count == 0 {
             return Ok(());
         }
-        let kept = segments.split_off(count);
-        let start = kept.first().map_or(self.log_end_offset(), |first| first.base_offset());
+        let remaining = segments.split_off(count);
+        let deleted = segments;
+        let start = remaining.first().map_or(self.log_end_offset(), |first| first.base_offset());
         assert!(
             start <= committed,
             "{}: would delete up to offset {start}, beyond the high watermark {committed}",
@@ -324,25 +335,27 @@ impl Log {
         );
 
         // Advance the log start first, so that a reader at an old offset gets an error, not a missing file.
-        if !is_copying {
+        if !is_uploading {
             self.advance_start(start)?;
         }
-        self.view.set_segments(kept);
+        self.view.set_segments(remaining);
 
-        retained.segments += segments.len();
-        retained.bytes += segments.iter().map(|segment| segment.size()).sum::<u64>();
-        let records = segments.first().map_or(0, |first| start - first.base_offset());
-        tracing::info!(partition = %self.topic_partition, segments = segments.len(), records, start, "deleted segments");
+        retained.segments += deleted.len();
+        retained.bytes += deleted.iter().map(|segment| segment.size()).sum::<u64>();
+        let records = deleted.first().map_or(0, |first| start - first.base_offset());
+        tracing::info!(partition = %self.topic_partition, segments = deleted.len(), records, start, "deleted segments");
         self.assert_invariants();
-        self.keep_for_undo(&segments);
-        self.delete_segments(&segments, now)
+
+        // If `vltava undo` may need the segments, they are hard-linked before their files go.
+        self.keep_for_undo(&deleted);
+        self.delete_segments(&deleted, now)
     }
 
     /// Returns how many of the first `due` of `segments` a tiered log may delete from the disk:
     /// those that are uploaded, or are below the log start offset.
     fn count_uploaded(&self, segments: &[Arc<Segment>], due: usize) -> usize {
         let start = self.log_start_offset();
-        let keeps_last_batch = self.copying().is_some_and(|tier| tier.keeps_last_batch);
+        let keeps_last_batch = self.uploading_tier().is_some_and(|tier| tier.keeps_last_batch);
         let kept_from = segments
             .iter()
             .rfind(|segment| keeps_last_batch && segment.size() > 0)

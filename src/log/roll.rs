@@ -22,15 +22,20 @@ impl Log {
     /// is only replaced if it cannot hold the offset.
     pub(super) fn should_roll(&self, size: &Size, first_offset: Offset, now: Millis) -> bool {
         let active = &self.active;
+        // A diskless topic's log has references to batches in object storage. For `segment.bytes`
+        // they count with the size of those batches, of which `elsewhere` is the excess in the
+        // buffer.
         let buffered = self.buffer.bytes.saturating_add_signed(self.buffer.elsewhere);
         let filled = self.settings.counted_size(&active.segment) + buffered;
-        let last_relative = first_offset + size.offsets - 1 - active.segment.base_offset();
-        if last_relative > Offset::from(i32::MAX) {
+        let last_relative_offset = first_offset + size.offsets - 1 - active.segment.base_offset();
+
+        if last_relative_offset > Offset::from(i32::MAX) {
             return true;
         }
         if filled + size.bytes > u64::from(self.settings.segment_bytes) {
             return filled > 0;
         }
+        // The references themselves have a limit too.
         if self.settings.diskless
             && active.segment.size() + self.buffer.bytes > REFERENCES_BYTES_MAX
         {
@@ -78,6 +83,7 @@ impl Log {
             return Ok(());
         }
         let segment = match self.close_and_create(base) {
+            // On a full disk, try once more after all logs have given up their preallocated space.
             Err(error) if error.is_disk_full() && self.place.release_reserves() => {
                 self.close_and_create(base)?
             }

@@ -112,8 +112,9 @@ impl Room {
         self.is_full.load(Ordering::Acquire)
     }
 
-    /// Whether a write has found no room, and the reserve does not fit yet. Allocates the reserve
-    /// again as soon as it fits. Costs one atomic load while there is room.
+    /// Whether the directory is full: a write has found no room, and the emergency reserve does not
+    /// fit again yet. As soon as it fits, this allocates it, and the directory has room again.
+    /// Costs one atomic load while there is room.
     pub fn is_full(&self) -> bool {
         if !self.is_full.load(Ordering::Acquire) {
             return false;
@@ -127,11 +128,15 @@ impl Room {
         if self.free().is_some_and(|free| free < reserve.needed()) {
             return true;
         }
+        // The disk may refuse space that it shows as free, as under a quota. After such a refusal,
+        // the next calls do not try again.
         if reserve.skips > 0 {
             reserve.skips -= 1;
             return true;
         }
-        if self.allocate_reserve(&mut reserve, true).is_err_and(|error| is_disk_full(&error)) {
+        let tests_margin = true;
+        let allocated = self.allocate_reserve(&mut reserve, tests_margin);
+        if allocated.is_err_and(|error| is_disk_full(&error)) {
             reserve.skips = SKIPS;
             return true;
         }

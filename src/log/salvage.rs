@@ -16,24 +16,26 @@ pub fn intact_batches(
     mut visit: impl FnMut(&Batch<'_>),
 ) -> io::Result<()> {
     let end = file.len()?;
+    // The window is the part of the file that is in memory.
     let mut window = Vec::new();
     let mut window_start = 0;
     let mut position = 0;
     while end - position >= BatchHeader::SIZE as u64 {
-        let left = usize::try_from(end - position).unwrap_or(usize::MAX);
+        let bytes_left = usize::try_from(end - position).unwrap_or(usize::MAX);
         let rest: &[u8] = window
             .get(usize::try_from(position - window_start).unwrap_or(usize::MAX)..)
             .unwrap_or_default();
+        // The size of the batch that begins here, if there is a header with a plausible size.
         let size = BatchHeader::parse(rest)
             .ok()
             .flatten()
             .map(|header| header.size_in_bytes())
-            .filter(|size| *size <= left.min(batch_max));
+            .filter(|size| *size <= bytes_left.min(batch_max));
 
         // Move the window if it lacks a part of the header or of the batch.
         let needed = size.unwrap_or(BatchHeader::SIZE);
         if rest.len() < needed {
-            window.resize(needed.max(WINDOW).min(left), 0);
+            window.resize(needed.max(WINDOW).min(bytes_left), 0);
             read_exact_at(file, &mut window, position)?;
             window_start = position;
             continue;

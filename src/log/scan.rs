@@ -159,15 +159,18 @@ impl<'a> Scanner<'a> {
         Batch::parse(bytes)?.ok_or(Bad::Short)
     }
 
-    /// Returns `len` bytes at `position` in the file. If the buffer lacks them, they are read with
-    /// a whole window after them.
+    /// Returns `len` bytes at `position` in the file. If the buffer lacks them, they are read, with
+    /// as many following bytes as the read size (`window`) allows.
     fn bytes(&mut self, position: u64, len: usize) -> Result<&[u8], Bad> {
-        let offset =
+        // The index of `position` in the buffer, unless it lies before the buffer.
+        let index =
             position.checked_sub(self.buffer_at).and_then(|from| usize::try_from(from).ok());
-        let (from, needed) = match offset {
+        let (from, needed) = match index {
             Some(from) if from + len <= self.filled => return Ok(&self.buffer[from..from + len]),
-            // The next header comes with the same read.
+            // The buffer must keep its content, and is extended. The next header comes with the
+            // same read.
             Some(from) if self.keeps_all => (from, len + BatchHeader::SIZE),
+            // The buffer starts anew at `position`.
             _ => {
                 self.buffer_at = position;
                 self.filled = 0;
@@ -175,6 +178,8 @@ impl<'a> Scanner<'a> {
             }
         };
 
+        // Read a window, but not beyond the limit for reading ahead unless the bytes are needed,
+        // and never beyond the scan's end.
         let left = usize::try_from(self.end - position).unwrap_or(usize::MAX);
         let ahead = usize::try_from(self.ahead_end.saturating_sub(position)).unwrap_or(usize::MAX);
         let end = from + self.window.min(ahead).max(needed).min(left);
@@ -184,6 +189,8 @@ impl<'a> Scanner<'a> {
         }
 
         let read_position = self.buffer_at + self.filled as u64;
+        // Pin the cached pages before they are read, so that the very pages that were checked are
+        // sent.
         if let Some(loan) = &mut self.loan {
             loan.hold(read_position, end - self.filled);
         }

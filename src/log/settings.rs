@@ -82,6 +82,7 @@ pub struct TierSettings {
 }
 
 impl Default for LogSettings {
+    /// Kafka's defaults.
     fn default() -> Self {
         const DAY_MS: Millis = 24 * 60 * 60 * 1_000;
         Self {
@@ -90,14 +91,17 @@ impl Default for LogSettings {
             segment_jitter_ms: 0,
             segment_index_bytes: 10 << 20,
             index_interval_bytes: 4_096,
+
             retention_ms: 7 * DAY_MS,
             retention_bytes: -1,
             delete: true,
             compact: false,
+
             delete_retention_ms: DAY_MS,
             min_compaction_lag_ms: 0,
             max_compaction_lag_ms: i64::MAX,
             min_cleanable_dirty_ratio: 0.5,
+
             file_delete_delay_ms: 60_000,
             flush_messages: i64::MAX,
             flush_ms: i64::MAX,
@@ -106,6 +110,7 @@ impl Default for LogSettings {
             log_append_time: false,
             timestamp_after_max_ms: 60 * 60 * 1_000,
             producer_id_expiration_ms: DAY_MS,
+
             encryption_key: None,
             encryption_off: false,
             tier: None,

@@ -43,8 +43,10 @@ pub(super) fn tidy(place: &Place) -> Result<Option<Listing>, Error> {
         Err(Error::Io(error)) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other?,
     };
-    if names.iter().any(|name| [DELETED, CLEANED, SWAP].iter().any(|suffix| name.ends_with(suffix)))
-    {
+    let has_interrupted_work = names
+        .iter()
+        .any(|name| name.ends_with(DELETED) || name.ends_with(CLEANED) || name.ends_with(SWAP));
+    if has_interrupted_work {
         finish_interrupted(place, &names)?;
         names = list(place)?;
     }
@@ -56,10 +58,13 @@ pub(super) fn tidy(place: &Place) -> Result<Option<Listing>, Error> {
             remove(place, name)?;
         }
     }
+
+    // A file of keys shows that the log may have encrypted batches.
     if names.contains(ENCRYPTION_KEYS) {
         place.data_keys.mark_in_use();
     }
 
+    // Remove the index files whose `.log` file is gone.
     let logs = offsets_with_suffix(&names, LOG);
     for suffix in SEGMENT_SUFFIXES.iter().filter(|suffix| **suffix != LOG) {
         for orphan in offsets_with_suffix(&names, suffix).difference(&logs) {
@@ -100,8 +105,10 @@ fn remove(place: &Place, name: &str) -> Result<(), Error> {
     remove_if_there(&*place.files, &path).map_err(Error::io(path.display()))
 }
 
-/// Removes the `.deleted` and `.cleaned` files among `names`, and completes or discards the
-/// replacements that have left `.swap` files. The module's header has the rules.
+/// Finishes what a crash has interrupted, given the `names` of the files in the log's directory.
+///
+/// Removes the `.deleted` files, and the `.cleaned` files of an unfinished compaction. A complete
+/// `.swap` segment replaces the old segments that it covers, and an incomplete one is removed.
 fn finish_interrupted(place: &Place, names: &BTreeSet<String>) -> Result<(), Error> {
     // Remove `.deleted` files: their readers died with the last process. Snapshots of the metadata quorum have the same
     // suffix, and are removed by the quorum.
@@ -130,8 +137,8 @@ fn finish_interrupted(place: &Place, names: &BTreeSet<String>) -> Result<(), Err
     for name in &finished {
         if let Some(base) = name.strip_suffix(SWAP).and_then(|name| names::offset(name, LOG)) {
             let end = read_end_offset(place, name, base)?;
-            replaced =
-                Some(replaced.map_or((base, end), |(from, to)| (from.min(base), to.max(end))));
+            let (from, to) = replaced.unwrap_or((base, end));
+            replaced = Some((from.min(base), to.max(end)));
         }
     }
     if let Some((from, to)) = replaced {

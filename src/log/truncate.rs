@@ -50,8 +50,11 @@ impl Log {
             return Ok(has_changed);
         }
 
+        // Nothing may bring the removed records back after a crash: neither an unfinished
+        // compaction, nor the journal (the log directory's write-ahead log).
         self.forbid_replacing()?;
         self.leave_journal()?;
+
         let mut segments = self.view.segments().to_vec();
         if segments.first().is_some_and(|first| first.base_offset() > offset) {
             let start = if self.view.is_tiered() { self.log_start_offset() } else { offset };
@@ -59,8 +62,9 @@ impl Log {
             return Ok(true);
         }
 
-        let kept = segments.partition_point(|segment| segment.base_offset() <= offset);
-        let mut removed = segments.split_off(kept);
+        let kept_count = segments.partition_point(|segment| segment.base_offset() <= offset);
+        let mut removed = segments.split_off(kept_count);
+        // The last segment is deleted first, so that a crash leaves no gap.
         removed.reverse();
         let last =
             segments.last().expect("the first segment begins at the offset or before").clone();
@@ -82,6 +86,7 @@ impl Log {
 
         // Publish the new end before any file is cut, so that no reader is sent to removed bytes.
         last.set_size(size);
+        // Readers must look for transactions again in the bytes that new batches will take.
         last.findings.forget_search();
         self.begin_active(last.clone(), now);
         self.view.set_segments(segments);
@@ -91,6 +96,7 @@ impl Log {
         }
         self.publish_end(offset);
 
+        // The files are changed last. If that fails, they no longer agree with the memory.
         let was_synced = offset <= self.recovery_point();
         let truncated = self
             .delete_segments(&removed, now)
@@ -178,7 +184,8 @@ impl Log {
         begun
     }
 
-    /// Deletes all segments and snapshots, creates an empty segment, and syncs the directory.
+    /// Deletes all segments and producer snapshots, and restarts the log with an empty segment, at
+    /// the offsets and with the epochs and producers of `beginning`. Syncs the directory.
     fn begin_at(&mut self, beginning: Beginning, now: Millis) -> Result<(), Error> {
         let Beginning { log_start, offset, epochs, producers } = beginning;
         let mut removed = self.view.segments().to_vec();
@@ -199,6 +206,7 @@ impl Log {
             )?;
         }
 
+        // A tiered log takes over the producers of the records in its remote segments.
         self.producers.clear();
         if let Some(producers) = producers {
             // The snapshot is written before the segment, which must not exist without it. The next start removes a
@@ -219,6 +227,8 @@ impl Log {
         self.view.set_segments(vec![segment]);
         self.view.set_log_start_offset(log_start);
         self.publish_end(offset);
+
+        // Reset all that describes the old records.
         self.count_truncation(offset);
         self.gap = None;
         self.view.set_final_gap(0..0);

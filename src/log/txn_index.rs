@@ -145,9 +145,13 @@ impl State {
         Ok(())
     }
 
-    /// The index entries, corrected by a scan of the batches. Where the scan says nothing, the file is trusted.
+    /// Returns the index entries, corrected by the `evidence` of a scan of the batches. Where the
+    /// scan says nothing, the file is trusted.
     fn corrected(&self, evidence: &Evidence) -> Vec<AbortedTxn> {
         let unchecked = self.unchecked.unwrap_or(0);
+
+        // First choose the existing entries that the scan cannot overrule, by their markers'
+        // offsets.
         let mut by_marker = BTreeMap::new();
         for (index, entry) in self.entries.iter().enumerate() {
             let is_kept = if entry.last_offset < evidence.until {
@@ -163,12 +167,15 @@ impl State {
             }
         }
 
+        // Then add those that the scan has found.
         for scanned in &evidence.entries {
             if evidence.knows_beginning {
                 by_marker.insert(scanned.last_offset, *scanned);
                 continue;
             }
 
+            // The transaction may have begun in an earlier segment. So an existing entry wins if it
+            // has the same producer, and begins no later.
             let is_covered = by_marker.get(&scanned.last_offset).is_some_and(|kept| {
                 kept.producer_id == scanned.producer_id && kept.first_offset <= scanned.first_offset
             });
@@ -281,8 +288,9 @@ impl TxnIndex {
         state.corrected(evidence) == *state.entries
     }
 
-    /// Corrects the entries by the `evidence` of a scan, and replaces the file at `path` if it is
-    /// wrong. Blocks on the disk.
+    /// Corrects the entries by the `evidence` of a scan of the batches, and replaces the file at
+    /// `path` if it is wrong. Without a `path`, only the entries in memory change. Blocks on the
+    /// disk.
     ///
     /// `truncations` is the count from before the scan. If the segment was truncated since, nothing
     /// happens.
@@ -299,7 +307,8 @@ impl TxnIndex {
         }
 
         let entries = state.corrected(evidence);
-        state.splice(0, &entries);
+        let kept_count = 0;
+        state.splice(kept_count, &entries);
         state.unchecked = None;
         state.is_assumed = false;
 

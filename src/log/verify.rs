@@ -108,7 +108,9 @@ impl Origin {
 }
 
 impl Segment {
-    /// Notes whether the batches in `bytes` have transactions, by their headers. Later readers need not look again.
+    /// Reads the headers of the batches in the byte range `bytes`, and notes in the segment's
+    /// findings if one is transactional. Remembers the range, so that later readers need not look
+    /// again.
     pub(super) fn look_for_transactions(self: &Arc<Self>, bytes: Range<u64>) -> io::Result<()> {
         // Continue the last search if it reaches the start of these bytes.
         let mut searched = self.findings.searched.lock().clone();
@@ -118,6 +120,7 @@ impl Segment {
         if searched.end >= bytes.end {
             return Ok(());
         }
+        // A long search is left to a thread that may wait for the disk.
         if bytes.end - searched.end > SERVING_BYTES_MAX {
             page_cache::may_wait()?;
         }
@@ -147,6 +150,7 @@ impl Segment {
         to: u64,
         offsets: &Range<Offset>,
     ) -> Result<Option<ValidEnd>, Error> {
+        // A long check is left to a thread that may wait for the disk.
         if to - from > SERVING_BYTES_MAX {
             page_cache::may_wait()?;
         }
@@ -160,7 +164,10 @@ impl Segment {
                 (end, None) => from = end,
                 // Serve the batches before the damage; only a reader of the following records gets the error.
                 (end, Some(bad)) => {
-                    return check.last_valid.map(Some).ok_or_else(|| self.corrupt(end, &bad));
+                    return match check.last_valid {
+                        Some(valid_end) => Ok(Some(valid_end)),
+                        None => Err(self.corrupt(end, &bad)),
+                    };
                 }
             }
         }
@@ -179,8 +186,11 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
-    /// Checks the batches that begin in the `room` bytes at `from`, and leaves them in `buffer`. Returns the end of the
-    /// valid ones, and the error after them.
+    /// Checks the batches that begin in the `room` bytes from the position `from` on, and leaves
+    /// them in `buffer`. `loan` pins their pages in the page cache, so that they can be sent from
+    /// there.
+    ///
+    /// Returns the position after the valid batches, and the damage that follows them, if any.
     ///
     /// A batch's offset is not covered by its crc. So a batch counts only once the next header has
     /// proved to be in order. If that header is out of order, either batch may be the damaged one.
@@ -191,7 +201,8 @@ impl Check<'_> {
         buffer: &mut Vec<u8>,
         loan: Option<&mut dyn Loan>,
     ) -> io::Result<(u64, Option<Bad>)> {
-        // A truncation lowers the size before it publishes the new end, and cuts the file after that.
+        // The scan may look at one header beyond `self.to`. A truncation lowers the size before it
+        // publishes the new end, and cuts the file after that, so `self.to` may exceed the size.
         let size = self.segment.size().max(self.to);
         let stop = self.to.min(from + room as u64);
         let mut scanner = Scanner::batches(self.file, from, size, self.segment.base_offset())
@@ -199,11 +210,11 @@ impl Check<'_> {
             .keeping_in(std::mem::take(buffer), loan.map(|loan| loan as _));
 
         let mut end = from;
-        let mut candidate = None::<ValidEnd>;
+        let mut unconfirmed = None::<ValidEnd>;
         let bad = loop {
             let next = scanner.next_header();
             let is_out_of_order = matches!(next, Err(Bad::Order(_)));
-            if let Some(confirmed) = candidate.take()
+            if let Some(confirmed) = unconfirmed.take()
                 && !is_out_of_order
             {
                 end = confirmed.end;
@@ -212,10 +223,11 @@ impl Check<'_> {
 
             match next {
                 Err(Bad::Io(error)) => return Err(error),
+                // Enough is confirmed. Damage in the following batch is left to its own reader.
                 _ if end >= stop => break None,
                 Ok(None) => break None,
                 Ok(Some(located)) => match self.batch(&mut scanner, &located) {
-                    Ok(next) => candidate = Some(next),
+                    Ok(next) => unconfirmed = Some(next),
                     Err(Bad::Io(error)) => return Err(error),
                     Err(bad) => break Some(bad),
                 },

@@ -67,8 +67,9 @@ pub(super) struct WriteBuffer {
 }
 
 impl WriteBuffer {
-    /// Adds the batch at `position` of `records`, with the offset and the epoch of `header`. If it
-    /// is `stamped`, it also gets the header's timestamp, which needs a new crc.
+    /// Adds the batch at the byte `position` of `records`, with the offset and the leader epoch of
+    /// `header`. With `stamped` (for `LogAppendTime`) it also gets the header's timestamp, which
+    /// needs a new crc.
     pub(super) fn push(
         &mut self,
         header: &BatchHeader,
@@ -79,14 +80,20 @@ impl WriteBuffer {
         debug_assert!(header.base_offset >= self.next_offset, "offsets only grow");
         let body_start = position + BatchHeader::SIZE;
         let end = position + header.size_in_bytes();
+        // In a diskless topic, count by how much the real batch exceeds this reference to it.
         self.elsewhere += extra_referenced_bytes(header, &records[position..end]);
         if self.encryption.is_some() {
             return self.push_encrypted(*header, &records[body_start..end], stamped);
         }
 
+        // Copy the header, and the body unless it is large.
         let is_large = end - body_start > COPY_MAX;
         let header_start = self.copied.len();
-        self.copied.extend_from_slice(&records[position..if is_large { body_start } else { end }]);
+        let copy_end = if is_large { body_start } else { end };
+        self.copied.extend_from_slice(&records[position..copy_end]);
+
+        // Overwrite the base offset (bytes 0 to 8) and the leader epoch (bytes 12 to 16) in the
+        // copy.
         self.copied[header_start..header_start + 8]
             .copy_from_slice(&header.base_offset.to_be_bytes());
         self.copied[header_start + 12..header_start + 16]

@@ -439,7 +439,8 @@ impl Log {
         self.active.jitter_ms = self.jitter();
     }
 
-    /// Checks the invariants of a log between two calls; all of them in debug builds.
+    /// Panics if the log's offsets, segments or epochs contradict each other. Must hold between any
+    /// two calls. A release build checks only that the log does not start beyond its end.
     pub(super) fn assert_invariants(&self) {
         let start = self.local_start_offset();
         let end = self.log_end_offset();
@@ -449,6 +450,7 @@ impl Log {
             self.topic_partition
         );
 
+        // A log that has failed may have stopped in the middle of a change.
         if cfg!(debug_assertions) && !self.failed {
             let view = &self.view;
             let committed = view.high_watermark();
@@ -561,6 +563,8 @@ impl Log {
         let dir = self.dir();
         for segment in segments {
             paths.extend(segment.mark_deleted()?);
+            // Forget the log's entries in the journal (the write-ahead log) if they are of this
+            // segment.
             self.run.take_if(|run| Arc::ptr_eq(&run.segment, segment));
             // Drop the segment from the unsynced set, or its open file would hold disk space until the next sync.
             self.unsynced.indexes.retain(|_, (_, unsynced)| !Arc::ptr_eq(unsynced, segment));

@@ -1,5 +1,8 @@
-//! Rewrites the segment in which a log starts, without the records before that start. Only `vltava undo --purge` asks
-//! for that. The batches keep their headers, so offsets, epochs and transactions stay as they are.
+//! Rewrites the segment in which a log starts, without the records before that start. The batches
+//! keep their headers, so offsets, epochs and transactions stay as they are.
+//!
+//! `DeleteRecords` only moves the log start offset, so deleted records stay on the disk until their
+//! whole segment goes. `vltava undo --purge` asks for them to be erased at once.
 
 use std::sync::OnceLock;
 
@@ -41,27 +44,33 @@ pub fn erase_deleted(basis: &Basis) -> Result<Option<Replacement>, Error> {
 
     remove_leftovers(place)?;
     let interval = settings.index_interval_bytes.into();
-    let master = place.master_for_copies(settings)?;
+    let master_key = place.master_for_copies(settings)?;
     let base = first.base_offset();
     let end = next.base_offset();
     let aborted = view.aborted_transactions(base, end)?;
     let modified = place.files.modified(&first.path(LOG))?;
 
-    let mut output = Output::create(place, base, interval, master.as_ref())?;
-    let mut written = for_each_batch(first, 0, &basis.damaged_at, &mut |_| true, |batch| {
-        let header = batch.header();
-        if header.base_offset >= start || header.is_control() {
-            output.push(header, batch.bytes())?;
-        } else {
-            let bytes = without_records_before(batch, start)?;
-            output.push(&BatchHeader::parse(&bytes)?.unwrap_or(*header), &bytes)?;
-        }
-        Ok(true)
-    });
+    let mut output = Output::create(place, base, interval, master_key.as_ref())?;
+    let first_position = 0;
+    let mut unthrottled = |_| true;
+    let mut written =
+        for_each_batch(first, first_position, &basis.damaged_at, &mut unthrottled, |batch| {
+            let header = batch.header();
+            if header.base_offset >= start || header.is_control() {
+                output.push(header, batch.bytes())?;
+            } else {
+                let bytes = without_records_before(batch, start)?;
+                output.push(&BatchHeader::parse(&bytes)?.unwrap_or(*header), &bytes)?;
+            }
+            Ok(true)
+        });
+
+    // The new segment's transaction index lists the aborted transactions whose markers it has.
     for txn in aborted.into_iter().filter(|txn| txn.last_offset < end) {
         written = written.and_then(|()| Ok(output.aborted(txn)?));
     }
 
+    // No `?` above: after any error the partial files must be removed.
     if let Err(error) = written.and_then(|()| output.finish(modified)) {
         output.discard();
         return Err(error);

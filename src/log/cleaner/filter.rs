@@ -69,33 +69,37 @@ impl Rules<'_> {
 
     /// Decides how much of a batch the compaction keeps. A first pass counts the records that stay.
     /// The batch is rebuilt in a second pass only if it loses records or gets a delete horizon.
+    ///
+    /// The delete horizon is the time from which the batch's tombstones or its transaction marker
+    /// may be removed: `delete.retention.ms` after the first compaction that finds them.
     pub(super) fn filter(&self, batch: &Batch<'_>, verdict: Verdict) -> Result<Kept, RecordsError> {
         let header = batch.header();
         if verdict.discard {
             return Ok(verdict.without_records(header));
         }
 
+        // A transaction marker is never removed here, only through `verdict.discard`.
         let keeps =
             |record: &Record<'_>| header.is_control() || self.keeps(record, verdict.expired);
-        let mut kept = 0;
-        let mut seen = 0;
+        let mut kept_count = 0;
+        let mut record_count = 0;
         let mut has_tombstones = false;
         for_each_record(batch, |record| {
-            seen += 1;
+            record_count += 1;
             if keeps(record) {
-                kept += 1;
+                kept_count += 1;
                 has_tombstones |= record.value.is_none();
             }
             true
         })?;
-        if kept == 0 {
+        if kept_count == 0 {
             return Ok(verdict.without_records(header));
         }
 
         // The first compaction that finds the batch sets its delete horizon. Later ones keep that value.
         let starts_horizon =
             (has_tombstones || verdict.idle_marker) && !header.has_delete_horizon();
-        if kept == seen && !starts_horizon {
+        if kept_count == record_count && !starts_horizon {
             return Ok(Kept::Whole);
         }
 

@@ -36,6 +36,7 @@ pub(super) fn group(
         // A segment's last offset is below the first one of the next segment; relative offsets have 32 bits.
         let last_offset = segments.get(index + 1).map_or(bounds.end, |next| next.base_offset()) - 1;
         let fits = groups.back().and_then(|group| group.first()).is_some_and(|first| {
+            // An empty segment has no offset that could be out of range.
             bytes + segment.size() <= bounds.segment_bytes
                 && offset_index_bytes + more_offsets <= bounds.index_bytes
                 && time_index_bytes + more_times <= bounds.index_bytes

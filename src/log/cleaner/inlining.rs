@@ -1,5 +1,8 @@
-//! Rewrites a closed segment of a diskless topic, replacing its references with the real batches, so that the cleaner
-//! can compact it like any log. The caller fetches the batches.
+//! Rewrites a closed segment of a diskless topic, replacing its references with the real batches,
+//! so that the cleaner can compact it like any log. The caller fetches the batches.
+//!
+//! A diskless topic stores its batches in object storage. Its log has only a small *reference* for
+//! each batch, which says in which object the batch is.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -35,9 +38,11 @@ impl Inlining {
         let segments = view.segments();
         for pair in segments.windows(2).take_while(|pair| pair[0].base_offset() < below) {
             let old = &pair[0];
-            let mut referenced = Needs::default();
-            old.add_needs(&mut referenced)?;
-            if referenced == Needs::default() {
+            let next = &pair[1];
+            // Skip a segment that refers to no object: it has real batches already.
+            let mut referenced_objects = Needs::default();
+            old.add_needs(&mut referenced_objects)?;
+            if referenced_objects == Needs::default() {
                 continue;
             }
 
@@ -45,9 +50,9 @@ impl Inlining {
             let base = old.base_offset();
             remove_leftovers(place)?;
             let interval = settings.index_interval_bytes;
-            let master = place.master_for_copies(settings)?;
-            let output = Output::create(place, base, interval.into(), master.as_ref())?;
-            let remaining = base.max(view.log_start_offset())..pair[1].base_offset();
+            let master_key = place.master_for_copies(settings)?;
+            let output = Output::create(place, base, interval.into(), master_key.as_ref())?;
+            let remaining = base.max(view.log_start_offset())..next.base_offset();
             return Ok(Some(Self { old: old.clone(), output, remaining }));
         }
         Ok(None)

@@ -75,8 +75,10 @@ struct Encryption {
 }
 
 impl Output {
-    /// Creates a segment at `base_offset`, with an index entry for each `interval` bytes. It is encrypted if there is a
-    /// master key.
+    /// Creates the `.cleaned` file of a segment at `base_offset`, in the log directory `place`. The
+    /// segment gets an index entry for each `interval` bytes.
+    ///
+    /// If `master` names a master key, the segment is encrypted with a new data key under it.
     pub(in super::super) fn create(
         place: &Arc<Place>,
         base_offset: Offset,
@@ -117,8 +119,8 @@ impl Output {
         u32::try_from((offset - self.base_offset).max(0)).unwrap_or(u32::MAX)
     }
 
-    /// Appends a plain batch, encrypted if the segment is, and indexes it. Fails with `Corrupt` if
-    /// the segment would become too large.
+    /// Appends an unencrypted batch, encrypting it if the segment is encrypted, and indexes it.
+    /// Fails with `Corrupt` if the segment would become too large.
     pub(in super::super) fn push(
         &mut self,
         header: &BatchHeader,
@@ -141,6 +143,8 @@ impl Output {
         if header.max_timestamp > self.newest.timestamp {
             self.newest = Newest { timestamp: header.max_timestamp, offset: header.last_offset() };
         }
+        // The indexes are sparse: a batch gets entries only if `interval` bytes precede it without
+        // any.
         if self.since_index > self.interval {
             let position = u32::try_from(self.size()).unwrap_or(u32::MAX);
             let entry = OffsetEntry { offset: self.relative(header.last_offset()), position };
@@ -203,6 +207,7 @@ impl Output {
 
         self.aborted.sync(files, || self.path(TXN_INDEX))?;
         files.set_modified(&self.path(LOG), modified)?;
+        // A deliberate bug, which the simulator must find: the sync is left out.
         if !faults::is_planted("compacted-not-synced") {
             self.file.fdatasync()?;
         }

@@ -71,15 +71,16 @@ pub fn candidate(
     // The log was truncated since the checkpoint was written, or its records were deleted.
     let reset = checkpointed < start || checkpointed > view.log_end_offset();
     let first_dirty = if reset { start } else { checkpointed };
-    let active_base = segments.last().map_or(first_dirty, |active_base| active_base.base_offset());
+    let active_base = segments.last().map_or(first_dirty, |active| active.base_offset());
 
     // Beyond the last stable offset, records may still be aborted. And an old value may only be removed when the new
     // one is synced: a power loss could take both. Closed segments are synced every few seconds.
     let mut limit = view.last_stable_offset().min(view.recovery_point()).min(active_base);
-    let closed =
+    let closed_dirty_segments =
         if first_dirty > active_base { &[] } else { between(&segments, first_dirty, active_base) };
+    // Stop at the first segment with a record that is younger than `min.compaction.lag.ms`.
     if settings.min_compaction_lag_ms > 0 {
-        for segment in closed {
+        for segment in closed_dirty_segments {
             if segment.newest_or_modified()? > now.saturating_sub(settings.min_compaction_lag_ms) {
                 limit = limit.min(segment.base_offset());
                 break;
@@ -98,17 +99,17 @@ pub fn candidate(
     };
 
     let dirty = between(&segments, first_dirty.min(first_uncleanable), first_uncleanable);
-    let clean = segments.partition_point(|segment| segment.base_offset() < first_dirty);
+    let clean_count = segments.partition_point(|segment| segment.base_offset() < first_dirty);
     Ok(Candidate {
         first_dirty,
         first_uncleanable,
-        clean_bytes: total_size(&segments[..clean], settings),
+        clean_bytes: total_size(&segments[..clean_count], settings),
         cleanable_bytes: if first_dirty < first_uncleanable {
             total_size(dirty, settings)
         } else {
             0
         },
-        overdue_ms: overdue_ms(closed, settings, now)?,
+        overdue_ms: overdue_ms(closed_dirty_segments, settings, now)?,
         reset,
     })
 }

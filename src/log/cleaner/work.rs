@@ -1,5 +1,9 @@
 //! The compaction of one log: builds the offset map of the dirty range, then rewrites segments group by group.
 //!
+//! The *dirty range* is the part of the log that is not compacted yet, and the *offset map* has the
+//! last offset of each key in it. A *group* is a run of neighbouring segments that become one. The
+//! `pace` callback throttles the work: it gets a number of bytes, and returns `false` to cancel.
+//!
 //! Compaction reads through the log's shared view, so the writer continues meanwhile; new records lie beyond the range
 //! being compacted. If the writer deletes segments, their replacement is discarded.
 
@@ -119,6 +123,8 @@ impl Work {
             stats: Stats::default(),
         };
 
+        // Announced before any record is removed, so that a running comparison of replicas notices
+        // it.
         work.basis.view.raise_compacted_end(end);
         work.build_map(from, pace)?;
         work.stats.map_utilization = work.map.utilization();
@@ -180,6 +186,7 @@ impl Work {
         let first = segment
             .locate(from, segment.size())
             .map_err(|error| note_damage(damaged_at, segment, error))?;
+        // The segment has no batch from that offset on.
         let Some(first) = first else { return Ok(true) };
 
         let map = &mut self.map;
@@ -189,7 +196,9 @@ impl Work {
         for_each_batch(segment, first.position, damaged_at, pace, |batch| {
             let header = batch.header();
             stats.mapped_bytes += batch.bytes().len() as u64;
+            // A deliberate bug, which the simulator must find, maps aborted records too.
             if header.is_control() {
+                // A marker has no key to map, and only ends its transaction.
                 transactions.control(header, control_type(batch)?);
             } else if !transactions.is_aborted(header)
                 || faults::is_planted("aborted-value-replaces")
@@ -203,6 +212,7 @@ impl Work {
                     !is_full
                 })?;
             }
+            // The map covers the batch only if all its keys have fitted.
             if !is_full && header.last_offset() >= from {
                 map.seen(header.last_offset());
             }
@@ -240,7 +250,8 @@ impl Work {
         Ok(())
     }
 
-    /// Compacts the next group of segments; none if all are done. Reads and writes the disk.
+    /// Compacts the next group of segments into one new segment, which the caller must swap into
+    /// the log. Returns `None` if all groups are done. Reads and writes the disk.
     pub fn next(&mut self, pace: Pace<'_>) -> Result<Option<Replacement>, Error> {
         let Some(segments) = self.groups.pop_front() else { return Ok(None) };
         let (Some(first), Some(last)) = (segments.first(), segments.last()) else {
@@ -248,13 +259,15 @@ impl Work {
         };
 
         let interval = u64::from(self.basis.settings.index_interval_bytes);
+        // Retention falls back on the file's modification time, so the new file inherits it.
         let modified = self.basis.place.files.modified(&last.path(LOG))?;
-        let master = self.basis.place.master_for_copies(&self.basis.settings)?;
+        let master_key = self.basis.place.master_for_copies(&self.basis.settings)?;
         let mut output =
-            Output::create(&self.basis.place, first.base_offset(), interval, master.as_ref())?;
+            Output::create(&self.basis.place, first.base_offset(), interval, master_key.as_ref())?;
 
         let cleaned = segments.iter().try_for_each(|segment| {
-            self.clean_into(segment, Arc::ptr_eq(segment, last), &mut output, pace)
+            let is_last = Arc::ptr_eq(segment, last);
+            self.clean_into(segment, is_last, &mut output, pace)
         });
         if let Err(error) = cleaned.and_then(|()| output.finish(modified)) {
             output.discard();
@@ -266,8 +279,10 @@ impl Work {
         Ok(Some(output.replace(segments)))
     }
 
-    /// Writes what compaction keeps of `segment` to `output`. `is_last` says that it is the last
-    /// segment of its group, whose last batch must keep at least its header.
+    /// Writes the records of `segment` that survive compaction to `output`.
+    ///
+    /// `is_last` says that it is the last segment of its group. Its last batch then keeps at least
+    /// its header, so that the new segment ends at the same offset as the old ones.
     fn clean_into(
         &mut self,
         segment: &Arc<Segment>,
@@ -291,11 +306,16 @@ impl Work {
         for_each_batch(segment, 0, &basis.damaged_at, &mut |bytes| pace(bytes), |batch| {
             let header = batch.header();
             stats.read_bytes += batch.bytes().len() as u64;
+
+            // Tombstones and markers may go once the batch's delete horizon has passed.
             let is_due = header.delete_horizon_ms().is_some_and(|horizon| horizon <= *now);
-            stats.expired_batches += u64::from(is_due);
+            if is_due {
+                stats.expired_batches += 1;
+            }
             let expired = is_due && !*holds_tombstones;
-            // Tell the replicas which tombstones and markers may go. Tombstones beyond the offset
-            // map stay.
+            // Publish that tombstones or markers may be missing below this batch's end: a replica
+            // that is further behind has not seen them. Tombstones beyond the offset map are not
+            // removed.
             if expired && (header.is_control() || header.base_offset <= map.latest()) {
                 basis.view.raise_complete_from(header.next_offset());
             }
@@ -316,11 +336,17 @@ impl Work {
             }
             Ok(true)
         })?;
+
+        // The bytes that were read are throttled batch by batch, those written only here.
         if pace(written) { Ok(()) } else { Err(stopped()) }
     }
 }
 
-/// The decisions about a batch that do not depend on its records.
+/// Makes the decisions about a batch that do not depend on its records. `expired` says that the
+/// batch's delete horizon has passed.
+///
+/// Batches must come in log order, because this also advances `transactions`. For the abort marker
+/// of a transaction that still has records, it adds an entry to the transaction index of `output`.
 fn judge_batch(
     basis: &Basis,
     transactions: &mut Transactions,
@@ -343,6 +369,8 @@ fn judge_batch(
     if let Some(aborted) = control.aborted {
         output.aborted(aborted).map_err(Error::from)?;
     }
+    // `control.discard` means that the marker's transaction has no records left. The marker itself
+    // stays until its delete horizon.
     Ok(Verdict {
         discard: control.discard && expired,
         keep_header,
@@ -391,8 +419,11 @@ fn note_damage(damaged_at: &OnceLock<Offset>, segment: &Segment, error: Error) -
     error
 }
 
-/// Calls `visit` with the batches of `segment` from `position` on, checked and decrypted, until it
-/// returns false. A damaged batch is an error, and is recorded in `damaged_at`.
+/// Calls `visit` with the batches of `segment` from the byte `position` on, checked and decrypted,
+/// until it returns `false`.
+///
+/// Fails if `pace` cancels the work, or if a batch is damaged. For a bad header or crc, the
+/// segment's base offset is also recorded in `damaged_at`.
 pub(super) fn for_each_batch(
     segment: &Arc<Segment>,
     position: u64,
@@ -403,16 +434,19 @@ pub(super) fn for_each_batch(
     let file = segment.file()?;
     let mut scanner = Scanner::batches(&*file, position, segment.size(), segment.base_offset());
     let mut buffer = Vec::new();
-    let damaged = |error| note_damage(damaged_at, segment, error);
-    while let Some(located) =
-        scanner.next_header().map_err(|bad| damaged(segment.corrupt(scanner.position(), &bad)))?
+    let note_damaged = |error| note_damage(damaged_at, segment, error);
+
+    while let Some(located) = scanner
+        .next_header()
+        .map_err(|bad| note_damaged(segment.corrupt(scanner.position(), &bad)))?
     {
         if !pace(located.header.size_in_bytes() as u64) {
             return Err(stopped());
         }
+
         let corrupt = |bad| segment.corrupt(located.position, &bad);
-        let batch = scanner.batch(&located).map_err(|bad| damaged(corrupt(bad)))?;
-        batch.check_crc().map_err(|error| damaged(corrupt(error.into())))?;
+        let batch = scanner.batch(&located).map_err(|bad| note_damaged(corrupt(bad)))?;
+        batch.check_crc().map_err(|error| note_damaged(corrupt(error.into())))?;
 
         let batch = segment.place().plain(batch, &mut buffer)?;
         match visit(&batch) {

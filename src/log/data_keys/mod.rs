@@ -1,5 +1,8 @@
 //! `encryption-keys`: the data keys of a partition's encrypted segments, wrapped by master keys.
 //!
+//! This is envelope encryption: each segment is encrypted with a random *data key* of its own,
+//! which is stored *wrapped* (encrypted) by a *master key* that the operator supplies.
+//!
 //! ```text
 //! 1 5be90a13 4711 9f3a01c2 CKr…Zw== orders-2026
 //! │ │        │    │        │        ╰ master key
@@ -107,7 +110,7 @@ struct Table {
     /// Counts changes to the lines of the key file.
     changes: u64,
     /// The cache of unwrapped data keys, by id.
-    open: HashMap<u32, Arc<DataKey>>,
+    unwrapped: HashMap<u32, Arc<DataKey>>,
 }
 
 impl Table {
@@ -265,12 +268,14 @@ impl Place {
     pub(crate) fn data_key(&self, id: u32) -> Result<Arc<DataKey>, Error> {
         let keys = &self.data_keys;
         let mut table = self.table()?;
-        if let Some(open) = table.open.get(&id).filter(|open| keys.is_current(open)) {
-            return Ok(open.clone());
+        if let Some(cached) = table.unwrapped.get(&id).filter(|cached| keys.is_current(cached)) {
+            return Ok(cached.clone());
         }
 
-        // A key whose master key was destroyed must not stay in memory either.
-        table.open.retain(|_, open| keys.is_current(open));
+        // Drop the keys that were unwrapped before the master keys last changed: a key whose master
+        // key was destroyed must not stay in memory.
+        table.unwrapped.retain(|_, cached| keys.is_current(cached));
+
         let unreadable = |why: &str| {
             format!("records of {} are encrypted and cannot be read: {why}", keys.partition)
         };
@@ -286,6 +291,7 @@ impl Place {
         let changes = keys.masters.changes();
         let opened = DataKey::open(&keys.masters, &line.master, id, &context, &line.wrapped);
         if opened.is_err() {
+            // Remembered so that `PartitionView::locked_by` can report the missing master key.
             *keys.locked.lock() = Some((changes, line.base_offset, line.master.clone()));
         }
         let opened = Arc::new(opened.map_err(|error| match error {
@@ -296,22 +302,25 @@ impl Place {
             }
         })?);
 
-        if table.open.len() >= OPEN_MAX {
-            table.open.clear();
+        if table.unwrapped.len() >= OPEN_MAX {
+            table.unwrapped.clear();
         }
-        table.open.insert(id, opened.clone());
+        table.unwrapped.insert(id, opened.clone());
         Ok(opened)
     }
 
-    /// Creates a data key for the segment at `base_offset`, and appends it to the file. The caller
-    /// has the file synced with the records.
+    /// Creates a data key for the segment at `base_offset`, wraps it with the master key `master`,
+    /// and appends it to the key file. The file is not synced here: the caller must see to it that
+    /// it is synced together with the records.
     pub(crate) fn add_data_key(
         &self,
         base_offset: Offset,
         master: &Arc<str>,
     ) -> Result<Arc<DataKey>, Error> {
         let mut table = self.table()?;
-        let (key, line) = self.new_line(&table, base_offset, master, Weak::new())?;
+        // Only a compaction's key needs a claim to protect it from removal.
+        let no_claim = Weak::new();
+        let (key, line) = self.new_line(&table, base_offset, master, no_claim)?;
         // A torn last line must not run into the new one.
         let mut text = String::from(if table.is_whole || table.len == 0 { "" } else { "\n" });
         line.write(&mut text);
@@ -373,7 +382,7 @@ impl Place {
     /// Adds a new key to the table in memory.
     fn add(&self, table: &mut Table, key: DataKey, line: Line) -> Arc<DataKey> {
         let key = Arc::new(key);
-        table.open.insert(line.id, key.clone());
+        table.unwrapped.insert(line.id, key.clone());
         table.lines.push(line);
         table.changes += 1;
         // Set before the first batch is written, so that a reader that finds the batch knows that it may be encrypted.

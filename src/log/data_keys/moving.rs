@@ -1,4 +1,8 @@
 //! Takes data keys along with segments that leave their log.
+//!
+//! Each encrypted segment has a data key, which is stored wrapped (encrypted) by a master key. The
+//! wrapping authenticates a *context* with the partition's name, so a key that moves to another
+//! partition must be wrapped again.
 
 use std::io;
 use std::path::Path;
@@ -62,6 +66,7 @@ pub(crate) fn rebind(
         let rewrap_from = |context| {
             masters.rewrap(&line.wrapped, &line.master, context, &line.master, &new_context)
         };
+        // If the old context fails, an earlier call may have done this key. Report the first error.
         let wrapped =
             rewrap_from(&old_context).or_else(|why| rewrap_from(&new_context).map_err(|_| why));
         line.wrapped = wrapped.map_err(|why| {

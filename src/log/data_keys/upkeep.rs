@@ -1,5 +1,8 @@
 //! Periodic maintenance of a log's data keys: removes those of deleted segments, and rewraps the others with the
 //! topic's current master key.
+//! Each encrypted segment has a data key, which is one *line* of the log's key file. The key is
+//! stored wrapped (encrypted) by a master key of the operator.
+//!
 //!
 //! The log's actor prepares the maintenance task, and any thread runs it. Keys created meanwhile are left alone.
 
@@ -49,14 +52,18 @@ impl KeysTask {
         let table = place.table()?;
         // The newest key stays as long as the log is to be encrypted: it names the master key if
         // the setting is lost.
-        let older_lines = table.lines.iter().rev().skip(usize::from(master.is_some()));
+        let protected_lines = if master.is_some() { 1 } else { 0 };
+        let older_lines = table.lines.iter().rev().skip(protected_lines);
         let mut candidates = Vec::new();
         for line in older_lines {
+            // A running compaction writes with this key, or a deleted segment may still be read
+            // with it.
             if line.claim.strong_count() > 0 || waiting.contains(&line.base_offset) {
                 continue;
             }
 
             // A segment that is still there may have been rewritten with another key, or with none.
+            // Only its file can tell, so its key becomes a candidate, which `run` checks.
             let has_segment = segments
                 .binary_search_by_key(&line.base_offset, |segment| segment.base_offset())
                 .is_ok();
@@ -65,6 +72,7 @@ impl KeysTask {
             }
         }
 
+        // There is also work if some key is still wrapped by an earlier master key.
         let has_work = !candidates.is_empty()
             || master
                 .as_ref()
@@ -73,8 +81,8 @@ impl KeysTask {
         Ok(has_work.then(|| Self { place: place.clone(), segments, candidates, master }))
     }
 
-    /// Removes the keys that no segment uses, rewraps the others, and stores the file if that has
-    /// changed anything.
+    /// Removes the candidate keys that no segment uses, rewraps the remaining keys with the topic's
+    /// master key, and stores the key file if that has changed anything.
     pub fn run(&self) -> Result<(), Error> {
         let mut unused = Vec::new();
         for (base_offset, id) in &self.candidates {
@@ -85,6 +93,7 @@ impl KeysTask {
                 Some(segment) => {
                     segment.data_key_id()? != Some(*id) && segment.has_valid_first_batch()?
                 }
+                // The segment is gone.
                 None => true,
             };
             if is_unused {
@@ -96,7 +105,7 @@ impl KeysTask {
         let changes_before = table.changes;
         if !unused.is_empty() {
             table.lines.retain(|line| !unused.contains(&line.id));
-            table.open.retain(|id, _| !unused.contains(id));
+            table.unwrapped.retain(|id, _| !unused.contains(id));
             table.changes += 1;
         }
         self.rewrap(&mut table);
@@ -133,7 +142,7 @@ impl KeysTask {
 
         if count > 0 {
             table.changes += 1;
-            table.open.clear();
+            table.unwrapped.clear();
             let partition = &keys.partition;
             tracing::info!(%partition, master = %master, count, "rewrapped data keys with a new master key");
         }

@@ -70,8 +70,9 @@ fn authenticated(readable: &[u8]) -> Vec<u8> {
 }
 
 impl DataKey {
-    /// Appends the stored form of a batch to `out`, given its header and its packed records, and returns the stored
-    /// header.
+    /// Appends the encrypted form of a batch to `out`, in the layout that the file's header shows.
+    /// `plain` is the batch's header, and `records` are the bytes after it, compressed or not.
+    /// Returns the header of the encrypted batch.
     pub fn encrypt(
         &self,
         plain: &BatchHeader,
@@ -101,20 +102,21 @@ impl DataKey {
         out.extend_from_slice(&plain.crc.to_be_bytes());
 
         // Encrypt the secret part in place, and authenticate the readable part with it.
-        let (readable, hidden) = out.split_at_mut(secret_start);
+        let (readable, secret) = out.split_at_mut(secret_start);
         let aad = Aad::from(authenticated(&readable[batch_start..]));
         let nonce = Nonce::assume_unique_for_key(nonce);
-        let tag = self.cipher.seal_in_place_separate_tag(nonce, aad, hidden);
+        let tag = self.cipher.seal_in_place_separate_tag(nonce, aad, secret);
         out.extend_from_slice(tag.expect("a batch is far below the cipher's limit").as_ref());
 
+        // The stored crc covers the encrypted bytes, so it is filled in last.
         stored.crc = checksum(&out[batch_start + BatchHeader::ATTRIBUTES_AT..]);
         out[batch_start + BatchHeader::CRC_AT..batch_start + BatchHeader::ATTRIBUTES_AT]
             .copy_from_slice(&stored.crc.to_be_bytes());
         stored
     }
 
-    /// Appends the plain form of an encrypted batch to `out`. False, and no change of `out`, if the batch fails
-    /// authentication with this key.
+    /// Appends the plain form of an encrypted batch to `out`. Returns `false`, and leaves `out`
+    /// unchanged, if the batch fails authentication with this key.
     #[must_use]
     pub fn decrypt(&self, stored: &Batch<'_>, out: &mut Vec<u8>) -> bool {
         let header = stored.header();
@@ -123,9 +125,12 @@ impl DataKey {
             return false;
         }
 
+        // In a control batch the records are readable, and only the trailer is encrypted. The
+        // trailer follows the records, and has the plain batch's attributes (2 bytes) and crc (4
+        // bytes).
         let secret_start =
             if header.is_control() { bytes.len() - TAG_BYTES - TRAILER_BYTES } else { RECORDS_AT };
-        let (readable, hidden) = bytes.split_at(secret_start);
+        let (readable, secret) = bytes.split_at(secret_start);
         let mut nonce = [0; NONCE_LEN];
         nonce.copy_from_slice(&readable[NONCE_AT..RECORDS_AT]);
 
@@ -134,15 +139,16 @@ impl DataKey {
         out.reserve(bytes.len());
         out.extend_from_slice(&[0; BatchHeader::SIZE]);
         out.extend_from_slice(&readable[RECORDS_AT..]);
-        let hidden_start = out.len();
-        out.extend_from_slice(hidden);
+        let secret_start_in_out = out.len();
+        out.extend_from_slice(secret);
         let nonce = Nonce::assume_unique_for_key(nonce);
         let aad = Aad::from(authenticated(readable));
-        if self.cipher.open_in_place(nonce, aad, &mut out[hidden_start..]).is_err() {
+        if self.cipher.open_in_place(nonce, aad, &mut out[secret_start_in_out..]).is_err() {
             out.truncate(batch_start);
             return false;
         }
 
+        // Cut off the tag and the trailer, and restore the plain header from the trailer.
         out.truncate(out.len() - TAG_BYTES);
         let end = out.len() - TRAILER_BYTES;
         let trailer = &out[end..];

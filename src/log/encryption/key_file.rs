@@ -239,13 +239,15 @@ impl KeyProvider for KeyFile {
         self.keys.read().get(master).is_some()
     }
 
-    /// Reads the file again. New keys take effect at once. A key that is missing or different does
-    /// so only if the previous read had the same result.
+    /// Reads the file again. A change that only adds keys takes effect at once. A change that
+    /// removes or replaces a key takes effect only when two reads in a row have the same result,
+    /// because an editor may be in the middle of writing the file.
     fn look(&self) {
         let mut reload = self.reload.lock();
         let read_lines = match read(&self.path) {
             Ok(read_lines) => read_lines,
             Err(why) => {
+                // This runs periodically, so each problem is logged only once.
                 if reload.problem.as_ref() != Some(&why) {
                     tracing::error!(%why, "cannot reload the master keys; the old ones stay in use");
                     reload.problem = Some(why);
@@ -260,8 +262,9 @@ impl KeyProvider for KeyFile {
             reload.unconfirmed = None;
             return;
         }
-        let keeps_all = in_use.iter().all(|(name, key)| read_lines.get(name) == Some(key));
-        if !keeps_all && reload.unconfirmed.as_ref() != Some(&read_lines) {
+
+        let only_adds_keys = in_use.iter().all(|(name, key)| read_lines.get(name) == Some(key));
+        if !only_adds_keys && reload.unconfirmed.as_ref() != Some(&read_lines) {
             reload.unconfirmed = Some(read_lines);
             return;
         }

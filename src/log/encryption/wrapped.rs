@@ -1,6 +1,8 @@
-//! The state of a master key that Vault wraps. Others ask Vault, and pass its answers in.
+//! The state of a master key that is stored *wrapped*: encrypted by HashiCorp Vault, which must be
+//! asked to decrypt it. Other code asks Vault, and passes its answers in.
 //!
-//! A key is dropped only if Vault refuses it. While Vault's decision is unknown, a key that is held stays in use.
+//! A key is dropped only if Vault refuses it. While Vault's decision is unknown, a key that is
+//! *held* (already in memory) stays in use.
 
 use ring::digest::{SHA256, digest};
 
@@ -58,15 +60,18 @@ impl WrappedMaster {
         Self { state, key, first_digest: None }
     }
 
-    /// Applies Vault's answer.
+    /// Whether Vault has given a different key than `key` for this line before.
+    fn differs_from_first(&self, key: &Key) -> bool {
+        self.first_digest.as_ref().is_some_and(|first_digest| *first_digest != digest_of(key))
+    }
+
+    /// Applies Vault's answer to a request to unwrap this key, and records the problem, if any.
+    ///
+    /// A refusal drops the key. Any other failure leaves a key that is in memory in use.
     pub(super) fn apply_answer(&mut self, answer: Answer) {
         self.state.problem = match answer.and_then(|bytes| key_from_answer(&bytes)) {
-            Ok(key)
-                if self
-                    .first_digest
-                    .as_ref()
-                    .is_some_and(|first_digest| *first_digest != digest_of(&key)) =>
-            {
+            // Accepting another key would make the records under the first one unreadable.
+            Ok(key) if self.differs_from_first(&key) => {
                 Some("Vault has answered with another key than before".to_owned())
             }
             Ok(key) => {

@@ -90,13 +90,13 @@ pub(crate) fn wait_for(file: &dyn File, position: u64, len: usize) -> io::Result
     samples(position, len).try_for_each(|sample| file.read_at(&mut [0], sample).map(drop))
 }
 
-/// Reads ahead for a reader of the `len` bytes at `position`.
+/// Reads ahead for a reader of the `len` bytes at `position`: up to four times as many bytes.
 ///
 /// Returns `true` if the following bytes were not cached. The reader is then in old records, and
 /// the pages that it has passed are evicted before they push out the newest records.
 ///
-/// `calls_each_fetch` says that the reader calls this again for its next fetch. It then needs only
-/// the bytes of that fetch, whose headers are read before the call.
+/// `calls_each_fetch` says that the reader calls this again for its next fetch. Then only the bytes
+/// of about one more fetch are loaded, because the headers of that fetch are read before its call.
 pub(crate) fn read_ahead(
     file: &dyn File,
     position: u64,
@@ -106,7 +106,11 @@ pub(crate) fn read_ahead(
     let end = position + len as u64;
     let ahead_end = end + (len as u64 * 4).min(AHEAD_BYTES_MAX);
     let next_fetch_end = ahead_end.min(end + len as u64 + STEP_BYTES);
-    let loaded = file.load(position, if calls_each_fetch { next_fetch_end } else { ahead_end });
+    let load_end = if calls_each_fetch { next_fetch_end } else { ahead_end };
+
+    // `None` if the system cannot load pages directly. One byte is then probed to learn whether the
+    // range is cached.
+    let loaded = file.load(position, load_end);
     let is_old = loaded.unwrap_or_else(|| {
         file.read_cached_at(&mut [0], ahead_end)
             .is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
@@ -122,6 +126,7 @@ pub(crate) fn read_ahead(
             }
         }
 
+        // Evict what has become evictable since the previous fetch, assumed to be of the same size.
         let from = evictable_before(position.saturating_sub(len as u64));
         if let Some(len) = NonZeroU64::new(evictable_before(position) - from) {
             system().advise(file, from, Some(len), Advice::DontNeed);

@@ -79,8 +79,8 @@ impl Failures {
     /// The directories `dirs`, none of which has failed.
     pub(crate) fn new(dirs: &[PathBuf], files: &Arc<dyn Files>) -> Arc<Self> {
         let rooms = dirs.iter().map(|dir| Room::new(dir.clone(), files.clone())).collect();
-        let devices = dirs.iter().map(|_| Arc::default()).collect();
-        let writebacks = dirs.iter().map(|_| Arc::default()).collect();
+        let devices = std::iter::repeat_with(Arc::default).take(dirs.len()).collect();
+        let writebacks = std::iter::repeat_with(Arc::default).take(dirs.len()).collect();
         let dirs = dirs.iter().map(|dir| (dir.clone(), AtomicBool::new(false))).collect();
         Arc::new(Self {
             dirs,
@@ -345,7 +345,8 @@ impl File for WatchedFile {
             Err(error) if error.kind() == io::ErrorKind::Unsupported && is_recent => {
                 self.file.read_at(buffer, position)
             }
-            // Linux 5.9 and 5.10 may return nothing in the middle of a file.
+            // Linux 5.9 and 5.10 may return nothing in the middle of a file. A deliberate bug,
+            // which the simulator must find, takes that for the end of the file.
             Ok(read) if read < buffer.len() && !faults::is_planted("short-read-is-end") => {
                 let is_end = self.file.len().is_ok_and(|len| position + read as u64 >= len);
                 if is_end { Ok(read) } else { Err(io::ErrorKind::WouldBlock.into()) }

@@ -64,8 +64,11 @@ impl Paced {
         }
     }
 
-    /// Counts a write of `bytes` that ends at `end`, and queues the file if that is needed. Returns
-    /// whether some file of the directory may have become due.
+    /// Counts a write of `bytes` that ends at the position `end`, and queues the file for
+    /// writeback.
+    ///
+    /// The directory's total of written bytes serves as a clock: each entry of the queue has the
+    /// total at which it is due. Returns whether the writeback thread should be woken.
     fn count(self: &Arc<Self>, bytes: u64, end: u64) -> bool {
         self.end.store(end, Relaxed);
         let begins_to_wait = !self.is_waiting.swap(true, Relaxed);
@@ -82,16 +85,22 @@ impl Paced {
                     waiting.push_back((written_before + DIRTY_BYTES_MAX, Arc::downgrade(self)));
                 }
                 if completes_step {
-                    waiting.push_front((0, Arc::downgrade(self)));
+                    // The file has a whole step of its own, so it is due at once.
+                    let due_at_once = 0;
+                    waiting.push_front((due_at_once, Arc::downgrade(self)));
                 }
             } else {
-                // The queue is full, so these bytes are left to the kernel.
+                // The queue is full, so these bytes are left to the kernel: forget them, and take
+                // back the flag if this call has set it.
                 self.is_waiting.fetch_and(!begins_to_wait, Relaxed);
                 self.synced();
             }
         }
 
-        completes_step || written_before / STEP_BYTES != (written_before + counted) / STEP_BYTES
+        // Other files become due as the total grows, which the thread checks once for each step.
+        let total_crosses_step =
+            written_before / STEP_BYTES != (written_before + counted) / STEP_BYTES;
+        completes_step || total_crosses_step
     }
 
     /// Notes that a sync writes everything.

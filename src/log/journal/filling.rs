@@ -1,4 +1,8 @@
-//! Writes the entries of a journal into one segment.
+//! Writes the entries of a journal into one segment, after a crash.
+//!
+//! The journal is a write-ahead log that all partitions of a log directory share. Each entry is a
+//! copy of bytes that were appended to a segment, with their position there. A crash may *tear* the
+//! journal's last write; the entries after such a tear were never acknowledged to a producer.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,8 +28,9 @@ fn belongs(id: TopicId, owner: Option<TopicId>) -> bool {
 }
 
 /// Writes the entries of an undamaged journal into the segment at `path`, over whatever a crash has
-/// left there, and syncs the segment. Without `may_overwrite`, an entry is written only if the
-/// segment has the same bytes already.
+/// left there, and syncs the segment. `may_overwrite` is `false` if another program may have
+/// changed the segment since. An entry is then written only if the segment has the same bytes
+/// already.
 ///
 /// Stops at the first entry that does not fit: one of another topic, or one that would leave a
 /// hole. Returns `false` if the segment lacks an acknowledged entry afterwards.
@@ -40,12 +45,14 @@ pub(super) fn fill(
         opened => opened?,
     };
 
-    let owner = path.parent().and_then(|dir| partition_metadata::read(files, dir).ok()?);
+    let log_topic_id = path.parent().and_then(|dir| partition_metadata::read(files, dir).ok()?);
     let mut len = file.len()?;
     let mut is_complete = true;
 
     for Write { topic_id, position, bytes, is_after_tear } in writes {
-        let mut fits = *position <= len && belongs(*topic_id, owner);
+        let mut fits = *position <= len && belongs(*topic_id, log_topic_id);
+        // A deliberate bug, which the simulator must find, lets any bytes in the segment but zeros
+        // win over the journal. Only that bug reaches the comparison with `may_overwrite` set.
         if fits && (!may_overwrite || faults::is_planted("stale-bytes-beat-journal")) {
             let mut existing = vec![0; bytes.len()];
             let read = file.read_at(&mut existing, *position)?;
@@ -58,7 +65,7 @@ pub(super) fn fill(
             break;
         }
 
-        // Equal bytes too: after a failed sync only the page cache may have them.
+        // Equal bytes are written too: after a failed sync only the page cache may have them.
         write(files, path, &*file, bytes, *position)?;
         len = len.max(position + bytes.len() as u64);
     }
@@ -72,7 +79,10 @@ fn differs_only_by_zeros(existing: &[u8], wanted: &[u8]) -> bool {
     existing.iter().zip(wanted).all(|(existing, wanted)| existing == wanted || *existing == 0)
 }
 
-/// Writes acknowledged records. Unlike new ones, they may use the reserve of a full disk.
+/// Writes `bytes` at `position` of the segment `file`, whose path is `path`.
+///
+/// A nearly full log directory refuses new records while the disk still has some room. These
+/// records were acknowledged, so they may use that room, except for a small rest.
 fn write(
     files: &dyn Files,
     path: &Path,
@@ -90,7 +100,8 @@ fn write(
                 return Err(error);
             }
 
-            // A full directory refuses only those writes that make a segment longer.
+            // A full directory refuses only those writes that make a segment longer, so extend the
+            // file first.
             file.truncate(file.len()?.max(position + bytes.len() as u64))?;
             file.write_at(bytes, position)
         }
@@ -121,14 +132,14 @@ impl Mending {
             .max()
     }
 
-    /// Writes the journal's batches for `segment` behind its valid batches, and syncs it. The
-    /// search for the valid batches begins with the trusted batch at `position`, whose offset is
-    /// `offset`.
+    /// Restores what a damaged journal still has of `segment`: writes those of its batches that lie
+    /// behind the segment's valid ones, and syncs the segment. The segment is checked from the
+    /// trusted batch at the byte `position` on, whose offset is `offset`.
     ///
     /// Damage in the journal leaves a hole in the segment. In a partition's only replica, later
     /// batches move up to close it, unless there are transactions, where a lost marker could commit
-    /// aborted records. Otherwise the hole stays, so that recovery ends the log there and sets the
-    /// rest aside: other replicas have all of it.
+    /// aborted records. Otherwise the hole stays, so that recovery ends the log there and moves the
+    /// rest out of the log: other replicas have all of it.
     pub(crate) fn mend(
         &self,
         segment: &Segment,
@@ -141,6 +152,7 @@ impl Mending {
         let path = segment.path(names::LOG);
         let file = files.open(&path)?;
 
+        // Split the journal's entries into batches, each with its position in the segment.
         let mut batches = Vec::new();
         for write in writes.intact.iter().filter(|write| belongs(write.topic_id, owner.topic_id)) {
             let mut position = write.position;
@@ -158,6 +170,7 @@ impl Mending {
         let mut has_moved = false;
 
         for (position, batch, is_after_tear) in batches {
+            // The segment itself may have valid batches up to this one.
             if position > valid.end {
                 valid = skip_valid_batches(&*file, valid, position.min(file.len()?))?;
             }
@@ -165,11 +178,14 @@ impl Mending {
             if position < valid.end || batch.header().base_offset < valid.next_offset {
                 continue;
             }
+            // The batch was never acknowledged, and records before it are missing.
             if is_after_tear && batch.header().base_offset > valid.next_offset {
                 break;
             }
 
-            let moves = closes_holes && (1..=self.damaged_bytes).contains(&(position - valid.end));
+            // Only a hole that the journal's damage is large enough to have caused is closed.
+            let hole_bytes = position - valid.end;
+            let moves = closes_holes && (1..=self.damaged_bytes).contains(&hole_bytes);
             let target = if moves { valid.end } else { position };
             write(files, &path, &*file, batch.bytes(), target)?;
             valid = ValidEnd {
@@ -179,6 +195,7 @@ impl Mending {
             has_moved |= moves;
         }
 
+        // Cut off what is left of the moved batches at their old positions.
         if has_moved {
             file.truncate(valid.end)?;
         }

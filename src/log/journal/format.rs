@@ -124,8 +124,11 @@ impl Header {
         }
     }
 
-    /// Finds the entries of a file, also those behind damage. A defect in the last frame is a tear
-    /// by a crash, and any earlier defect is damage.
+    /// Finds the entries of a journal file, also those behind damage.
+    ///
+    /// The file is read in *pieces*, the units that have a checksum: single entries, or whole
+    /// frames in version 1. A defect in the last frame is a *tear* by a crash, and loses nothing
+    /// that was acknowledged. Any earlier defect is damage.
     pub(super) fn read(self, file: &[u8]) -> Contents<'_> {
         // After bytes that begin no piece, search on for the salt, byte by byte.
         let first = if self.version == 1 { HEADER_BYTES } else { ENTRIES_AT };
@@ -142,13 +145,16 @@ impl Header {
             position += len;
         }
 
+        // Sort the pieces into intact and damaged ones, and classify the defects between them.
         let last_frame = pieces.last().map_or(first, |(_, piece)| piece.frame);
         let mut contents = Contents { end: position.min(file.len()), ..Contents::default() };
         let mut previous_end = first;
         for (start, piece) in pieces {
-            // The bytes that were skipped before the piece, and the piece itself unless it is
-            // intact.
-            let defect = previous_end..if piece.is_intact { start } else { start + piece.len };
+            // The defect is the bytes that were skipped before the piece, and the piece itself
+            // unless it is intact. Its part before the last frame is damage, and any other part is
+            // the tear.
+            let defect_end = if piece.is_intact { start } else { start + piece.len };
+            let defect = previous_end..defect_end;
             contents.damaged_bytes += (defect.start..defect.end.min(last_frame)).len();
             if !defect.is_empty() && defect.end > last_frame {
                 contents.before_tear.get_or_insert(contents.entries.len());
@@ -261,14 +267,19 @@ impl<'a> Entry<'a> {
 
     /// Appends the entry, with zeros for the fields of [`Header::seal`].
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        // The salt and the frame.
         out.extend([0; 12]);
         out.extend(checksum(self.bytes).to_be_bytes());
         out.extend_from_slice(self.topic_id.as_bytes());
         out.extend(self.end_offset.to_be_bytes());
+
+        // The place.
         out.extend((self.name.len() as u16).to_be_bytes());
         out.extend_from_slice(self.name.as_bytes());
         out.extend(self.position.to_be_bytes());
         out.extend((self.bytes.len() as u32).to_be_bytes());
+
+        // The crc of the head.
         out.extend([0; 4]);
         out.extend_from_slice(self.bytes);
     }

@@ -1,4 +1,8 @@
 //! Reads the journal that the last process has left in a log directory. Writes nothing into a log.
+//!
+//! The journal is a write-ahead log that all partitions of a log directory share. It has two files,
+//! its *halves*, which are used in turn. A segment is *released* when it is synced, which voids its
+//! earlier entries. While a journal exists, `meta.properties` has a *mark* that says so.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -66,6 +70,7 @@ impl Leftover {
             })?;
             halves.push((header, path, bytes));
         }
+        // The older file comes first, so that a release in the newer one voids its entries.
         halves.sort_by_key(|(header, ..)| header.map(|header| header.generation));
 
         let mut leftover = Self::default();
@@ -73,6 +78,8 @@ impl Leftover {
             let contents = match header {
                 Some(header) => header.read(&bytes),
                 None => {
+                    // The whole file is damaged. Even an empty one must count, hence at least one
+                    // byte.
                     let damaged_bytes = if is_marked { bytes.len().max(1) } else { 0 };
                     Contents { damaged_bytes, end: bytes.len(), ..Contents::default() }
                 }
@@ -83,6 +90,7 @@ impl Leftover {
             leftover.halves.push((path, checksum(&bytes[..contents.end])));
         }
 
+        // An earlier, interrupted replay has listed the segments that it has released.
         let released = read_if_there(files, &folder.join(RELEASED))?.unwrap_or_default();
         leftover.released = String::from_utf8_lossy(&released).lines().map(str::to_owned).collect();
         leftover.segments.retain(|name, _| is_segment(name) && !leftover.released.contains(name));

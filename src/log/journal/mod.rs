@@ -175,6 +175,7 @@ fn in_parallel<T: Sync>(
     segments: &[T],
     sync: impl Fn(&T) -> io::Result<()> + Sync,
 ) -> io::Result<()> {
+    // Each thread, this one included, takes the next segment until none is left.
     let next = AtomicUsize::new(0);
     let result = Mutex::new(Ok(()));
     let work = || {
@@ -233,8 +234,11 @@ impl Journal {
         &self.replay
     }
 
-    /// Adds an entry with `bytes`, which end at `end` in their segment. It continues `last_run` if
-    /// that is in the current file. Otherwise `new_run` is called with the file's generation.
+    /// Queues an entry for the next commit, with `bytes` that end at `end` in their segment.
+    ///
+    /// The entry continues the log's `last_run` if that is in the current file. Otherwise it begins
+    /// a run, which `new_run` makes from the file's generation (the number of switches between the
+    /// files).
     ///
     /// Returns the run, and the ticket that waits for the commit. `None` if the journal is full,
     /// failing or closed: the log must then sync its own files.
@@ -260,6 +264,7 @@ impl Journal {
         // it.
         let release_room = if last_run.is_some() { 0 } else { Entry::release(&run.name).room() };
         let used = state.used + entry.room() + release_room;
+        // Ask for a renewal when the file is three quarters full, or does not exist yet (size 0).
         state.wants_renewal |= used > state.size / 4 * 3;
         if used > state.size || state.is_failing || state.is_closed {
             return None;
@@ -301,8 +306,10 @@ impl Journal {
         if state.entries.is_empty() {
             return Ok(());
         }
+
+        // The lock is released during the sync, so that logs can add entries for the next commit.
         let mut entries = std::mem::take(&mut state.entries);
-        let added = state.added;
+        let last_number = state.added;
         let ends = std::mem::take(&mut state.ends);
         drop(state);
 
@@ -315,12 +322,15 @@ impl Journal {
             for (run, end) in &ends {
                 run.durable.store(*end, Ordering::Release);
             }
+            // If several entries have come together, several logs are writing, and the next commits
+            // wait a little for more.
             let is_shared = state.added - state.committed > 1;
             state.gathering =
                 if is_shared { GATHERING_COMMITS } else { state.gathering.saturating_sub(1) };
-            state.committed = added;
-            still_waiting = state.waiting.split_off(&(added + 1));
+            state.committed = last_number;
+            still_waiting = state.waiting.split_off(&(last_number + 1));
         } else {
+            // Put the entries back, ahead of those that were added meanwhile.
             entries.append(&mut state.entries);
             state.entries = entries;
         }
@@ -340,14 +350,16 @@ impl Journal {
         self.release_own(path)
     }
 
-    /// Like [`Journal::release`], but only for the entries that this process has added.
+    /// Releases the segment `path`, or those in that directory: syncs them, and durably voids the
+    /// entries that this process has added for them. Entries of the last process are left alone.
     pub(crate) fn release_own(&self, path: &Path) -> io::Result<()> {
         let runs = self.state.lock().under(path);
         if runs.is_empty() {
             return Ok(());
         }
+        // The segments must be synced before their entries become void.
         for run in &runs {
-            run.settle()?;
+            run.ensure_synced()?;
         }
 
         let mut state = self.state.lock();
@@ -359,10 +371,11 @@ impl Journal {
         drop(state);
         self.commit(&mut self.current.lock())?;
 
+        // The releases are durable, so the runs can be forgotten in both files.
         let State { runs: newer, older, .. } = &mut *self.state.lock();
-        for generation in older.iter_mut().chain([newer]) {
+        for file_runs in older.iter_mut().chain([newer]) {
             for run in &runs {
-                generation.remove(&run.path);
+                file_runs.remove(&run.path);
             }
         }
         Ok(())
@@ -394,7 +407,8 @@ impl Journal {
         }
     }
 
-    /// Creates both files if a log has asked for the journal, and returns the second.
+    /// Creates the journal's two files, makes the first the current one, and returns the second.
+    /// Returns `None` if no log has asked for the journal, or if it is closed.
     fn create(&self) -> io::Result<Option<Half>> {
         let mut state = self.state.lock();
         if !std::mem::take(&mut state.wants_renewal) || state.is_closed {
@@ -404,6 +418,7 @@ impl Journal {
 
         let files = &*self.files;
         let folder = self.dir.join(FOLDER);
+        // The two files together take the configured size, but only a small share of the free room.
         let share = files.volume(&self.dir).map_or(u64::MAX, |volume| volume.free / FREE_SHARE);
         let size = self.size_max().min(share) / 2;
         let size_min = (self.size_max().min(ENTRY_BYTES_MAX as u64) / 2).max(ENTRIES_AT as u64);
@@ -416,7 +431,10 @@ impl Journal {
         let second = Half::create(files, &folder.join(HALVES[1]), size, 1)?;
         files.fsync_dir(&folder)?;
         files.fsync_dir(&self.dir)?;
-        MetaProperties::mark_journal(files, &self.dir, true)?;
+        // Once the files are durable, mark the directory, so that a program that would ignore them
+        // refuses to start.
+        let has_journal = true;
+        MetaProperties::mark_journal(files, &self.dir, has_journal)?;
 
         *self.current.lock() = Some(first);
         let mut state = self.state.lock();
@@ -426,8 +444,8 @@ impl Journal {
         Ok(Some(second))
     }
 
-    /// Commits the pending entries, and makes `other` the current file, unless the current one is
-    /// unused.
+    /// Commits the pending entries, and swaps the current file with `other`, which must be erased.
+    /// There is no swap if the current file is unused.
     fn switch_files(&self, other: &mut Half) -> io::Result<()> {
         let mut current = self.current.lock();
         // No entry may come between the last commit of a file and the switch. With a size of 0
@@ -437,6 +455,7 @@ impl Journal {
         let mut state = self.state.lock();
         state.size = size;
         state.wants_renewal = false;
+        // A failed commit is reported only now that the size is restored.
         committed?;
 
         if let Some(current) = current.as_mut()
@@ -461,7 +480,7 @@ impl Journal {
         let generation = state.generation;
         drop(state);
 
-        in_parallel(&*self.files, &Vec::from_iter(runs.values()), |run| run.settle())?;
+        in_parallel(&*self.files, &Vec::from_iter(runs.values()), |run| run.ensure_synced())?;
         other.erase(generation + 1)?;
         self.state.lock().older = None;
         Ok(())

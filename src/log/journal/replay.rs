@@ -1,5 +1,8 @@
 //! The replay of the journal that the last process has left: one log at a time, when it is opened.
 //!
+//! The journal is a write-ahead log that all partitions of a log directory share. Its entries are
+//! copies of bytes that were appended to segments. To *release* a segment is to void its entries.
+//!
 //! The node does not wait for it, and a log that cannot be replayed holds up no other. The old files stay until all
 //! their entries are synced in segments; meanwhile the directory gets no new journal. An interrupted replay can be
 //! repeated, because a segment is released here too before it is cut, renamed or removed.
@@ -64,25 +67,35 @@ impl Replay {
     /// Reads the journal of the log directory `dir`, if it has one. `was_clean` says whether the
     /// last stop was clean.
     pub(crate) fn read(files: Arc<dyn Files>, dir: &Path, was_clean: bool) -> Result<Self, Error> {
+        // `None` if the directory has no `meta.properties`.
         let mark = MetaProperties::has_journal(&*files, dir)?;
         let is_marked = mark == Some(true);
         let Leftover { halves, segments, released, mut damaged_bytes } =
             Leftover::read(&*files, dir, is_marked)?;
+        // The mark is written only after both files exist, so a missing one has been lost.
         if is_marked && halves.len() < HALVES.len() {
             damaged_bytes = MISSING;
         }
 
         let entries = files.list(dir).map_err(Error::io(dir.display()))?;
         let has_journal = is_marked || entries.iter().any(|entry| entry.name == FOLDER);
-        let kept = entries.iter().filter(|entry| entry.name.starts_with(KEPT));
-        let segments = segments
-            .into_iter()
-            .map(|(name, writes)| (dir.join(name), Arc::new(Mutex::new(Some(writes)))))
+        // Losses of earlier replays are reported until an operator removes their files.
+        let earlier_losses = entries
+            .iter()
+            .filter(|entry| entry.name.starts_with(KEPT))
+            .map(|entry| dir.join(&entry.name))
             .collect();
+
+        let mut pending_segments = BTreeMap::new();
+        for (name, writes) in segments {
+            let pending = Arc::new(Mutex::new(Some(writes)));
+            pending_segments.insert(dir.join(name), pending);
+        }
         let replay = Self {
-            losses: Mutex::new(kept.map(|entry| dir.join(&entry.name)).collect()),
-            segments: Mutex::new(segments),
+            losses: Mutex::new(earlier_losses),
+            segments: Mutex::new(pending_segments),
             old: Mutex::new(has_journal.then_some(OldFiles { halves, released })),
+            // An unformatted directory cannot have the mark, and is trusted after a crash.
             is_trusted: mark.unwrap_or(!was_clean),
             dir: dir.to_owned(),
             damaged_bytes,
@@ -131,7 +144,11 @@ impl Replay {
         under(&segments, path).map(|(path, pending)| (path.clone(), pending.clone())).collect()
     }
 
-    /// Replays the log in `dir`, and opens it with `open`, which gets the entries that only its recovery can write.
+    /// Replays the journal's entries for the log in `dir`, and then opens the log by calling
+    /// `open`.
+    ///
+    /// If the journal is damaged, nothing is written here. `open` gets the entries as a [`Mending`]
+    /// instead, because only the log's recovery knows where its valid batches end.
     pub(crate) fn opening<T>(
         &self,
         dir: &Path,
@@ -153,6 +170,7 @@ impl Replay {
         }
 
         let opened = open(mending)?;
+        // The entries are in their segments now, by one way or the other.
         for (_, pending) in &segments {
             *pending.lock() = None;
         }
@@ -189,8 +207,9 @@ impl Replay {
         }
     }
 
-    /// Replays the segment `path`, or those in that directory, and durably voids their entries by
-    /// listing them in the file [`RELEASED`].
+    /// Releases the segment `path`, or those in that directory, before they are cut, renamed or
+    /// removed. Their entries are replayed first, and then durably voided by listing the segments
+    /// in the file [`RELEASED`].
     pub(super) fn release(&self, path: &Path) -> io::Result<()> {
         let released_segments = self.under(path);
         if released_segments.is_empty() {
@@ -198,7 +217,8 @@ impl Replay {
         }
         for (path, pending) in &released_segments {
             match self.fill(path, pending) {
-                // A topic must be deletable, above all on a full disk.
+                // A topic must be deletable even if its entries cannot be replayed, above all on a
+                // full disk. Its batches are then saved in a file for the operator.
                 Err(error) if self.needs_recovery() || is_disk_full(&error) => {
                     if let Some(writes) = pending.lock().take() {
                         self.keep_lost_batches(
@@ -213,6 +233,7 @@ impl Replay {
         }
 
         let mut old = self.old.lock();
+        // There is nothing to void if the replay has finished meanwhile.
         let Some(OldFiles { released, .. }) = &mut *old else { return Ok(()) };
         let names =
             released_segments.iter().filter_map(|(path, _)| path.strip_prefix(&self.dir).ok());
@@ -228,7 +249,9 @@ impl Replay {
         Ok(())
     }
 
-    /// Replays the logs that nobody has opened, and removes the old files, or keeps them after a loss.
+    /// Ends the replay: writes the entries of the logs that nobody has opened, and removes the old
+    /// journal. If records may be lost, its files are renamed to [`KEPT`] names for the operator
+    /// instead.
     pub(super) fn finish(&self) -> io::Result<()> {
         let remaining = self.under(&self.dir);
         in_parallel(&*self.files, &remaining, |(path, pending)| self.fill(path, pending))?;
@@ -237,6 +260,7 @@ impl Replay {
         let Some(OldFiles { halves, .. }) = &mut *old else { return Ok(()) };
         let files = &*self.files;
         let folder = self.dir.join(FOLDER);
+        // The journal's folder is in `losses` as a stand-in until its files are renamed.
         let has_loss = self.losses.lock().contains(&folder);
         if self.damaged_bytes == MISSING {
             let note = self.dir.join(format!("{KEPT}missing"));
@@ -244,8 +268,10 @@ impl Replay {
             self.losses.lock().insert(note);
         }
 
-        MetaProperties::mark_journal(files, &self.dir, false)?;
-        // The older file goes first: its entries must not outlive their releases.
+        let has_journal = false;
+        MetaProperties::mark_journal(files, &self.dir, has_journal)?;
+        // The older file goes first: its entries must not outlive their releases in the newer one.
+        // Each file leaves the list when it is gone, so that this can be repeated after an error.
         while let Some((path, crc)) = halves.first() {
             if has_loss {
                 let kept = self.dir.join(format!("{KEPT}{crc:08x}"));

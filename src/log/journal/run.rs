@@ -1,4 +1,7 @@
-//! A log's side of the journal: the run of its newest records that the journal has, and the segment may lack.
+//! A log's side of the journal, the write-ahead log that all partitions of a log directory share.
+//!
+//! A log makes small appends durable by copying them into the journal, instead of syncing its own
+//! segment. A *run* is the consecutive entries of one segment in one journal file.
 
 use std::io;
 use std::path::PathBuf;
@@ -35,19 +38,19 @@ pub(crate) struct Run {
     /// The log's count of failed syncs when the run began.
     failures: u64,
     /// Whether the segment has all entries on the disk. Locked while it is synced.
-    is_settled: Mutex<bool>,
+    is_synced: Mutex<bool>,
     pub(super) is_released: AtomicBool,
 }
 
 impl Run {
     /// Syncs the segment, so that the entries are no longer needed. None may be added from now on.
-    pub(super) fn settle(&self) -> io::Result<()> {
-        let mut is_settled = self.is_settled.lock();
+    pub(super) fn ensure_synced(&self) -> io::Result<()> {
+        let mut is_synced = self.is_synced.lock();
         let end = self.end.lock().offset;
-        if !*is_settled && self.view.recovery_point() < end {
+        if !*is_synced && self.view.recovery_point() < end {
             self.sync(end)?;
         }
-        *is_settled = true;
+        *is_synced = true;
         Ok(())
     }
 
@@ -102,8 +105,11 @@ impl Log {
         journaled.max(self.recovery_point())
     }
 
-    /// Adds all records that are not durable to the journal. None if the log's own files must be synced instead: for
-    /// large batches, if more than the active segment has changed, or if the journal has no room.
+    /// Adds all records that are not durable yet to the journal, as one entry. The ticket waits
+    /// until the journal has synced that entry.
+    ///
+    /// Returns `None` if the log's own files must be synced instead: for large batches, if more
+    /// than the active segment has changed, or if the journal has no room.
     pub fn journal(&mut self) -> Option<Ticket> {
         let is_healthy = !self.is_failed() && !self.needs_rewriting() && self.gap.is_none();
         let journal = self.journal.as_ref()?;
@@ -118,6 +124,7 @@ impl Log {
             Some(end) if end.offset >= recovery_point && end.segment == segment.base_offset() => {
                 end
             }
+            // The position of the recovery point is known only if a recent write has ended there.
             _ => self.view.recent_end(recovery_point)?,
         };
         let to = End {
@@ -133,6 +140,7 @@ impl Log {
             return None;
         }
 
+        // The bytes are usually still in memory.
         let bytes = match segment.recent(from.position..to.position) {
             Some(bytes) => bytes,
             None => {
@@ -162,7 +170,7 @@ impl Log {
             end: Mutex::new(from),
             durable: AtomicI64::new(self.durable_end()),
             failures: self.rewritten_failures,
-            is_settled: Mutex::new(false),
+            is_synced: Mutex::new(false),
             is_released: AtomicBool::new(false),
         }
     }

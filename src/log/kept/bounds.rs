@@ -1,4 +1,8 @@
-//! Decides which kept records must go. Pure.
+//! Decides which folders of kept records must be removed. Pure.
+//!
+//! A node keeps records that were cut or deleted from a log in a folder for a while, so that they
+//! can be recovered. [`Kind`] has the reasons. A folder for `vltava undo` has a *note*, a small
+//! file that describes the deletion.
 
 use super::{KEPT_MS, Kept, Kind};
 use vltava_protocol::types::Millis;
@@ -32,11 +36,13 @@ pub enum Share {
 }
 
 impl Bounds {
-    /// Returns those of `folders` that must go now, each with the part that must go.
+    /// Returns those of `folders` that must be removed now, each with the part that must go.
     ///
-    /// Folders that have expired go first. If the disk needs more room, the folders for undo give
-    /// it, the oldest first. Records that may have been committed give way only to a full disk,
-    /// only beyond their reserve, and one folder at a time, when nothing else is left.
+    /// 1. Folders that have expired.
+    /// 2. Folders for undo, the oldest first, until `lacking_bytes` are freed.
+    /// 3. If nothing else is due and the disk is full: the largest [`Kind::Aside`] folder. Its
+    ///    records may have been committed, so it goes only if all such folders together exceed
+    ///    `reserved_bytes`.
     pub fn exceeded<'a>(&self, folders: &'a [Kept]) -> Vec<(&'a Kept, Share)> {
         let (expired, mut undoable): (Vec<_>, Vec<_>) =
             folders.iter().partition(|folder| self.has_expired(folder));
@@ -44,7 +50,8 @@ impl Bounds {
         let mut due = Vec::from_iter(expired.into_iter().map(|folder| (folder, Share::All)));
 
         undoable.retain(|folder| folder.kind == Kind::Undo && folder.bytes > 0);
-        // Without its note a folder can only go as a whole, so it goes last.
+        // A folder whose note is unreadable can only go as a whole, so it goes last, and only if
+        // the disk is full.
         undoable.retain(|folder| !folder.is_unreadable || self.is_full);
         undoable.sort_by_key(|folder| (folder.is_unreadable, folder.since));
         for oldest in undoable {

@@ -103,34 +103,40 @@ impl Log {
         folder::remove_folder(&*self.place.files, folder)
     }
 
-    /// Finds the batches before `head` and from `tail` on, segment by segment.
+    /// Finds the batches before the offset `head` and from the offset `tail` on, as one piece for
+    /// each segment and range. Each piece says whether its segment may be hard-linked instead of
+    /// copied.
     fn pieces(&self, head: Offset, tail: Offset, kind: Kind) -> Result<Vec<Piece>, Error> {
         let start = self.log_start_offset();
         let end = self.log_end_offset();
+        // If head and tail meet, the whole log is kept, and the second range is empty.
         let ranges =
             if head >= tail { [start..end, 0..0] } else { [start..head, tail.max(start)..end] };
-        // Only a file that leaves the log whole may be linked. A truncation cuts the segment in
-        // which it begins in place. A mirror that loses everything begins a new log instead, and so
-        // does a caller that keeps all records as the head.
-        let all_leave = (kind == Kind::Mirror && tail <= start) || head == Offset::MAX;
+        // Only a file that leaves the log whole may be linked: a truncation cuts the segment in
+        // which it begins in place, and would cut the link too. In two cases the caller begins a
+        // new log instead, so that all files leave whole: a mirror (a copy of another cluster's
+        // topic) loses all its records, or the head is unlimited.
+        let all_leave_whole = (kind == Kind::Mirror && tail <= start) || head == Offset::MAX;
 
         let segments = self.view.segments();
         let mut pieces = Vec::new();
         for (index, segment) in segments.iter().enumerate() {
             let base = segment.base_offset();
-            let next = segments.get(index + 1).map(|next| next.base_offset());
-            let leaves =
-                all_leave || base > tail.max(start) || next.is_some_and(|next| next <= head);
-            let next = next.unwrap_or(end);
+            let next_base = segments.get(index + 1).map(|next| next.base_offset());
+            let is_within_tail = base > tail.max(start);
+            let is_within_head = next_base.is_some_and(|next_base| next_base <= head);
+            let leaves_whole = all_leave_whole || is_within_tail || is_within_head;
+            let next = next_base.unwrap_or(end);
 
-            for offsets in ranges.iter().filter(|range| range.start.max(base) < range.end.min(next))
-            {
+            let overlapping =
+                ranges.iter().filter(|range| range.start.max(base) < range.end.min(next));
+            for offsets in overlapping {
                 let piece = match Piece::find(segment, next, offsets) {
                     // Damage hides the position, so the whole segment is kept.
                     Err(Error::Corrupt(_)) => Piece::find(segment, next, &(base..next))?,
                     piece => piece?,
                 };
-                let may_link = leaves && piece.bytes == (0..segment.size());
+                let may_link = leaves_whole && piece.bytes == (0..segment.size());
                 if !piece.bytes.is_empty() {
                     pieces.push(Piece { may_link, ..piece });
                 }

@@ -1,4 +1,5 @@
-//! Makes and removes the folders of kept records. A folder gets its name only when its content is complete.
+//! Makes and removes the folders of kept records: records that were cut from a log, and stay beside
+//! it so that they can be recovered. A folder gets its name only when its content is complete.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,12 +13,12 @@ use vltava_protocol::types::Millis;
 /// The name of a folder that is being filled. It has only copies, so the next opening of the log removes it.
 pub(crate) const UNFINISHED: &str = "cut.tmp";
 
-/// Makes a folder in the directory of `place`, with a copy of the log's data keys, and returns its
-/// path. `fill` writes the segments into the folder that it gets, and syncs each with the function
-/// that it gets.
+/// Makes a folder in the log's directory `place`, with a copy of the log's encryption keys, and
+/// returns its path. `fill(folder, sync)` must write the segments into `folder`, and call `sync` on
+/// each of their files.
 ///
-/// The folder is durable unless it is a [`Kind::Tail`]: no producer was promised that, and a
-/// failover would wait for it.
+/// The folder is durable unless it is a [`Kind::Tail`], for which `sync` does nothing. Those
+/// records were never committed, and a failover would have to wait for their sync.
 pub(super) fn make(
     place: &Place,
     kind: Kind,
@@ -31,7 +32,8 @@ pub(super) fn make(
     let syncs = kind != Kind::Tail;
     let sync_dir = |dir: &Path| if syncs { files.fsync_dir(dir) } else { Ok(()) };
 
-    let make = || {
+    let fill_and_rename = || {
+        // An earlier attempt may have left the unfinished folder.
         remove_folder(files, &unfinished)?;
         files.create_dir(&unfinished)?;
         fill(&unfinished, &|file| if syncs { file.fdatasync() } else { Ok(()) })?;
@@ -43,11 +45,12 @@ pub(super) fn make(
         sync_dir(&unfinished)?;
         files.rename(&unfinished, &folder)?;
         sync_dir(&dir)?;
+        // The log's directory may itself be new.
         dir.parent().map_or(Ok(()), sync_dir)
     };
 
     // The log still has all the records, and partial copies would fill the disk.
-    if let Err(error) = make() {
+    if let Err(error) = fill_and_rename() {
         let _ = remove_folder(files, &unfinished);
         return Err(error);
     }

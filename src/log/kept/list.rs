@@ -1,5 +1,6 @@
-//! The list of the folders in which a node keeps records outside of its logs. A stray can also
-//! become its partition's log again.
+//! The list of the folders in which a node keeps records outside of its logs, so that they can be
+//! recovered: records that were truncated or deleted, and *strays*. A stray is a whole log
+//! directory that no replica uses, under another name. It can become its partition's log again.
 //!
 //! The list only mirrors the disks: strays are listed at the start, and a partition's folders when
 //! its log is opened or cut.
@@ -112,8 +113,10 @@ impl LogManager {
         });
     }
 
-    /// Moves the folders of a partition's directory into a stray before the replica leaves that disk: no other replica
-    /// has their records. Those that were never committed, or were deleted, go with the log.
+    /// Saves the kept folders of a replica that is about to leave the log directory `log_dir`, by
+    /// moving them into a new stray: no other replica has their records.
+    ///
+    /// Folders with records that were never committed, or that a user has deleted, go with the log.
     pub fn spare_folders(&self, log_dir: usize, partition: &TopicPartition) -> io::Result<()> {
         let files = self.files();
         let dir = self.path_of(log_dir, partition)?;
@@ -121,11 +124,14 @@ impl LogManager {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             entries => entries?,
         };
+        // Of a folder for undo only its note, which describes the deletion, stays on this disk.
         self.leave_notes(log_dir, partition);
 
-        let goes_with_log =
-            |name: &str| name.starts_with(Kind::Tail.name()) || name.starts_with(Kind::Undo.name());
-        folders.retain(|entry| entry.is_dir && !goes_with_log(&entry.name));
+        folders.retain(|entry| {
+            let goes_with_log = entry.name.starts_with(Kind::Tail.name())
+                || entry.name.starts_with(Kind::Undo.name());
+            entry.is_dir && !goes_with_log
+        });
         if folders.is_empty() {
             return Ok(());
         }
@@ -230,6 +236,7 @@ impl LogManager {
 
     /// The best stray of a partition, by last leader epoch and size. Uses the disk only if there is one.
     pub fn stray_of(&self, partition: &TopicPartition, topic_id: TopicId) -> Option<Kept> {
+        // A deliberate bug, which the simulator must find: strays are overlooked.
         if vltava_runtime::faults::is_planted("disaster-stray-ignored") {
             return None;
         }
@@ -254,7 +261,8 @@ impl LogManager {
         Some(epochs::read(&**self.files(), dir).ok()?.entries().last()?.epoch)
     }
 
-    /// Makes a stray the log of its partition again. False if a log with that name has ever had a record.
+    /// Makes `stray` the log of `partition` again, in place of an empty log of that name, if there
+    /// is one. Returns `false`, and changes nothing, if that log has ever had a record.
     pub fn take_back(&self, stray: &Kept, partition: &TopicPartition) -> Result<bool, Error> {
         let dir = &self.dirs()[stray.log_dir];
         let path = dir.path.join(names::partition(partition));
@@ -269,6 +277,7 @@ impl LogManager {
                 if has_history || self.has_records(stray.log_dir, partition)? {
                     return Ok(false);
                 }
+                // Rename the empty log for deletion, to free its name.
                 self.set_aside(stray.log_dir, partition, |partition| {
                     names::deleted(partition, Uuid::random())
                 })?;

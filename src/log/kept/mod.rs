@@ -120,8 +120,11 @@ pub struct Kept {
 }
 
 impl Kept {
-    /// Whether `log` has every intact batch of this folder again, and has committed it. Reads the
-    /// whole folder.
+    /// Whether `log` has every intact batch of this folder again, and has committed it, so that the
+    /// folder is no longer needed. That happens when a follower fetches the records that it has
+    /// cut.
+    ///
+    /// `is_compacted` says whether the topic is compacted. Reads the whole folder.
     pub fn is_back_in(
         &self,
         files: &dyn Files,
@@ -130,7 +133,7 @@ impl Kept {
     ) -> io::Result<bool> {
         let segments = log.segments();
         let epochs = log.epochs();
-        let committed = log.high_watermark();
+        let high_watermark = log.high_watermark();
         let log_has = |kept: &BatchHeader| {
             let offset = kept.last_offset();
             let is_same = match find_batch(&segments, offset) {
@@ -142,8 +145,8 @@ impl Kept {
                         && epochs.epoch_for_offset(offset) == Some(kept.partition_leader_epoch)
                 }
             };
-            // The segments before the start are about to go.
-            is_same && (log.log_start_offset()..committed).contains(&offset)
+            // A batch before the log start does not count: its segment is about to be deleted.
+            is_same && (log.log_start_offset()..high_watermark).contains(&offset)
         };
 
         let mut has_all = true;

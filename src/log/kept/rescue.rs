@@ -13,8 +13,11 @@ use crate::salvage::intact_batches;
 use crate::segment::{Place, Segment};
 use vltava_protocol::types::{Millis, Offset};
 
-/// Copies the valid batches of `damaged` from `offset` on, and moves the `later` segments' records. Returns their
-/// folder when it is durable; none if there are no such records.
+/// Saves the records that recovery is about to cut, in a new folder of this `kind` in the log's
+/// directory `place`. The valid batches of the `damaged` segment from `offset` on are copied, and
+/// the files of the `later` segments are moved.
+///
+/// Returns the folder when it is durable, or `None` if there are no such records.
 pub(crate) fn rescue(
     place: &Place,
     damaged: &Arc<Segment>,
@@ -27,6 +30,7 @@ pub(crate) fn rescue(
     let dir = place.dir();
     let source = files.open(&damaged.path(names::LOG))?;
 
+    // The first pass finds the offset after which the copy is named, and the second one copies.
     let mut first_offset = None;
     intact_batches(&*source, BATCH_BYTES_MAX, |batch| {
         let base_offset = batch.header().base_offset;
@@ -40,8 +44,10 @@ pub(crate) fn rescue(
     }
 
     let folder = folder::make(place, kind, now, |folder, sync| {
+        // If the damaged segment has nothing to save, the folder is only for the later segments.
         let Some(first_offset) = first_offset else { return Ok(()) };
         let copy = files.create(&folder.join(names::file(first_offset, names::LOG)))?;
+        // The callback cannot fail, so it stores the first error and skips the remaining batches.
         let mut written = Ok(());
         let mut len = 0;
         intact_batches(&*source, BATCH_BYTES_MAX, |batch| {

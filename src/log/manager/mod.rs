@@ -76,6 +76,7 @@ impl LogManager {
     /// `Config` if another process uses a directory, or if all have failed; `Corrupt` for invalid
     /// properties; `Io` for a full disk or a lack of file descriptors.
     pub fn open(files: Arc<dyn Files>, paths: &[PathBuf], limits: Limits) -> Result<Self, Error> {
+        // From here on, each file operation that finds a broken device takes its directory offline.
         let failures = Failures::new(paths, &files);
         let files: Arc<dyn Files> = Arc::new(WatchedFiles::new(files, failures.clone()));
 
@@ -96,6 +97,9 @@ impl LogManager {
             return Err(Error::Config("none of the log directories (log.dirs) can be used".into()));
         }
 
+        // The file layer needs the journals (write-ahead logs): before a segment is renamed or
+        // removed, it voids the segment's entries there. The references are weak, as the journals
+        // use that layer.
         failures.journals.get_or_init(|| {
             dirs.iter()
                 .map(|dir| dir.journal.as_ref().map(Arc::downgrade).unwrap_or_default())
@@ -332,9 +336,12 @@ impl LogManager {
         self.write_checkpoint_of(dir, checkpoint::LOG_START_OFFSETS)
     }
 
-    /// Sets a log's offsets after a truncation. A checkpoint file that may have a higher recovery point is written at
-    /// once, or the next start would trust new, unsynced records. Likewise for a higher log start offset, below which
-    /// they would count as deleted. After an error the caller retries before the next append.
+    /// Lowers a log's checkpointed offsets after a truncation, and at once rewrites each checkpoint
+    /// file whose offset may now be too high.
+    ///
+    /// With too high a recovery point, the next start would trust new, unsynced records. Below too
+    /// high a log start offset, they would count as deleted. After an error the caller must retry
+    /// before the next append.
     pub fn truncated(
         &self,
         log_dir: usize,
@@ -353,6 +360,7 @@ impl LogManager {
         // among them would expire before the older values of its key are removed, and those would reappear.
         checkpointed.limit_cleaned(partition, offsets.recovery_point);
 
+        // A file may also be too high from an earlier truncation whose write has failed.
         let files = [
             checkpoint::RECOVERY_POINTS,
             checkpoint::CLEANER_OFFSETS,
@@ -542,19 +550,27 @@ impl LogManager {
         Ok(target)
     }
 
-    /// Writes the marker of a clean stop into the log directories where all opened logs were closed, and none is left
-    /// that should have been checked after an earlier crash. The checkpoints must be there too: the next process finds
-    /// the ends of the logs by them. No log is opened after this.
+    /// Writes the marker of a clean stop into each log directory that the next start need not
+    /// check. No log can be opened after this.
+    ///
+    /// A directory qualifies if all its opened logs were closed, no log is left unchecked after an
+    /// earlier crash, and its checkpoints are written: the next process finds the ends of the logs
+    /// by them.
     pub fn clean_shutdown(&self, broker_epoch: i64) {
         let mut clean = Vec::new();
         for (index, dir) in self.dirs.iter().enumerate() {
-            if !dir.is_offline() && self.close_dir(index, dir) {
+            if dir.is_offline() {
+                continue;
+            }
+            let is_clean = self.close_dir(index, dir);
+            if is_clean {
                 clean.push(dir);
             }
         }
         self.write_checkpoints();
 
         for dir in clean {
+            // Writing the checkpoints may have failed.
             if dir.is_offline() || !dir.checkpointed.lock().is_written() {
                 continue;
             }
@@ -571,8 +587,8 @@ impl LogManager {
         }
     }
 
-    /// Stops the opening of logs in a directory, and empties its journal. Returns whether the stop
-    /// is clean, so that the next start need not check any of its logs.
+    /// Stops the opening of logs in a directory, and empties its journal (its write-ahead log).
+    /// Returns whether the stop is clean, so that the next start need not check any of its logs.
     fn close_dir(&self, log_dir: usize, dir: &LogDir) -> bool {
         let path = dir.path.display();
         dir.checkpointed.lock().is_stopping = true;
@@ -583,7 +599,7 @@ impl LogManager {
             return false;
         }
 
-        let opened = {
+        let opened_logs = {
             let checkpointed = dir.checkpointed.lock();
             if let Some((logs, first)) = checkpointed.unclosed() {
                 tracing::warn!(%path, logs, %first, "logs were not closed: the next start checks this directory");
@@ -592,7 +608,8 @@ impl LogManager {
             checkpointed.used()
         };
 
-        // Logs that were not opened are as the last process has left them.
+        // Logs that were not opened are as the last process has left them. If that has crashed, one
+        // of them with records is still unchecked.
         if dir.clean_shutdown {
             return true;
         }
@@ -601,7 +618,7 @@ impl LogManager {
         let unchecked = entries.iter().find(|entry| match names::directory(&entry.name) {
             // The metadata log does not count here, because it is checked at every start.
             Directory::Partition(partition)
-                if partition.topic != METADATA_TOPIC && !opened.contains(&partition) =>
+                if partition.topic != METADATA_TOPIC && !opened_logs.contains(&partition) =>
             {
                 self.has_records(log_dir, &partition).unwrap_or(true)
             }

@@ -1,4 +1,7 @@
 //! Opens the logs of the log directories, with their checkpoints and their entries in the journal.
+//!
+//! The journal is a write-ahead log that all partitions of a log directory share. After a crash it
+//! may have acknowledged records that their segments lack.
 
 use std::io;
 use std::path::PathBuf;
@@ -22,6 +25,10 @@ impl LogManager {
     /// Opens a partition's log in a log directory, or creates it, with the offsets of the
     /// checkpoints and after the replay of its entries in the journal. Until the log is
     /// [closed](Self::closed), the directory's stop is not clean.
+    ///
+    /// The log is published to `view`, which also names the partition. `owner` is what the
+    /// cluster's metadata says about it: its topic id, its leader epoch, and whether it is the only
+    /// replica.
     pub fn open_log(
         &self,
         log_dir: usize,
@@ -31,12 +38,13 @@ impl LogManager {
         now: Millis,
     ) -> Result<Log, Error> {
         let partition = view.topic_partition().clone();
-        let (dir, journal) = self
-            .working_dir(log_dir)
-            .and_then(|dir| Some((dir, dir.journal()?)))
-            .ok_or_else(|| {
-                Error::Io(io::Error::other(format!("the log directory of {partition} is offline")))
-            })?;
+        let working_dir = self.working_dir(log_dir);
+        let (Some(dir), Some(journal)) = (working_dir, working_dir.and_then(|dir| dir.journal()))
+        else {
+            let text = format!("the log directory of {partition} is offline");
+            return Err(Error::Io(io::Error::other(text)));
+        };
+
         // Check the topic id first: recovery would change the directory, and another partition may
         // have it open.
         if let Some(id) = owner.topic_id
@@ -46,6 +54,7 @@ impl LogManager {
             return Err(ApiError::new(ErrorCode::InconsistentTopicId, text).into());
         }
 
+        // The checkpoint files must not have the offsets of a deleted log of the same name.
         self.purge_from_checkpoints(dir, &partition)?;
         let mut checkpointed = dir.checkpointed.lock();
         if checkpointed.is_stopping {
@@ -58,6 +67,7 @@ impl LogManager {
         drop(checkpointed);
 
         let options = OpenOptions {
+            // The last clean stop says nothing about a log that this process has opened since.
             clean_shutdown: dir.clean_shutdown && !checkpoint.used,
             reopened: checkpoint.used || dir.had_failed_sync,
             recovery_point: checkpoint.recovery_point,
@@ -73,11 +83,14 @@ impl LogManager {
         };
 
         let path = dir.path.join(names::partition(&partition));
-        // A log that has failed may have left entries, and the recovery may cut their records.
+        // If this process had the log open and it failed, the journal may still have entries for
+        // it. Void them first, because the recovery may cut their records.
         journal.release_own(&path)?;
         let mut log = journal.replay().opening(&path, |mending| {
             let options = OpenOptions { mending, ..options };
             let mut log = Log::open_for(view, self.files.clone(), &path, settings, &options)?;
+            // If the journal has lost acknowledged records that no other replica has, their offsets
+            // must not be given to other records.
             let may_have_lost = !options.clean_shutdown && !journal.replay().losses().is_empty();
             if may_have_lost && owner.is_alone && log.settings().syncs_each() {
                 ignore_shortage(skip_lost(&mut log, &options))?;

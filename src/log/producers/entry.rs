@@ -183,8 +183,11 @@ impl ProducerEntry {
             && header.base_sequence > self.last_sequence().saturating_add(1)
     }
 
-    /// Adds a batch of records with the offsets in `header`. With `may_skip`, its sequence number
-    /// need not continue the last batch.
+    /// Checks a batch of records against this producer's epoch, sequence numbers and open
+    /// transaction, and adds it. `header` has the batch's offsets already.
+    ///
+    /// `verification` is the pending check with the transaction coordinator, if there is one. With
+    /// `may_skip`, the batch's sequence number need not continue the last batch.
     ///
     /// # Errors
     /// `INVALID_PRODUCER_EPOCH`, `OUT_OF_ORDER_SEQUENCE_NUMBER` or `INVALID_TXN_STATE`, but never
@@ -197,7 +200,9 @@ impl ProducerEntry {
         may_skip: bool,
     ) -> Result<(), ApiError> {
         if origin != Origin::Replication {
-            self.check_epoch(header, 0)?;
+            // The transaction version only matters for markers.
+            let transaction_version = 0;
+            self.check_epoch(header, transaction_version)?;
         }
         if origin == Origin::Client {
             self.check_verified_sequence(header, verification)?;
@@ -214,13 +219,16 @@ impl ProducerEntry {
                     "expected a transactional write",
                 ));
             }
+            // The batch begins a transaction.
             None if header.is_transactional() => self.txn_first_offset = Some(header.base_offset),
             _ => {}
         }
 
         self.set_epoch(header.producer_epoch);
         self.may_leave_gap = false;
-        // The producer counts anew, so its next batches would pass for retries of the earlier ones.
+        // If the sequence numbers go back, other than by wrapping around, the producer has
+        // restarted them. Forget its earlier batches, or its next ones would pass for retries of
+        // those.
         if header.base_sequence <= self.last_sequence() && self.last_sequence() != i32::MAX {
             self.count = 0;
         }

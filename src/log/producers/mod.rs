@@ -3,6 +3,10 @@
 //! An append is first staged, so that the batches of one write see each other, and then kept or dropped with the write.
 //! The state itself does no input or output: [`snapshot`] encodes it, and the log writes it.
 //!
+//! `vltava undo` can *restore* a deleted topic. In the meantime its producers may have written to a
+//! new topic of the same name, so their sequence numbers here may have gaps. A batch *may overtake*
+//! if an earlier batch of its producer may have been refused, and may be sent again.
+//!
 //! # The checks of a batch
 //!
 //! ```text
@@ -220,6 +224,8 @@ impl Producers {
     /// transaction that may not begin.
     pub fn stage(&mut self, candidate: &Candidate<'_>) -> Result<Staged, ApiError> {
         let header = candidate.header;
+        // A deliberate bug, which the simulator must find: followers do not track idempotent
+        // producers.
         if candidate.origin == Origin::Replication
             && !header.is_transactional()
             && faults::is_planted("no-deduplication-after-election")
@@ -228,47 +234,56 @@ impl Producers {
         }
 
         let id = header.producer_id;
-        let before = self.staged.get(&id).copied();
-        let mut entry = before.or_else(|| self.entries.get(&id).copied()).unwrap_or_default();
+        let staged_before = self.staged.get(&id).copied();
+        let mut entry =
+            staged_before.or_else(|| self.entries.get(&id).copied()).unwrap_or_default();
+
         // The producer's last batch is from before the topic was deleted and restored. Meanwhile
-        // the producer may have written to another topic of this name, or begun anew.
-        let was_away = entry.last_offset().is_some_and(|last| last < candidate.restored_end);
+        // the producer may have written to another topic of this name, or restarted its sequence
+        // numbers, so equal numbers alone do not prove a duplicate.
+        let predates_restore =
+            entry.last_offset().is_some_and(|last| last < candidate.restored_end);
         if candidate.origin == Origin::Client
             && let Some(duplicate) = self.duplicate(&entry, header)
-            && (!was_away || duplicate.may_have_records_of(header))
+            && (!predates_restore || duplicate.may_have_records_of(header))
         {
             return Ok(Staged::Duplicate(duplicate));
         }
 
         match candidate.marker {
-            Some(marker) => self.apply_marker(&mut entry, candidate, marker, was_away)?,
+            Some(marker) => self.apply_marker(&mut entry, candidate, marker, predates_restore)?,
             // The marker's record was compacted away, and its transaction with it.
             None if header.is_control() => return Ok(Staged::Fresh),
-            None => self.apply_records(&mut entry, candidate, was_away)?,
+            None => self.apply_records(&mut entry, candidate, predates_restore)?,
         }
 
+        // The transaction has begun or ended here, so its pending verification may be over.
         if header.is_transactional() {
             self.verifications.settle(header);
         }
-        self.undo.push((id, before));
+        self.undo.push((id, staged_before));
         self.staged.insert(id, entry);
         Ok(Staged::Fresh)
     }
 
-    /// Ends the transaction of `entry` with `marker`. `was_away` says that the producer has not
-    /// written here since the topic was restored.
+    /// Ends the open transaction of the producer `entry` with `marker`, and stages it as completed.
+    /// `predates_restore` says that the producer's last batch here is from before the topic was
+    /// restored.
     fn apply_marker(
         &mut self,
         entry: &mut ProducerEntry,
         candidate: &Candidate<'_>,
         marker: Marker,
-        was_away: bool,
+        predates_restore: bool,
     ) -> Result<(), ApiError> {
         let header = candidate.header;
-        // A marker of a later epoch ends `was_away`, though the epoch's batches went to the other
-        // topic of this name. So the entry remembers that its sequence numbers may have a gap.
+        // If the topic was restored, batches of this transaction may have gone to the other topic
+        // of this name, so the producer's next batch may leave a gap in the sequence numbers. That
+        // must be remembered now, because a marker of a later epoch clears the batches that show
+        // it. It is possible for an unknown producer, for one from before the restore, and after an
+        // abort that keeps the epoch.
         entry.may_leave_gap |= entry.epoch == NO_PRODUCER_EPOCH
-            || was_away
+            || predates_restore
             || (marker.aborted && entry.epoch == header.producer_epoch);
 
         let first_offset = entry.end_transaction(
@@ -288,28 +303,32 @@ impl Producers {
         Ok(())
     }
 
-    /// Checks a batch of records, and adds it to `entry`. `was_away` is as for
-    /// [`Producers::apply_marker`].
+    /// Checks a batch of records against the state of its producer, and adds it to that `entry`.
+    /// `predates_restore` says that the producer's last batch here is from before the topic was
+    /// restored.
     fn apply_records(
         &self,
         entry: &mut ProducerEntry,
         candidate: &Candidate<'_>,
-        was_away: bool,
+        predates_restore: bool,
     ) -> Result<(), ApiError> {
         let header = candidate.header;
         self.check_verification_guard(candidate, entry)?;
 
+        // The next sequence number is not known for an unknown producer, nor after a restore.
         let is_unknown = entry.epoch == NO_PRODUCER_EPOCH;
-        let may_skip = is_unknown || (was_away && !candidate.may_overtake);
+        let may_skip = is_unknown || (predates_restore && !candidate.may_overtake);
         let verification = self.verifications.get(header.producer_id);
         if let Err(error) = entry.append(header, candidate.origin, verification, may_skip) {
             let is_out_of_order = error.code == ErrorCode::OutOfOrderSequenceNumber;
-            if is_out_of_order && was_away {
+            if is_out_of_order && predates_restore {
                 // The producer must retry in order, as one that the log does not know.
                 return Err(ErrorCode::UnknownProducerId.into());
             }
             if is_out_of_order && entry.leaves_gap(candidate) {
-                // Without a message the producer is told to retry, and with one to abort.
+                // The missing batches may have gone to another topic of this name. With this error
+                // code the producer can go on: without a message it is told to retry, and with one
+                // to abort.
                 let message = if candidate.may_overtake { None } else { error.message };
                 return Err(ApiError { code: ErrorCode::UnknownProducerId, message });
             }

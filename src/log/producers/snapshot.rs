@@ -30,13 +30,17 @@ pub fn encode<'a>(producers: impl ExactSizeIterator<Item = (i64, &'a ProducerEnt
     bytes.extend([0; 8]);
 
     for (id, entry) in producers {
+        // A producer without batches still needs an entry, for its epoch and its transaction.
         let no_batch =
             AppendedBatch { last_sequence: -1, last_offset: -1, ..AppendedBatch::default() };
         let (last, earlier) = entry.batches().split_last().unwrap_or((&no_batch, &[]));
+        // A deliberate bug, which the simulator must find: only the newest batch is stored.
         let earlier = if faults::is_planted("snapshot-has-one-batch") { &[] } else { earlier };
-        // Kafka leaves out expired entries, so none may be younger than the last.
+        // Kafka skips expired entries and keeps the last one that is left. So no earlier entry may
+        // be younger than the last, or Kafka could take it for the producer's newest batch.
         let earlier =
             earlier.iter().map(|batch| (batch, batch.timestamp.min(entry.last_timestamp)));
+
         for (batch, timestamp) in earlier.chain([(last, entry.last_timestamp)]) {
             bytes.extend(id.to_be_bytes());
             bytes.extend(entry.epoch.to_be_bytes());
@@ -49,6 +53,7 @@ pub fn encode<'a>(producers: impl ExactSizeIterator<Item = (i64, &'a ProducerEnt
         }
     }
 
+    // The division drops the file's header, which is shorter than an entry.
     let count =
         i32::try_from(bytes.len() / ENTRY_SIZE).expect("there is no memory for more entries");
     bytes[ENTRIES_AT..ENTRIES_AT + 4].copy_from_slice(&count.to_be_bytes());
@@ -57,7 +62,7 @@ pub fn encode<'a>(producers: impl ExactSizeIterator<Item = (i64, &'a ProducerEnt
     bytes
 }
 
-/// Decodes a snapshot. Error: a description of the damage.
+/// Decodes a snapshot into the producers' ids and states. The error describes the damage.
 pub fn decode(bytes: &[u8]) -> Result<Vec<(i64, ProducerEntry)>, String> {
     let mut rest = bytes;
     let (Ok(version), Ok(crc)) = (rest.try_get_i16(), rest.try_get_u32()) else {

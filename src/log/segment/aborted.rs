@@ -28,21 +28,27 @@ impl Segment {
             return Ok(entries);
         }
 
+        // One reader compares for all. The loop ends when the entries are known to be right.
         let _comparing = self.comparing.lock();
         self.load_aborted()?;
         loop {
             let truncations = match self.aborted.checked() {
+                // `Err` is no failure: the entries are unchecked, and it has the count of
+                // truncations so far.
                 Ok(entries) => return Ok(entries),
                 Err(truncations) => truncations,
             };
 
-            let mut evidence = self.find_aborted(false)?;
+            let checks_crcs = false;
+            let mut evidence = self.find_aborted(checks_crcs)?;
             if !self.aborted.agrees_with(&evidence) {
                 // Scan again with crc checks, so that damaged batches cannot override the index file.
-                evidence = self.find_aborted(true)?;
+                let checks_crcs = true;
+                evidence = self.find_aborted(checks_crcs)?;
             }
 
-            // The name of a removed segment's file may belong to its compacted successor.
+            // A deleted segment's index is corrected only in memory: the name of its file may
+            // belong to its compacted successor by now.
             let _renaming = self.renaming.lock();
             let path = if self.is_deleted() { None } else { Some(self.path(names::TXN_INDEX)) };
             self.aborted.correct(&*self.place.files, path.as_deref(), truncations, &evidence);
@@ -123,6 +129,8 @@ impl Segment {
     /// Without `checks_crcs`, only headers and markers are read. An error of the disk is no
     /// evidence, and fails the scan.
     fn find_aborted(self: &Arc<Self>, checks_crcs: bool) -> io::Result<Evidence> {
+        // A transaction may have begun in an earlier segment, which only the producers' snapshot
+        // shows.
         let producers = self.first_producers()?;
         let mut evidence = Evidence { knows_beginning: producers.is_some(), ..Evidence::default() };
         let mut producers = producers.unwrap_or_default();
@@ -134,7 +142,9 @@ impl Segment {
             Scanner::headers(&*file, 0, self.size(), self.base_offset)
         };
 
-        let mut previous_end = 0;
+        // The offset up to which the evidence holds if the last batch that was read proves to be
+        // wrong.
+        let mut end_before_last = 0;
         loop {
             let (located, marker) = match next_batch(&mut scanner, checks_crcs) {
                 Ok(Some(next)) => next,
@@ -148,17 +158,19 @@ impl Segment {
                 Err(Bad::Io(error)) => return Err(error),
                 // No crc covers an offset, so the previous batch's offset may be the wrong one.
                 Err(Bad::Order(_)) => {
-                    evidence.entries.retain(|entry| entry.last_offset < previous_end);
-                    return Ok(Evidence { until: previous_end, ..evidence });
+                    evidence.entries.retain(|entry| entry.last_offset < end_before_last);
+                    return Ok(Evidence { until: end_before_last, ..evidence });
                 }
+                // Other damage ends the scan, and the evidence so far holds.
                 Err(_) => return Ok(evidence),
             };
 
-            previous_end = std::mem::replace(&mut evidence.until, located.header.next_offset());
+            end_before_last = evidence.until;
+            evidence.until = located.header.next_offset();
             if located.header.has_producer_id()
-                && let Some((txn, stable)) = producers.replay(&located.header, marker)
+                && let Some((txn, last_stable_offset)) = producers.replay(&located.header, marker)
             {
-                evidence.entries.extend(AbortedTxn::from_completed(&txn, stable));
+                evidence.entries.extend(AbortedTxn::from_completed(&txn, last_stable_offset));
             }
         }
     }

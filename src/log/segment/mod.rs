@@ -332,13 +332,16 @@ impl Segment {
         })
     }
 
-    /// The last batch that ends at byte `limit` or before, among those that begin at `from` or later. A batch must
-    /// begin at `from`, and the batches must reach `limit`.
+    /// Finds the last whole batch between the byte positions `from` and `limit`, to cut a fetch to
+    /// its size limit. Returns `None` if the first batch already reaches beyond `limit`.
+    ///
+    /// A batch must begin at `from`, and the segment must reach `limit`.
     pub(crate) fn last_before(
         self: &Arc<Self>,
         from: u64,
         limit: u64,
     ) -> Result<Option<Found>, Error> {
+        // The walk begins at the last index entry before `limit`, unless `from` is closer.
         let position = u32::try_from(limit).unwrap_or(u32::MAX);
         let hint = self
             .search_offsets(|entries| index::floor_position(entries, position.saturating_sub(1)))?
@@ -346,11 +349,13 @@ impl Segment {
         let mut last = None;
         let file = self.file()?;
 
+        // `first` is the batch at the index entry, or `None` if there is no usable entry.
         let (scanner, first) = self.scanner(&*file, hint, from, self.size());
         self.walk_on(scanner, first, |located| {
             if located.end() <= limit {
                 last = Some(located);
             }
+            // `Some` stops the walk.
             (located.end() >= limit).then_some(())
         })?;
 

@@ -62,6 +62,7 @@ impl Segment {
             {
                 best = Some(located);
             }
+            // Walk on to the end.
             None::<()>
         });
         // Only I/O errors fail here: readers report damaged batches, and retention must be able to delete them.
@@ -70,6 +71,7 @@ impl Segment {
         }
         let Some(best) = best else { return Ok(None) };
 
+        // Only the header was read, and a damaged timestamp must not count.
         let mut scanner = Scanner::headers(file, best.position, best.end(), self.base_offset);
         let is_valid = match scanner.batch(&best) {
             Err(Bad::Io(error)) => return Err(error.into()),
@@ -80,18 +82,19 @@ impl Segment {
         Ok(is_valid.then_some(Newest { timestamp, offset }))
     }
 
-    /// The newest timestamp of the batches below `offset`, which end at byte `end`. The time index does not have it yet
-    /// if the batch is after the last entry.
+    /// Finds the newest timestamp among the batches below `offset`, which end at the byte position
+    /// `end`. Uses the time index, and the batches after its last entry. The timestamp is −1 if
+    /// there are none.
     pub(crate) fn newest_below(
         self: &Arc<Self>,
         offset: Offset,
         end: u64,
     ) -> Result<Newest, Error> {
         let mut newest = Newest { timestamp: NO_TIMESTAMP, offset: self.base_offset };
-        let Some(last) = self.relative(offset).checked_sub(1) else { return Ok(newest) };
-        let hint = self.search_offsets(|entries| index::floor_offset(entries, last))?;
+        let Some(last_relative) = self.relative(offset).checked_sub(1) else { return Ok(newest) };
+        let hint = self.search_offsets(|entries| index::floor_offset(entries, last_relative))?;
         let indexed = self.search_times(|entries| {
-            let count = entries.partition_point(|entry| entry.offset <= last);
+            let count = entries.partition_point(|entry| entry.offset <= last_relative);
             entries[..count].last().copied()
         })?;
         if let Some(TimeEntry { timestamp, offset }) = indexed {
@@ -106,6 +109,7 @@ impl Segment {
             if timestamp > newest.timestamp {
                 newest = Newest { timestamp, offset };
             }
+            // Walk on to the end.
             None::<()>
         })?;
         Ok(newest)

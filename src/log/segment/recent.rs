@@ -28,16 +28,17 @@ impl Recent {
 }
 
 impl Segment {
-    /// Keeps a copy of a write at `position`, if it is small.
+    /// Copies a write at the file's `position` into the segment's memory of its last
+    /// [`RECENT_BYTES`], where it pushes out the oldest bytes. A larger write is not copied.
     pub(crate) fn keep_recent(self: &Arc<Self>, position: u64, slices: &[IoSlice<'_>]) {
         let len: usize = slices.iter().map(|slice| slice.len()).sum();
         if len > RECENT_BYTES {
             return;
         }
 
-        let mut kept = self.recent.lock();
-        let is_new = kept.is_none();
-        let recent = kept.get_or_insert_with(|| {
+        let mut guard = self.recent.lock();
+        let is_new = guard.is_none();
+        let recent = guard.get_or_insert_with(|| {
             Box::new(Recent { bytes: VecDeque::with_capacity(RECENT_BYTES), end: 0 })
         });
         // The older bytes stay only if this write continues them.
@@ -47,8 +48,9 @@ impl Segment {
             recent.bytes.extend(&**slice);
         }
         recent.end = position + len as u64;
-        drop(kept);
+        drop(guard);
 
+        // The node's cache limits how many segments have such a copy.
         if is_new {
             self.place.cache.keeps_recent(self);
         }

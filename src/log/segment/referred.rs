@@ -1,5 +1,8 @@
 //! The references in a segment of a diskless topic, summed up: the real size, and the objects that they need.
 //!
+//! A diskless topic stores its batches in objects that several partitions share. Its log has only a
+//! small *reference* for each batch, with the batch's object and its real size.
+//!
 //! The reference totals are not stored. They are computed when first needed, then updated from new batches.
 
 use std::sync::Arc;
@@ -45,7 +48,9 @@ impl Segment {
         Ok(self.place().files.fsync_dir(&self.place().dir())?)
     }
 
-    /// Adds the batches that `totals` does not count yet.
+    /// Brings `totals` up to date with the batches that were appended since the last call: adds
+    /// their real sizes, and the objects that they refer to. After an error it covers the batches
+    /// before that.
     fn sum_up(self: &Arc<Self>, totals: &mut Referred) -> Result<(), Error> {
         let size = self.size();
         if totals.position == size {

@@ -1,5 +1,9 @@
 //! Finds the segments with the records that were deleted at the start of a log. It never joins two
 //! segments that were not neighbours.
+//! For `vltava undo`, a log hard-links the segments that it deletes into folders beside it. There
+//! is one folder for each *act*: a destructive change, such as a DeleteRecords request. The
+//! folder's *note* has the offsets that the act has deleted.
+//!
 //!
 //! Each kept segment has an empty file `BASE.next.OFFSET`, which names the segment that followed it. So a hole shows,
 //! whatever has made it: a failed link, a replica that began again at its leader's start, or a time without undo.
@@ -54,8 +58,11 @@ pub struct Front {
 }
 
 impl Front {
-    /// Finds the records that the act of the first of `folders` has deleted. The other `folders`
-    /// are all later ones of the log in `dir`, whose log start offset is `start`.
+    /// Finds the records that one act has deleted from the log in `dir`, and the segments that
+    /// still have them. Those may be in the act's own folder, in later folders, and in the log
+    /// itself.
+    ///
+    /// `folders` are the act's folder and all later ones, and `start` is the log start offset.
     pub fn of(
         files: &dyn Files,
         dir: &Path,
@@ -67,6 +74,8 @@ impl Front {
             return Ok(Self::default());
         };
 
+        // Collect the kept segments of all folders, each with the segment that followed it in the
+        // log. Those below `kept_from` were given up for room.
         let kept_from = folders.iter().filter_map(Folder::kept_from).max();
         let mut segments = BTreeMap::new();
         let mut followed_by = BTreeMap::new();
@@ -74,7 +83,9 @@ impl Front {
             // A later folder may have what compaction has made of an earlier one's segments.
             let last = segments.keys().next_back().copied();
             let later = base_offsets(files, path)?.into_iter().filter(|base| Some(*base) > last);
-            segments.extend(later.map(|base| (base, path.clone())));
+            for base in later {
+                segments.insert(base, path.clone());
+            }
             for (base, next) in successors(files, path)? {
                 if segments.get(&base) == Some(path) {
                     followed_by.insert(base, next);
@@ -103,6 +114,7 @@ impl Front {
         segments.retain(|base, _| unbroken.contains(base));
         let end = taken_to.min(unbroken.end);
 
+        // Later segments are needed only for the markers of transactions that began in the range.
         let segments: BTreeMap<_, _> = segments
             .into_iter()
             .take_while(|(base, dir)| is_needed(files, dir, *base, end))

@@ -1,5 +1,8 @@
 //! Leaves the signs by which `vltava undo` knows that an act has deleted more than is kept.
 //!
+//! An *act* is one destructive change, such as a DeleteRecords request. The segments that it
+//! deletes are kept in a folder beside the log, whose *note* says which offsets were deleted.
+//!
 //! * A replica that leaves a disk leaves its notes behind, without their segments.
 //! * The time of the file `partition.metadata` says from when on a directory has all its notes. At first that is the
 //!   time at which any release has made the directory. Moving it forwards needs no room on the disk.
@@ -68,8 +71,11 @@ impl LogManager {
         }
     }
 
-    /// Turns each folder for undo into a `-delete` directory of its own, which has only the note.
-    /// That says which records were deleted, and that none of them is kept.
+    /// Moves each undo folder of a partition out of its directory, as a `-delete` directory of its
+    /// own. The segments are removed, and the note is changed to say that no deleted record is
+    /// kept.
+    ///
+    /// A folder whose note is unreadable, or of an internal topic, moves as it is.
     fn move_notes(&self, log_dir: usize, partition: &TopicPartition) -> Result<(), Error> {
         let files = &**self.files();
         let dir = self.path_of(log_dir, partition)?;
@@ -78,6 +84,8 @@ impl LogManager {
             return Ok(());
         }
 
+        // The log starts at its checkpointed start offset, or at its first segment if that is
+        // higher.
         let start = self
             .offsets_at_rest(log_dir, partition)
             .log_start_offset
@@ -88,6 +96,7 @@ impl LogManager {
             if let Some(note) = note.as_ref()
                 && !is_internal_topic(&partition.topic)
             {
+                // A changed retention has no end offset: it has deleted everything up to now.
                 let end = match note.end {
                     Offset::MAX => Front::of(files, &dir, &folders[index..], start)?.taken_to,
                     end => end,
@@ -107,6 +116,7 @@ impl LogManager {
 
             let target = dir.with_file_name(names::deleted(partition, Uuid::random()));
             files.rename(path, &target)?;
+            // List the new directory among the node's kept folders.
             self.note_deleted(log_dir, target);
         }
         Ok(files.fsync_dir(self.dirs()[log_dir].path())?)

@@ -277,8 +277,9 @@ impl Log {
         });
     }
 
-    /// Links those of `segments` into `folder` that it lacks and that its act has deleted. With
-    /// `keeps_all`, the act is a changed limit, and has no end.
+    /// Hard-links those of `segments` into `folder` that it lacks, and that have records which the
+    /// folder's act has deleted. `keeps_all` says that a changed retention or policy can still be
+    /// undone, so that every deleted segment is kept, whatever its offsets.
     fn link_into(
         &self,
         folder: &Folder,
@@ -296,6 +297,8 @@ impl Log {
         let mut to_link: Vec<_> = segments.iter().map(|segment| segment.base_offset()).collect();
         let mut log_bases = BTreeSet::from_iter(to_link.iter().copied());
         log_bases.extend(self.view.segments().iter().map(|segment| segment.base_offset()));
+
+        // Skip the segments that were given up for room, are linked already, or lie beyond the act.
         to_link.retain(|base| Some(*base) >= folder.kept_from());
         to_link.retain(|base| Some(*base) > last_kept && is_needed(files, &dir, *base, end));
         if to_link.is_empty() {
@@ -304,7 +307,8 @@ impl Log {
 
         let linked = link(files, &dir, &folder.path, &to_link, &log_bases);
         if linked.is_err() {
-            // These segments may lack their keys.
+            // These segments may lack their encryption keys, so take back the links, as far as
+            // possible.
             for base in &to_link {
                 let _ = files.remove(&folder.path.join(names::file(*base, names::LOG)));
             }
@@ -312,11 +316,13 @@ impl Log {
         linked
     }
 
-    /// Runs `keep` with the log's folders, if the log keeps deleted records. A changed limit gets
-    /// its folder first. `request_time` is the time of the request that `keep` notes, if any.
+    /// Calls `keep` with the log's undo folders, unless the log keeps no deleted records. If the
+    /// topic's retention or policy has changed, and that act has no folder yet, the folder is made
+    /// first.
     ///
-    /// A deletion never fails because it cannot be undone. So an error is only logged, and leaves a
-    /// sign that records are missing.
+    /// A deletion never fails because it cannot be undone. So an error is only logged, and the
+    /// directory is marked as lacking a note: at the time of that change, or at `request_time`, the
+    /// time of the DeleteRecords request if `keep` notes one.
     fn with_undo_folders(
         &self,
         request_time: Option<Millis>,
@@ -325,27 +331,26 @@ impl Log {
         let Some(settings) = &self.settings.undo else { return };
         let files = &*self.place.files;
         let dir = self.dir();
-        let kept = folders(files, &dir).and_then(|mut folders| {
+        let outcome = folders(files, &dir).and_then(|mut folders| {
             if let Some((key, time)) = &settings.limits {
                 let cause = Cause::Limits(key.clone());
-                if folders.iter().flat_map(|folder| &folder.note).all(|note| note.cause != cause) {
-                    add_folder(
-                        files,
-                        &dir,
-                        &mut folders,
-                        self.new_note(*time, Offset::MAX, cause),
-                    )?;
+                let has_folder =
+                    folders.iter().flat_map(|folder| &folder.note).any(|note| note.cause == cause);
+                if !has_folder {
+                    let note = self.new_note(*time, Offset::MAX, cause);
+                    add_folder(files, &dir, &mut folders, note)?;
                 }
             }
             keep(&mut folders)
         });
-        let Err(error) = kept else { return };
+        let Err(error) = outcome else { return };
 
         tracing::warn!(partition = %self.topic_partition, %error, "deleted records cannot be kept for undo");
         if let Some(time) = request_time.max(settings.limits.as_ref().map(|(_, time)| *time)) {
             missing::note_missing(files, &dir, time);
         }
-        // The failure leaves a hole, so the folders that could not show it must go.
+        // The failure leaves a hole among the kept segments. In a folder of an early release the
+        // hole would not show, and a restore would silently skip records, so such folders must go.
         for folder in folder_paths(files, &dir).unwrap_or_default() {
             if front::hides_holes(files, &folder) {
                 note_folder_missing(files, &folder);
@@ -366,6 +371,7 @@ fn link(
     log_bases: &BTreeSet<Offset>,
 ) -> io::Result<()> {
     for base in to_link {
+        // An empty file names the following segment, so that a later hole can be noticed.
         if let Some(next) = log_bases.range(base..).nth(1) {
             files.create(&folder.join(front::successor_file(*base, *next)))?;
         }
@@ -373,6 +379,7 @@ fn link(
         files.open(&dir.join(names::file(*base, names::LOG)))?.fdatasync()?;
         for name in [names::SNAPSHOT, names::LOG].map(|suffix| names::file(*base, suffix)) {
             match files.link(&dir.join(&name), &folder.join(&name)) {
+                // Not every segment has a producers' snapshot.
                 Err(_) if name.ends_with(names::SNAPSHOT) => {}
                 linked => linked?,
             }

@@ -1,7 +1,8 @@
-//! Removes kept records when a disk needs room: the oldest segments first, and no more than it
-//! needs.
+//! Removes the deleted records that are kept for `vltava undo` when a disk needs room: the oldest
+//! segments first, and no more than it needs.
 //!
-//! The note stays, and says from where on records are kept. So `vltava undo` can name what is missing.
+//! The records are in folders, each with a *note* that describes their deletion. The note stays,
+//! and says from which offset on records are still kept. So `vltava undo` can name what is missing.
 
 use std::io;
 
@@ -20,6 +21,7 @@ impl LogManager {
         let files = &**self.files();
         let Ok(dir) = self.path_of(log_dir, partition) else { return 0 };
         let entries = files.list(&dir).unwrap_or_default();
+        // The `….log.deleted` files, each with the name that it had before.
         let deleted: Vec<_> = entries
             .iter()
             .filter_map(|entry| Some((entry, entry.name.strip_suffix(DELETED)?)))
@@ -41,13 +43,15 @@ impl LogManager {
         bytes
     }
 
-    /// Removes the oldest segments of a folder with deleted records, until they add up to `bytes`. Waits for the disk.
+    /// Removes the oldest segments of the undo folder `kept`, until they add up to `bytes`. The log
+    /// of a deleted topic is removed altogether if no segment would be left. Waits for the disk.
     pub fn give_up_oldest(&self, kept: &Kept, bytes: u64) -> io::Result<()> {
+        // Wait until the folder is not being restored.
         let _undoing = self.dirs()[kept.log_dir].undoing.lock();
         let files = &**self.files();
         let note = read_note(files, &kept.path)?.ok_or(io::ErrorKind::NotFound)?;
 
-        // The log of a deleted topic may have folders of earlier acts, which go first.
+        // The log of a deleted topic may contain folders of earlier deletions, which go first.
         let earlier = folder_paths(files, &kept.path)?;
         let mut freed = 0;
         for folder in earlier {
@@ -68,17 +72,20 @@ impl LogManager {
             freed += size;
             to_delete.push(base);
         }
-        if kept.whole.is_some() && first_kept.is_none() {
+        let is_deleted_topic = kept.whole.is_some();
+        if is_deleted_topic && first_kept.is_none() {
             remove(files, &kept.path)?;
             self.unlist_kept(&kept.partition, |listed| listed.path == kept.path);
             return Ok(());
         }
 
+        // The note is changed before the segments go, so that it never promises too much.
         if let Some(last) = to_delete.last() {
             let kept_from = first_kept.or(Some(last + 1));
             let written = write_note(files, &kept.path, &Note { kept_from, ..note });
-            // A full disk may not take the note. At the front of a log, the segments themselves show what is left.
-            if kept.whole.is_some() {
+            // A full disk may not take the note. That is an error only for a deleted topic: for
+            // records that were deleted from a live log, the segments themselves show what is left.
+            if is_deleted_topic {
                 written?;
             }
         }

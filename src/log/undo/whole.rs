@@ -1,5 +1,9 @@
 //! Keeps the log of a deleted topic, and makes the log of a new topic from kept records.
 //!
+//! This serves `vltava undo`. The log of a deleted topic stays for a while in a `-delete`
+//! directory, with a *note* that describes it ([`Whole`]). Records that were deleted from the start
+//! of a live log are in folders beside that log ([`Front`]).
+//!
 //! A log that is being restored keeps its note until it is ready. So after a crash at any step, the
 //! next opening goes on.
 
@@ -68,8 +72,11 @@ impl Log {
         )
     }
 
-    /// Ends the open transactions that began before the epoch `restored_in`: their coordinators have not reached the
-    /// log while it was deleted. Those of the producers `committed` are committed, and all others aborted.
+    /// Writes markers for the transactions that were open when the topic was deleted: their
+    /// coordinators could not reach the log meanwhile. They are those that began before
+    /// `restored_in`, the first leader epoch after the restore.
+    ///
+    /// The transactions of the producers in `committed` are committed, and all others are aborted.
     pub fn end_restored_transactions(
         &mut self,
         restored_in: LeaderEpoch,
@@ -81,16 +88,18 @@ impl Log {
             let epoch = self.view().epochs().epoch_for_offset(first.max(self.log_start_offset()));
             epoch.unwrap_or(leader_epoch) < restored_in
         };
-        let mut open: Vec<_> = self
+        let mut open_transactions: Vec<_> = self
             .active_producers()
             .filter(|(_, entry)| entry.txn_first_offset.is_some_and(began_before_restore))
             .map(|(id, entry)| (id, entry.epoch, entry.coordinator_epoch))
             .collect();
-        open.sort_unstable();
+        // Sorted by producer id, because the producers come in no particular order.
+        open_transactions.sort_unstable();
 
-        for (id, epoch, coordinator_epoch) in open {
+        for (id, epoch, coordinator_epoch) in open_transactions {
             let aborted = !committed.contains(&id);
             let marker = end_marker(id, epoch, Marker { coordinator_epoch, aborted }, now);
+            // With this origin the marker's epochs are not checked.
             let mut appends = [PendingAppend::new(marker, Origin::Replication)];
             self.append_as_leader(&mut appends, leader_epoch, now)?;
             let [append] = appends;
@@ -102,8 +111,9 @@ impl Log {
 }
 
 impl LogManager {
-    /// Keeps the log of a deleted topic that is not open: writes its note, renames its directory to
-    /// `-delete`, and lists it. Returns the new path.
+    /// Keeps the log of a deleted topic for undo: writes its note, renames its directory to
+    /// `-delete`, and adds it to the node's list of kept folders. The log must not be open. Returns
+    /// the new path.
     pub fn keep_deleted(
         &self,
         log_dir: usize,
@@ -113,7 +123,7 @@ impl LogManager {
     ) -> Result<PathBuf, Error> {
         let files = &**self.files();
         let dir = self.path_of(log_dir, topic_partition)?;
-        // A crash may have come between the note and the new name.
+        // The note exists already if a crash has come between its write and the rename.
         if whole_note(files, &dir)?.is_none_or(|(_, noted)| noted.topic_id != whole.topic_id) {
             let LogOffsets { recovery_point, log_start_offset, high_watermark } =
                 self.offsets_at_rest(log_dir, topic_partition);
@@ -123,6 +133,7 @@ impl LogManager {
                 partition: topic_partition.partition,
                 since: now,
                 start: log_start_offset.unwrap_or(0),
+                // The end is unknown until the log is opened and checked.
                 end: Offset::MAX,
                 cause,
                 kept_from: None,
@@ -130,6 +141,7 @@ impl LogManager {
             write_note(files, &dir, &note)?;
         }
 
+        // Drop the log's offsets from the checkpoints, and rename its directory.
         self.forget(log_dir, topic_partition);
         let path = self.set_aside(log_dir, topic_partition, |partition| {
             names::deleted(partition, Uuid::random())
@@ -189,11 +201,13 @@ impl LogManager {
         let _undoing = self.dirs()[kept.log_dir].undoing.lock();
         let files = &**self.files();
         let Some((note, whole)) = whole_note(files, &kept.path)? else { return Ok(()) };
+        // Only this function sets the epoch, so the log has been checked before.
         if whole.epoch.is_some() {
             return Ok(());
         }
         let Some(name) = kept.path.file_name() else { return Ok(()) };
 
+        // Opening the log checks its records, and closing it syncs them.
         let Whole { recovery_point, high_watermark, .. } = whole;
         let options = OpenOptions {
             recovery_point,
@@ -229,8 +243,12 @@ impl LogManager {
         Ok(())
     }
 
-    /// Makes the kept log of a deleted topic the log of `partition`, in the new topic `id`. The
-    /// replica that `leads` will end the log's open transactions when it opens it.
+    /// Restores a deleted topic's partition: makes its `kept` log the log of `partition`, in the
+    /// new topic `id`. The replica that `leads` will end the log's open transactions when it opens
+    /// it.
+    ///
+    /// A follower whose copy has lost its oldest segments does nothing, and fetches from the
+    /// leader.
     pub fn restore_whole(
         &self,
         kept: &Kept,
@@ -247,8 +265,8 @@ impl LogManager {
         }
 
         if note.topic != partition.topic {
-            // Under another name, the earlier deletions cannot be undone, and the keys need
-            // rewrapping.
+            // The topic is restored under another name. Its earlier deletions can then no longer be
+            // undone, and its encryption keys, which are bound to the name, must be wrapped again.
             for folder in folders(files, &kept.path)? {
                 remove(files, &folder.path)?;
             }
@@ -256,6 +274,7 @@ impl LogManager {
         }
 
         partition_metadata::write(files, &kept.path, id)?;
+        // From here on, `is_complete` tells `finish_restored` whether this is the leader's log.
         write_note(
             files,
             &kept.path,
@@ -266,11 +285,12 @@ impl LogManager {
         Ok(())
     }
 
-    /// Makes the log of `target` from the records that the log `source` has deleted from the time
-    /// `since` on. Does nothing if none of them is kept.
+    /// Restores records that were deleted from the start of a live log, as the log of a new topic:
+    /// fills `target` with the records that `source` has lost by its first deletion at or after the
+    /// time `since`. Does nothing if none of them is kept.
     ///
-    /// Both come with the index of their log directory. The source's `offsets` are `None` while it
-    /// is closed. If it deletes segments during the copy, the copy is repeated.
+    /// `source_dir` and `log_dir` are the indexes of their log directories. The source's `offsets`
+    /// are `None` while it is closed. If it deletes segments during the copy, the copy is repeated.
     pub fn restore_front(
         &self,
         (source_dir, source, offsets): (usize, &TopicPartition, Option<LogOffsets>),
@@ -281,6 +301,7 @@ impl LogManager {
         let files = &**self.files();
         let dir = self.path_of(source_dir, source)?;
         let offsets = offsets.unwrap_or_else(|| self.offsets_at_rest(source_dir, source));
+        // The log is assembled under a `-delete` name, so that a crash leaves no partial partition.
         let staging = self
             .path_of(log_dir, target)?
             .with_file_name(names::deleted(target, self.incarnation()));
@@ -300,6 +321,8 @@ impl LogManager {
             }
             gathered?;
 
+            // Bind the encryption keys to the new partition, and give the log the note of a deleted
+            // topic, by which `finish_restored` makes it ready when it is opened.
             data_keys::rebind(files, self.master_keys(), &staging, source, target)?;
             partition_metadata::write(files, &staging, topic_id)?;
             let high_watermark = offsets.high_watermark.max(front.offsets.end);

@@ -139,6 +139,7 @@ pub struct PartitionView {
 impl PartitionView {
     /// A view of a log that is not open yet. It starts and ends at 0, and this node does not lead it.
     pub fn new(topic_partition: TopicPartition) -> Arc<Self> {
+        let is_leader = false;
         Arc::new(Self {
             topic_partition,
             log_start_offset: AtomicI64::new(0),
@@ -146,6 +147,7 @@ impl PartitionView {
             active_base_offset: AtomicI64::new(0),
             is_tiered: AtomicBool::new(false),
             highest_remote_offset: AtomicI64::new(Offset::MIN),
+
             high_watermark: AtomicI64::new(0),
             first_unstable_offset: AtomicI64::new(Offset::MAX),
             log_end_offset: AtomicI64::new(0),
@@ -153,10 +155,12 @@ impl PartitionView {
             removals: removals::Shared::default(),
             compacted_end: AtomicI64::new(0),
             final_gap: Default::default(),
-            leadership: AtomicI64::new(pack(false, NONE)),
+
+            leadership: AtomicI64::new(pack(is_leader, NONE)),
             offline: AtomicBool::new(false),
             producers: AtomicUsize::new(0),
             oldest_transaction: AtomicI64::new(NO_TIMESTAMP),
+
             ends: Mutex::default(),
             segments: ArcSwap::default(),
             epochs: RwLock::default(),
@@ -486,9 +490,11 @@ impl PartitionView {
         }
     }
 
-    /// The largest known epoch that is not above `epoch`, and the offset after its last record.
-    /// Unlike [`Epochs::end_offset_for`], this includes the epoch of a leader that has not written
-    /// yet.
+    /// Answers OffsetForLeaderEpoch: returns the largest known epoch that is not above `epoch`, and
+    /// the offset after its last record. Returns `None` if the log cannot tell.
+    ///
+    /// An epoch is stored with its first batch. A leader that has not written yet has an
+    /// *unwritten* epoch, which begins at the log end, and counts here too.
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let unwritten = self.unwritten_epoch();
         if let Some(unwritten) = unwritten
@@ -504,9 +510,9 @@ impl PartitionView {
         {
             // The last epoch has no records, because its only batch was rejected or a duplicate. No remote segment has
             // that epoch, so the answer is the same as after the first write.
-            let mut later = epochs.clone();
-            later.assign(unwritten.epoch, unwritten.start_offset);
-            return later.end_offset_for(epoch, self.log_end_offset());
+            let mut with_unwritten = epochs.clone();
+            with_unwritten.assign(unwritten.epoch, unwritten.start_offset);
+            return with_unwritten.end_offset_for(epoch, self.log_end_offset());
         }
         if let Some(end) = epochs.end_offset_for(epoch, self.log_end_offset()) {
             return Some(end);

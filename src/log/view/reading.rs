@@ -88,9 +88,12 @@ impl FetchData {
         self.slices.is_empty()
     }
 
-    /// Adds the `len` bytes of batches at `position` of `segment`, which end before `next_offset`.
-    /// If they are checked now, only those before the first damaged batch are added, and damage
-    /// returns `false`.
+    /// Adds the `len` bytes of batches at `position` of `segment` to this result, as one slice. The
+    /// batches end before the offset `next_offset`.
+    ///
+    /// They are checked now if the read asks for that, or if damage was found in the segment
+    /// before. Only the batches before any damage are then added, and `false` says that there was
+    /// damage.
     fn push(
         &mut self,
         segment: &Arc<Segment>,
@@ -99,6 +102,7 @@ impl FetchData {
         mut next_offset: Offset,
     ) -> Result<bool, Error> {
         let offsets = self.next_offset..next_offset;
+        // `Some` only if there is damage: the end of the valid batches before it.
         let valid_end = if self.checks_now || segment.findings.is_suspect() {
             segment.verify(position, position + len as u64, &offsets)?
         } else {
@@ -152,21 +156,27 @@ impl PartitionView {
         self.read_range(range, true)
     }
 
-    /// Reads the newest records from memory; none unless all of `range` is there, and fits.
+    /// Reads `range` from the copy of the active segment's last writes that is kept in memory.
+    /// Returns `None` unless the whole range is there and fits `max_bytes`; the caller then reads
+    /// the file.
     pub fn read_recent(&self, range: ReadRange) -> Option<FetchData> {
         // Under this lock, no other records can take the positions after a truncation.
         let ends = self.ends.lock();
+        // A deliberate bug, which the simulator must find: the read goes on to the log end.
         let up_to = if faults::is_planted("uncommitted-from-memory") {
             ends.now.offset
         } else {
             range.up_to
         };
+
+        // The byte positions are known only for offsets at which a recent write has ended.
         let begin = ends.find(range.from)?;
         let stop = ends.find(up_to)?;
         let len = stop.position.checked_sub(begin.position).filter(|len| *len > 0)?;
 
         let segments = self.segments.load_full();
         let active = segments.last()?;
+        // The copy has the stored bytes, so it is of no use for an encrypted log.
         let can_serve = begin.segment == active.base_offset()
             && stop.segment == active.base_offset()
             && len <= range.max_bytes as u64
@@ -194,8 +204,9 @@ impl PartitionView {
         }
     }
 
-    /// One attempt of [`PartitionView::read_range`]: adds the batches of one segment after the
-    /// other, until a limit of `range` is reached.
+    /// Reads `range` once: adds the batches of one segment after the other, until a limit of
+    /// `range` is reached. With `checks_now` the batches are checked at once, and otherwise when
+    /// they are sent.
     fn read_once(&self, range: ReadRange, checks_now: bool) -> Result<FetchData, Error> {
         let ReadRange { from: start_offset, max_bytes, .. } = range;
         let compacted_to = self.compacted_to();
@@ -239,6 +250,7 @@ impl PartitionView {
                 break;
             }
 
+            // The read takes the segment to its end, unless `up_to` lies within it.
             let limit = match segments.get(index + 1).map(|next| next.base_offset()) {
                 Some(next) if next <= up_to => Ok(Limit { position: segment.size(), offset: next }),
                 _ => find_limit(segment, data.next_offset, up_to, end, known_stop),
@@ -249,6 +261,7 @@ impl PartitionView {
             });
 
             match read {
+                // `true` means that the read goes on in the next segment.
                 Ok(true) => {}
                 Ok(false) => break,
                 // The reader gets the batches before the damage now, and the error with its next read.
@@ -286,6 +299,9 @@ impl PartitionView {
 
 /// Collects the aborted transactions that overlap the offsets from `from_offset` to `to_offset`.
 /// `entries_of` returns the transaction index of one segment.
+///
+/// A transaction is in the index of the segment with its marker, so the search may go on beyond
+/// `to_offset`.
 fn aborted_in<E>(
     segments: &[Arc<Segment>],
     from_offset: Offset,
@@ -296,16 +312,20 @@ fn aborted_in<E>(
     let first =
         segments.partition_point(|segment| segment.base_offset() <= from_offset).saturating_sub(1);
     for (index, segment) in segments.iter().enumerate().skip(first) {
-        // A transaction index may be lost. Checking for that is too costly where the reader has met no transaction, and
-        // in the active segment, from which all consumers read at once after a start.
-        let is_read = segment.base_offset() < to_offset && segment.findings.has_transactions();
+        // A missing transaction index may have been lost, and is then rebuilt from the batches.
+        // That is costly, so it is done only where it matters: if the reader has met a transaction
+        // in this segment, or if the segment may have the marker of one that began earlier. It is
+        // never done in the active segment, from which all consumers read at once after a start.
+        let has_read_transactions =
+            segment.base_offset() < to_offset && segment.findings.has_transactions();
         let may_have_marker = if index > first {
             segments[index - 1].leaves_open_below(to_offset)
         } else {
             // The read began before the first local segment, so its records came from remote storage.
             segment.base_offset() >= to_offset
         };
-        if (is_read || may_have_marker) && index + 1 < segments.len() {
+        let is_closed = index + 1 < segments.len();
+        if (has_read_transactions || may_have_marker) && is_closed {
             segment.verify_missing_txn_index();
         }
 
@@ -373,8 +393,9 @@ fn find_limit(
     }
 }
 
-/// Adds the batches of `segment` from the end of `data` up to `limit`, as far as they fit into
-/// `bytes_left`, which is lowered. `begin` is the remembered position of the first batch, if any.
+/// Adds the batches of `segment` to `data`, from its next offset up to `limit`, as far as they fit
+/// into `bytes_left`, which is lowered. With `at_least_one`, the first batch is added whatever its
+/// size. `begin` is the remembered position of the first batch, if any.
 ///
 /// Returns whether the next segment should be read too.
 fn read_segment(
@@ -401,6 +422,7 @@ fn read_segment(
         data.next_offset = data.next_offset.max(limit.offset);
         return Ok(true);
     };
+    // Remember whether the segment has transactions, for the search for aborted ones.
     segment.findings.note(&first);
     let Some(stop) = whole_batches(segment, &first, limit, *bytes_left, at_least_one)? else {
         return Ok(false);

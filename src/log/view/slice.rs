@@ -171,6 +171,7 @@ pub fn decrypt(slices: Vec<RecordsSlice>) -> Result<Vec<RecordsSlice>, Error> {
         let mut stored = Vec::new();
         let mut bytes = Vec::with_capacity(slice.len);
         slice.read_file(&mut stored)?;
+        // After an error, `bytes` has the batches before the one that cannot be decrypted.
         let decrypted = place.decrypt(&stored, &mut bytes);
         let has_batches = !bytes.is_empty() || !plain.is_empty();
         if !bytes.is_empty() {

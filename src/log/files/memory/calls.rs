@@ -46,11 +46,13 @@ impl File for MemoryFile {
             bytes.truncate(full_len / 2);
         }
         let now = state.now;
+        // If the disk has no room for all that the file grows by, cut the rest off the write.
         let growth = (position + bytes.len()).saturating_sub(state.node(self.node).occupied());
         let missing_room = growth - state.room(self.node, growth);
         bytes.truncate(bytes.len() - missing_room.min(bytes.len()));
 
-        // The state that is kept for a crash in this call gets a torn write.
+        // If a test collects a copy of the file system for a crash in each call, `change` has just
+        // made the copy for this call. Give it half of the write, as a crash would.
         if let Some(crash_state) =
             state.crash_states.as_mut().and_then(|crash_states| crash_states.last_mut())
         {
@@ -75,17 +77,21 @@ impl File for MemoryFile {
         }
     }
 
+    /// Makes the file's unsynced changes durable, unless a fault is injected.
     fn fdatasync(&self) -> io::Result<()> {
         let mut state = self.state.lock();
         state.check_node(self.node)?;
-        if state.change(Call::Sync)? {
+        let is_dying = state.change(Call::Sync)?;
+        if is_dying {
             return Err(process_dead());
         }
+
         let is_full = state
             .full_at_sync
             .as_ref()
             .is_some_and(|full| state.path(self.node).is_some_and(|path| path.starts_with(full)));
         if is_full {
+            // As on Linux, the changes can still be read, but no later sync writes them.
             state.node(self.node).dirty.clear();
             return Err(rustix::io::Errno::NOSPC.into());
         }
@@ -147,11 +153,13 @@ impl Files for MemoryFiles {
         if state.names.get(parent) != Some(&Name::Dir) {
             return Err(io::ErrorKind::NotFound.into());
         }
+        // A test may have planned a crash some calls after the creation of this path.
         state.trigger_trap(Call::Create, path);
 
         let id = match state.file(path) {
             Ok(id) => {
-                if state.change(Call::Create)? {
+                let is_dying = state.change(Call::Create)?;
+                if is_dying {
                     return Err(process_dead());
                 }
                 let node = state.node(id);

@@ -67,6 +67,15 @@ enum Dirty {
     Truncate(usize),
 }
 
+/// What a power loss leaves of one unsynced change of content.
+#[derive(Clone, Copy)]
+enum Fate {
+    Lost,
+    /// Only the beginning of a write is on the disk.
+    Torn,
+    Whole,
+}
+
 /// The content of one file, whatever its names: an inode.
 #[derive(Clone, Debug, Default)]
 struct Node {
@@ -95,11 +104,15 @@ impl Node {
         let torn_index = is_ordered.then(|| random.below(self.dirty.len() * 3 / 2 + 1));
 
         for (index, dirty) in self.dirty.iter().enumerate() {
-            // A change is lost (0), torn (1) or whole.
             let fate = match torn_index {
-                Some(torn_index) => (torn_index + 1).saturating_sub(index),
-                None => random.below(3),
+                Some(torn_index) if index < torn_index => Fate::Whole,
+                Some(torn_index) if index == torn_index => Fate::Torn,
+                Some(_) => Fate::Lost,
+                None => [Fate::Lost, Fate::Torn, Fate::Whole][random.below(3)],
             };
+
+            // Some file systems store the new size without the data, which leaves garbage in the
+            // file.
             if let Dirty::Write { position, bytes } = dirty
                 && quirks.leaves_stale_bytes
                 && !is_ordered
@@ -109,8 +122,8 @@ impl Node {
             }
 
             match (fate, dirty) {
-                (0, _) => {}
-                (1, Dirty::Write { position, bytes }) => {
+                (Fate::Lost, _) => {}
+                (Fate::Torn, Dirty::Write { position, bytes }) => {
                     let torn = random.below(bytes.len() + 1);
                     write_into(&mut data, *position, &bytes[..torn]);
                 }
@@ -209,8 +222,10 @@ impl State {
         }
     }
 
-    /// A copy of the file system without injected faults and without unlinked files.
+    /// Copies the file system as the next process would find it after a kill. The copy has no
+    /// injected faults, and no files that only an open handle kept alive.
     fn surviving_copy(&self) -> Self {
+        // A file is needed if it has a name now, or could have one after a power loss.
         let unsynced_names = self.name_changes.iter().filter_map(|name_change| match name_change {
             NameChange::Put(_, name) => Some(name),
             _ => None,
@@ -510,24 +525,26 @@ impl MemoryFiles {
         self.lose_power(seed, true)
     }
 
-    /// Builds the file system that a power loss leaves. See [`Node::after_power_loss`] for
-    /// `is_ordered`.
+    /// Builds the file system that a power loss leaves: everything that was synced, and a part of
+    /// the rest that `seed` chooses. If `is_ordered`, each file's changes reach the disk in order,
+    /// so that only its last ones can be lost.
     fn lose_power(&self, seed: u64, is_ordered: bool) -> Self {
         let mut random = Random::new(seed);
         let old = self.0.lock();
 
-        // The first of the unsynced changes of names survive.
+        // Creations, renames and removals reach the disk in order, so a random prefix of them
+        // survives.
         let mut names = old.durable_names.clone();
         let kept = random.below(old.name_changes.len() + 1);
         for name_change in &old.name_changes[..kept] {
             apply(&mut names, name_change);
         }
         // A file does not survive the power loss if its directory does not.
-        let dirs: Vec<_> = names.keys().cloned().collect();
+        let paths: Vec<_> = names.keys().cloned().collect();
         names.retain(|path, _| {
             path.ancestors()
                 .skip(1)
-                .all(|dir| dir == Path::new("/") || dirs.binary_search(&dir.to_owned()).is_ok())
+                .all(|dir| dir == Path::new("/") || paths.binary_search(&dir.to_owned()).is_ok())
         });
 
         // The nodes are taken in order, so that the same seed gives the same result.

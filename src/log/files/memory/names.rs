@@ -18,8 +18,8 @@ pub(super) enum NameChange {
     Remove(PathBuf),
 }
 
-/// Makes the changes in the directory `dir` durable, as a sync of it does, and returns the others.
-/// Those stay pending: a power loss may undo them, but not changes that were made durable before.
+/// Simulates a sync of the directory `dir`: applies those of the unsynced `name_changes` that are
+/// in `dir` to the `durable` names. Returns the other changes, which a power loss may still undo.
 pub(super) fn sync(
     durable: &mut BTreeMap<PathBuf, Name>,
     name_changes: Vec<NameChange>,
@@ -33,13 +33,14 @@ pub(super) fn sync(
             continue;
         }
 
-        // Moves the synced directory change ahead of each pending one, from last to first, and adjusts the paths of
-        // both to the new order.
+        // This change becomes durable before earlier ones that stay pending. Either may be the
+        // rename of a directory in the other's path. So swap it with each pending change, from last
+        // to first, and rewrite the paths of both for their new order.
         let mut adjusted = Vec::with_capacity(pending.len());
         for earlier in pending.into_iter().rev() {
-            let before = name_change.before(&earlier);
-            adjusted.extend(earlier.after(&name_change));
-            name_change = before;
+            let reordered = name_change.moved_before(&earlier);
+            adjusted.extend(earlier.moved_after(&name_change));
+            name_change = reordered;
         }
         adjusted.reverse();
         pending = adjusted;
@@ -85,7 +86,7 @@ impl NameChange {
     }
 
     /// This change, with its paths adjusted to run before `earlier`.
-    fn before(&self, earlier: &Self) -> Self {
+    fn moved_before(&self, earlier: &Self) -> Self {
         match earlier {
             Self::Move(from, to) => self.with_paths(|path| moved(path, to, from)),
             Self::Put(..) | Self::Remove(_) => self.clone(),
@@ -93,7 +94,7 @@ impl NameChange {
     }
 
     /// This change, with its paths adjusted to run after `later`. None if it then has no effect.
-    fn after(self, later: &Self) -> Option<Self> {
+    fn moved_after(self, later: &Self) -> Option<Self> {
         let removed = match later {
             Self::Put(..) => return Some(self),
             Self::Move(from, to) => return Some(self.with_paths(|path| moved(path, from, to))),
