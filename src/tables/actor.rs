@@ -1,4 +1,7 @@
 //! Follows the metadata, and runs a writer for each topic with a table whose first partition this broker leads.
+//!
+//! A topic can be copied into an Apache Iceberg *table* in object storage. Its *writer* wakes at
+//! intervals, and in each *turn* reads the new records, writes a Parquet file, and commits it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -104,8 +107,8 @@ fn led_replicas(context: &Context, topic: &TopicImage) -> Vec<Arc<Replica>> {
         .collect()
 }
 
-/// Keeps one writer running for each topic with a table whose partition 0 this broker leads, and
-/// notes what the table lacks when such a topic is deleted.
+/// Keeps one writer running for each topic with a table whose partition 0 this broker leads. When a
+/// topic with a table is deleted, records how many of its records the table has never got.
 ///
 /// Runs for as long as the node does. A writer that has panicked is started again, and disturbs no
 /// other.
@@ -119,8 +122,8 @@ pub async fn run(
     let _ = admission.wait_for(|state| *state == Admission::Serve).await;
     let shared = Rc::new(Shared::new(&context, lake, remote));
 
-    let mut shown = context.shown.subscribe();
-    let mut before = Arc::<Image>::default();
+    let mut metadata_changes = context.shown.subscribe();
+    let mut previous_image = Arc::<Image>::default();
     let mut topic_names = BTreeSet::new();
     let mut writers: BTreeMap<TopicId, Running> = BTreeMap::new();
     // The replicas that this broker led in the last image, by topic.
@@ -130,7 +133,10 @@ pub async fn run(
 
     loop {
         let image = context.image();
+        // Remove the finished tasks from the set.
         while other_tasks.try_join_next().is_some() {}
+
+        // The end offsets of a deleted topic are known only to its former leaders.
         for (id, led) in replicas.drain(..) {
             let is_deleted = image.topics.name(id).is_none();
             if is_deleted && !led.is_empty() {
@@ -142,7 +148,7 @@ pub async fn run(
         }
 
         // Only a topic whose settings have changed can have got a table.
-        topic_names.extend(image.configs.topics_unlike(&before.configs));
+        topic_names.extend(image.configs.topics_unlike(&previous_image.configs));
         topic_names.retain(|name| tables::mode(&image, name).is_some());
         let mut to_write = BTreeSet::new();
         for topic in topic_names.iter().filter_map(|name| image.topics.by_name(name)) {
@@ -161,11 +167,12 @@ pub async fn run(
             });
         }
 
-        before = image;
+        previous_image = image;
+        // Limit how often this runs while the metadata changes quickly.
         if !topic_names.is_empty() {
             tokio::time::sleep(PAUSE).await;
         }
         // Cannot fail: the context owns the channel's sender.
-        let _ = shown.changed().await;
+        let _ = metadata_changes.changed().await;
     }
 }

@@ -1,4 +1,7 @@
-//! The commit that leads from one version of a table to the next.
+//! The commit that leads from one version of an Iceberg table to the next.
+//!
+//! In Iceberg, a *snapshot* has a list of *manifests*, and each manifest lists files. The writer's
+//! own state, its *mark*, is stored in the table's properties, and so commits with the rows.
 //!
 //! The writer's newest files are in one *open* manifest, which each commit writes again, until it
 //! is full or its day is over. A table of last values has one manifest of data and one of
@@ -83,6 +86,7 @@ impl<E: Entries> Table<'_, E> {
     /// Writes the manifests and the manifest list of the next snapshot, and returns the commit that
     /// adds it.
     async fn prepare(&self, change: &Change, now: Millis) -> Result<Commit> {
+        // A random id that is not negative.
         let snapshot_id = i128::from_be_bytes(entropy()) as i64 & i64::MAX;
         let sequence = self.metadata.last_sequence_number.saturating_add(1);
         let mut schema = change.layout.schema.clone();
@@ -92,6 +96,8 @@ impl<E: Entries> Table<'_, E> {
             schema.schema_id = ids.fold(0, i32::max).saturating_add(1);
         }
 
+        // The new snapshot has the manifests of the current one. Of each kind, those that the
+        // change touches are replaced by one new manifest.
         let mut manifests = self.manifests().await?;
         for content in [DELETES, DATA] {
             let files =
@@ -117,6 +123,7 @@ impl<E: Entries> Table<'_, E> {
                 snapshot_id,
                 parent_snapshot_id: parent.map(|parent| parent.snapshot_id),
                 sequence_number: sequence,
+                // Iceberg's times must not go back, even if the clock does.
                 timestamp_ms: now.max(self.metadata.last_updated_ms),
                 manifest_list,
                 summary: summary(parent, change, &manifests),
@@ -129,9 +136,12 @@ impl<E: Entries> Table<'_, E> {
         })
     }
 
-    /// Removes from `manifests` those with this `content` that `change` touches, and returns their
-    /// files as the new manifest must list them: the removed ones marked as deleted, and the added
-    /// ones last. The new snapshot has `snapshot_id` and `sequence`.
+    /// Takes the manifests that `change` rewrites out of `manifests`, and returns the entries of
+    /// the one manifest that replaces them: their files, with the removed ones marked as deleted,
+    /// and then the added files. The result is empty if the change has nothing of this `content`
+    /// (data or deletions).
+    ///
+    /// The new snapshot has the id `snapshot_id` and the sequence number `sequence`.
     async fn take_files(
         &self,
         manifests: &mut Vec<Manifest>,
@@ -147,6 +157,7 @@ impl<E: Entries> Table<'_, E> {
                 manifest.content == content && change.manifests.contains(&manifest.manifest_path)
             })
             .collect();
+        // Unless the change names manifests, it rewrites the open one, which still takes new files.
         if taken.is_empty()
             && let Some(file) = added.clone().chain(removed.clone()).next()
             && let Some(index) = self.find_open_manifest(manifests, content, file.day())
@@ -187,11 +198,14 @@ impl<E: Entries> Table<'_, E> {
 /// The summary of the snapshot that applies `change` to `parent`, and has these `manifests`. A
 /// total that the parent's summary lacks is left out.
 fn summary(parent: Option<&Snapshot>, change: &Change, manifests: &[Manifest]) -> Properties {
+    // A total is the parent's, plus the `measure` of the added files, minus that of the removed
+    // ones.
     let total = |name, measure: fn(&DataFile) -> i64| {
         let growth = sum(&change.added, measure) - sum(&change.removed, measure);
         let before = parent.map_or(Some(0), |parent| parent.figure(name));
         (name, before.map(|before| before.saturating_add(growth)))
     };
+
     let added_data = change.added.iter().find(|file| file.content == DATA);
     let figures = [
         ("added-data-files", Some(added_data.is_some().into())),

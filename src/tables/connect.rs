@@ -36,8 +36,8 @@ fn skip_tokens<'a>(text: &'a [u8], tokens: [&str; 3]) -> Option<&'a [u8]> {
         .try_fold(text, |rest, token| rest.trim_ascii_start().strip_prefix(token.as_bytes()))
 }
 
-/// Converts Connect's own form of a schema into the JSON Schema that its other converter would
-/// register.
+/// Converts a schema as Kafka Connect's JSON converter embeds it in records into a JSON Schema, as
+/// Connect's converter for the schema registry would register it.
 pub(crate) fn json_schema(schema: &Value) -> Value {
     let mut node = match schema["type"].as_str().unwrap_or_default() {
         "int8" | "int16" | "int32" | "int64" => json!({"type": "integer"}),
@@ -54,9 +54,11 @@ pub(crate) fn json_schema(schema: &Value) -> Value {
             });
             json!({"type": "object", "properties": Map::from_iter(fields), "additionalProperties": false})
         }
+        // Any other type is left open: the empty schema allows any value.
         _ => json!({}),
     };
 
+    // The name and the parameters identify logical types, such as decimals and timestamps.
     for (json_key, connect_key) in [("title", "name"), ("connect.parameters", "parameters")] {
         if let Some(value) = schema.get(connect_key) {
             node[json_key] = value.clone();

@@ -1,5 +1,6 @@
-//! Erases rows for good: each file that has such a row is replaced by a copy without it, and then
-//! all earlier snapshots and files are deleted.
+//! Erases rows from an Iceberg table for good, such as a person's data, on an operator's order.
+//! Each file that has such a row is replaced by a copy without it, and then all earlier snapshots
+//! and files are deleted.
 //!
 //! An erasure remembers only which files it has searched. So after an interruption, it is finished
 //! by ordering it again.
@@ -39,10 +40,11 @@ struct Values {
 }
 
 impl Values {
-    /// Searches a row group. Returns for each row whether one of the `columns`, by id, has a value
-    /// to erase. Also returns the names of all columns in which a row that stays contains one.
+    /// Searches a Parquet row group for the values to erase. `columns` has the ids of the columns
+    /// to search, and `deleted` says for each row whether it is deleted already.
     ///
-    /// `deleted` says for each row whether it is deleted already.
+    /// Returns for each row whether it must be erased, and the *traces*: the names of all columns,
+    /// searched or not, in which a row that stays contains one of the values.
     fn search(
         &self,
         group: &Group,
@@ -67,6 +69,7 @@ impl Values {
                     && matches!(cell, Cell::Bytes(text) if self.pattern.is_match(&text))
             });
             if has_trace {
+                // Name the column as users do, without Parquet's levels for lists and maps.
                 let path = column.path().string();
                 traces.push(path.replace(".list.element", "").replace(".key_value.value", ""));
             }
@@ -120,6 +123,9 @@ pub(crate) struct Erasure {
 
 impl Erasure {
     /// Prepares the erasure of the rows that have one of `values` in one of `columns`.
+    ///
+    /// With `containing`, a text also matches if it merely contains a value. Without `executes`,
+    /// the rows are only counted.
     pub(crate) fn new(
         columns: &[String],
         values: &[String],
@@ -130,17 +136,20 @@ impl Erasure {
             return Err("an erasure needs a column, and values that are not empty".into());
         }
 
+        // One regular expression finds any of the values within a text.
         let pattern = Vec::from_iter(values.iter().map(|value| regex::escape(value))).join("|");
         let pattern = RegexBuilder::new(&pattern)
             .size_limit(PATTERN_BYTES_MAX)
             .build()
             .map_err(|_| "there are too many values for one erasure")?;
+
         let values = Arc::new(Values {
             texts: values.iter().map(|value| value.clone().into()).collect(),
             numbers: values.iter().filter_map(|value| value.parse().ok()).collect(),
             pattern,
             containing,
         });
+
         Ok(Self {
             columns: columns.to_vec(),
             values,
@@ -200,8 +209,8 @@ impl Erasure {
             });
             let Some(manifest) = next else { break };
 
-            // Each commit replaces one file, so the search ends with the first file that needs
-            // that.
+            // Search the manifest's files up to the first one that must be rewritten: each commit
+            // replaces only one file. The next round of the outer loop goes on from there.
             let mut change = None;
             for file in table.live_files(manifest, &all_manifests).await? {
                 if change.is_none() && !self.files.contains(&file.sequence) {
@@ -215,10 +224,11 @@ impl Erasure {
 
             let manifests = vec![manifest.manifest_path.clone()];
             let Some(change) = change else {
+                // No file of this manifest needs rewriting any more.
                 self.manifests.extend(manifests);
                 continue;
             };
-            // The rewritten file needs no further search.
+            // The rewritten file will have the next sequence number, and needs no further search.
             self.files.insert(Some(table.metadata.last_sequence_number + 1));
             table.commit(&Change { operation: "overwrite", manifests, ..change }, moment()).await?;
         }
@@ -229,8 +239,10 @@ impl Erasure {
         Ok(Some(self.report(&table.name, &table.entry.topic)))
     }
 
-    /// Searches one data file in the columns `ids`, and counts its rows. Returns the change that
-    /// replaces the file, if the erasure is executed and the file needs that.
+    /// Searches the data file `living` in the columns with the `ids`, and counts the rows to erase.
+    ///
+    /// If the erasure is executed and the file needs it, writes a copy without those rows, and
+    /// returns the change that puts it in the file's place.
     async fn search<E: Entries>(
         &mut self,
         table: &Table<'_, E>,
@@ -250,6 +262,7 @@ impl Erasure {
             self.traces.extend(traces);
         }
 
+        // Rows that were deleted before are erased too, but are not counted.
         self.rows += erased
             .iter()
             .zip(deleted)
@@ -302,6 +315,7 @@ impl<E: Entries> Table<'_, E> {
         change.mark.expired = self.metadata.last_sequence_number;
         self.commit(&change, moment).await?;
 
+        // Collect the names of all files that the one remaining snapshot uses.
         let only = match &self.metadata.snapshots[..] {
             [only] if !self.entry.is_external => only,
             _ => return Err("another broker has changed it meanwhile".into()),
@@ -314,7 +328,8 @@ impl<E: Entries> Table<'_, E> {
             }
         }
 
-        // A file with a later sequence number may belong to a commit that is under way.
+        // Metadata files and the hint have no rows. A file with a later sequence number may belong
+        // to a commit that is under way.
         let is_unneeded = |url: &String| {
             let has_no_rows =
                 [METADATA_ENDING, "version-hint"].iter().any(|part| file_name(url).contains(part));

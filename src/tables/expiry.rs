@@ -1,4 +1,5 @@
-//! Expires old snapshots, and deletes the files that only they or failed commits have left.
+//! Expires old snapshots of an Iceberg table, and deletes the files that only they or failed
+//! commits have left.
 //!
 //! Before the commit, a note in the store lists the files of these snapshots, so that a crash forgets none. The note is
 //! no proof: each file is looked for in the snapshots that remain, and any failure to read these deletes nothing.
@@ -59,34 +60,38 @@ impl<E: Entries> Table<'_, E> {
     /// If an expiry is due, commits the removal of the snapshots, branches and tags whose time has
     /// ended, and then deletes the files that only they have used.
     pub(crate) async fn expire(&mut self, retention_ms: Millis, moment: Moment) -> Result<()> {
-        let ends = expiry_times(&self.metadata, retention_ms)?;
+        let expiry = expiry_times(&self.metadata, retention_ms)?;
+        // There is no such time while deletions are paused.
         let Some(now) = moment.expiry else { return Ok(()) };
         if self.expiry_due(retention_ms).is_none_or(|due| due > now) {
             return Ok(());
         }
 
         let mut change = self.no_change();
-        let current: BTreeSet<_> =
+        let current_manifests: BTreeSet<_> =
             self.manifests().await?.into_iter().map(|manifest| manifest.manifest_path).collect();
-        let main: BTreeSet<_> =
+        let main_snapshot_ids: BTreeSet<_> =
             self.metadata.history().iter().map(|snapshot| snapshot.snapshot_id).collect();
         change
             .expired_refs
-            .extend(ends.refs.into_iter().filter(|(_, end)| *end <= now).map(|(name, _)| name));
+            .extend(expiry.refs.into_iter().filter(|(_, end)| *end <= now).map(|(name, _)| name));
 
         let mut files = DeletionCandidates::new();
         let expired =
-            ends.snapshots.into_iter().take(SNAPSHOTS_MAX).take_while(|(_, end)| *end <= now);
+            expiry.snapshots.into_iter().take(SNAPSHOTS_MAX).take_while(|(_, end)| *end <= now);
         for (snapshot, _) in expired {
-            let shared = (!main.contains(&snapshot.snapshot_id)).then_some(&current);
+            let is_on_main = main_snapshot_ids.contains(&snapshot.snapshot_id);
+            let shared = if is_on_main { None } else { Some(&current_manifests) };
             self.collect_deletion_candidates(snapshot, shared, &mut files).await?;
             change.expired.push(snapshot.snapshot_id);
             change.mark.expired = change.mark.expired.max(snapshot.sequence_number);
+            // Leave the other snapshots to the next expiry, so that the note has room for all
+            // files.
             if files.len() >= FILES_MAX / 2 {
                 break;
             }
         }
-        files.retain(|url, _| !current.contains(url));
+        files.retain(|url, _| !current_manifests.contains(url));
 
         // The note is written before the commit, so that a crash in between forgets no file.
         let note = Note { from: self.mark.expired, to: change.mark.expired, files };
@@ -109,6 +114,8 @@ impl<E: Entries> Table<'_, E> {
         shared: Option<&BTreeSet<String>>,
         files: &mut DeletionCandidates,
     ) -> Result<()> {
+        // Each candidate has the lowest sequence number of a manifest that could list it. No
+        // manifest lists a manifest or a manifest list, hence `i64::MAX` for these.
         files.insert(snapshot.manifest_list.clone(), i64::MAX);
         for manifest in self.folder.manifests(snapshot).await? {
             let is_branch_only =
@@ -129,16 +136,20 @@ impl<E: Entries> Table<'_, E> {
         Ok(())
     }
 
-    /// Works off the notes of earlier expiries: deletes the files that no snapshot has any more,
-    /// and then each note. Besides the files in a note, that covers the writer's files with its
-    /// sequence numbers, which failed commits may have left.
+    /// Deletes the files in the notes of earlier expiries that no snapshot uses any more, and then
+    /// the notes themselves.
+    ///
+    /// A note also has a range of sequence numbers. The writer's files with those numbers in their
+    /// names are candidates too, because failed commits may have left some.
     pub(crate) async fn sweep(&self) -> Result<()> {
         let listed = self.folder.list(&self.folder.metadata()).await?;
         let (notes, others): (Vec<_>, Vec<_>) =
             listed.into_iter().partition(|url| url.ends_with(NOTE_ENDING));
 
+        // Skip a note whose commit this version of the table does not show yet.
         for url in notes.into_iter().filter(|url| self.number_below(url, i64::MAX).is_some()) {
             let Note { from, to, mut files } = self.folder.json(&url).await?;
+            // Old manifests and metadata files, and then old data files, become candidates too.
             for other in &others {
                 if self.number_below(other, to).is_some() && !self.has_metadata_file(other) {
                     files.insert(other.clone(), i64::MAX);
@@ -167,10 +178,12 @@ impl<E: Entries> Table<'_, E> {
         sequence_in(url).or(version).filter(|number| *number < end.min(self.mark.sequence))
     }
 
-    /// Returns those of the `candidates` that no snapshot has. Each manifest is read at most once,
-    /// and only if it is recent enough to have one of them.
+    /// Returns the URLs of those `candidates` that no snapshot uses. Each manifest is read at most
+    /// once, and only if it is recent enough to have one of them.
     async fn unused(&self, candidates: &DeletionCandidates) -> Result<Vec<String>> {
         let since = candidates.values().copied().min().unwrap_or(i64::MAX);
+        // Begin with all candidates, and strike out each one that is found. They are compared by
+        // name.
         let mut unused = BTreeMap::from_iter(candidates.keys().map(|url| (file_name(url), url)));
         let mut searched = BTreeSet::new();
 
@@ -185,6 +198,8 @@ impl<E: Entries> Table<'_, E> {
                 }
 
                 for file in self.folder.files::<AnyFile>(&manifest).await? {
+                    // A deliberate bug, which the simulator must find: files of earlier commits are
+                    // missed.
                     let is_overlooked = is_planted("table-living-file-deleted")
                         && file.snapshot_id != Some(snapshot.snapshot_id);
                     if file.status != DELETED && !is_overlooked {

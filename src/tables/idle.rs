@@ -1,5 +1,6 @@
-//! Looks after the tables that are turned off, or whose topics are deleted: their orders, their retention, and what
-//! they lack.
+//! Looks after *idle* Iceberg tables: those that have no writer, because they are turned off or
+//! their topics are deleted. It carries out operators' *orders* for them (such as an erasure),
+//! applies their retention, and records how many records of a deleted topic they lack.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -38,6 +39,9 @@ pub(crate) async fn run(shared: Rc<Shared>) {
     loop {
         let interval = u64::from(context.config.load().iceberg_commit_interval_ms().unsigned_abs());
         let due = Instant::now() + Duration::from_millis(INTERVALS * interval);
+
+        // Serve orders until the retention is due. Without an order, an unfinished erasure is
+        // forgotten.
         while Instant::now() < due {
             pause(context, due, is_idle).await;
             match context.tables.orders.open().into_iter().find(|(name, _)| is_idle(name)) {
@@ -93,7 +97,8 @@ pub(crate) async fn note_lack(
     }
 }
 
-/// One attempt of [`note_lack`].
+/// Tries once to record in the table's entry how many records the table lacks of the deleted topic
+/// `topic_id`. `ends` has the end offsets of the partitions that this broker led.
 async fn try_note_lack(
     shared: &Shared,
     topic_id: TopicId,
@@ -103,6 +108,7 @@ async fn try_note_lack(
     let _turn = shared.turns.acquire().await?;
     let image = context.image();
     let Some((name, before)) = tables::of_topic(&image, topic_id) else { return Ok(()) };
+    // The offsets up to which the table has the partitions. It has none if it was never created.
     let positions = match before.metadata {
         Some(_) => Table::open(&shared.catalog, name).await?.mark.positions,
         None => BTreeMap::new(),

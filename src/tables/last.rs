@@ -1,5 +1,8 @@
 //! Tables with the last value of each key. A commit adds the new rows, and deletes the old ones by their positions.
 //!
+//! Such a table is the Iceberg form of a compacted topic. Its writer works in *turns*, each of
+//! which reads the new records and commits one data file.
+//!
 //! Each row has a hash of its key. A turn finds the old rows by reading half of that hash from all files, so there is
 //! no index to keep, to lose or to erase. Each data file has at most one file of deletions, which is replaced whole.
 
@@ -47,8 +50,12 @@ pub(crate) fn identity(shape: &Shape, key: &Cell<'_>) -> Identity {
     [0, 1].map(|half| i64::from_be_bytes(hash.as_ref().as_chunks().0[half]))
 }
 
-/// Adds a value to `hash`. Each value begins with a byte for its kind and with a number, which is
-/// the value itself or its length.
+/// Adds the value `cell`, of the type `shape`, to `hash`. Each value begins with a byte for its
+/// kind and with a number, which is the value itself or its length.
+///
+/// The kinds are 0 for null, 1 for a whole number, 2 for a float, 3 for bytes, 4 for a struct, 5
+/// for a list or map, and 16 plus the scale for a fraction. Tables store these hashes, so none may
+/// change.
 fn feed(shape: &Shape, cell: &Cell<'_>, hash: &mut Context) {
     let mut put = |kind: u8, number: i128| {
         hash.update(&[kind]);
@@ -73,6 +80,7 @@ fn feed(shape: &Shape, cell: &Cell<'_>, hash: &mut Context) {
             hash.update(bytes);
         }
         (Shape::Struct(members), Cell::Items(items)) => {
+            // Neither the order of the fields nor fields without a value may matter.
             let mut filled: Vec<_> =
                 members.iter().zip(items).filter(|(_, item)| **item != Cell::Null).collect();
             filled.sort_by_key(|(member, _)| &member.name);
@@ -127,6 +135,7 @@ impl Keys {
         }
 
         let Some([high, low]) = key else { return };
+        // A deliberate bug, which the simulator must find: tombstones delete nothing.
         if !has_row && is_planted("table-delete-missing") {
             return;
         }
@@ -159,6 +168,7 @@ impl<E: Entries> Table<'_, E> {
         manifest: &Manifest,
         manifests: &[Manifest],
     ) -> Result<Vec<LiveDataFile>> {
+        // The files of deletions, by the paths of their data files.
         let mut deletions = BTreeMap::new();
         if self.mark.kind == Kind::Last {
             for other in manifests.iter().filter(|other| other.content == DELETES) {
@@ -199,10 +209,12 @@ impl<E: Entries> Table<'_, E> {
         Ok(deleted)
     }
 
-    /// Adds the files of deletions to `change`, whose records have these `keys`: for the rows of
-    /// its new file that later records of the turn have replaced, and for the rows with these keys
-    /// in all older files.
+    /// Deletes the rows that this turn's records replace, by adding files of deletions to `change`.
+    /// `keys` are the keys of those records.
+    ///
+    /// If a key turns out to have changed its partition, the table is marked as possibly stale.
     pub(crate) async fn delete_replaced(&self, mut keys: Keys, change: &mut Change) -> Result<()> {
+        // First the rows of the new file that later records of the same turn have replaced.
         let replaced = std::mem::take(&mut keys.replaced);
         let mut stale = keys.stale;
         if let Some(new) = change.added.first()
@@ -212,6 +224,7 @@ impl<E: Entries> Table<'_, E> {
             change.operation = "overwrite";
         }
 
+        // Then the rows with these keys in all older files.
         let keys = Arc::new(keys);
         let manifests = self.manifests().await?;
         for manifest in
@@ -235,6 +248,7 @@ impl<E: Entries> Table<'_, E> {
                     }
                 }
                 if has_new_deletions {
+                    // The new file of deletions has the earlier ones too, and replaces their file.
                     change.added.push(self.write_deletions(&live.file, deleted).await?);
                     change.removed.extend(live.deletions);
                     change.operation = "overwrite";
@@ -249,6 +263,7 @@ impl<E: Entries> Table<'_, E> {
     /// Finds the rows of `file` that have one of these `keys`. Returns their positions, each with
     /// whether its key is in another partition now.
     async fn rows_of(&self, keys: &Arc<Keys>, file: &DataFile) -> Result<Vec<(u32, bool)>> {
+        // A key's hash is stored in two columns, with its first (high) and its second (low) half.
         let [high_column, low_column, partition_column] = COLUMNS;
         let stored = Stored::open(&self.folder, file).await?;
         let mut matches = Vec::new();
@@ -263,18 +278,17 @@ impl<E: Entries> Table<'_, E> {
             let look_up = move |(row, high)| {
                 keys.by_high.get(&high).map(|newest| (row, newest.low, newest.partition))
             };
-            let likely: Vec<(usize, _, _)> =
+            let high_matches: Vec<(usize, _, _)> =
                 compute(|| highs.into_iter().enumerate().filter_map(look_up).collect()).await?;
 
-            if !likely.is_empty() {
+            if !high_matches.is_empty() {
                 let lows = stored.numbers(group, low_column).await?;
                 let partitions = stored.numbers(group, partition_column).await?;
-                for (row, low, partition) in likely {
+                for (row, low, partition) in high_matches {
                     if lows[row] == low {
-                        matches.push((
-                            (first_row + row) as u32,
-                            partitions[row] != i64::from(partition),
-                        ));
+                        let position = (first_row + row) as u32;
+                        let has_moved = partitions[row] != i64::from(partition);
+                        matches.push((position, has_moved));
                     }
                 }
             }
@@ -289,6 +303,8 @@ impl<E: Entries> Table<'_, E> {
         let path = data_file.file_path.clone();
         let writing = compute(move || -> Result<FileWriter> {
             let mut file = FileWriter::new(deletions_schema([PATH_ID, POSITION_ID])?)?;
+            // Each row has the path of the data file (at index 0) and a deleted position (at index
+            // 1).
             let plan = Plan::new(&file.schema(), &[(PATH_ID, 0), (POSITION_ID, 1)].into());
             for (position, _) in (0..).zip(deleted).filter(|(_, is_deleted)| *is_deleted) {
                 let row =
@@ -299,6 +315,7 @@ impl<E: Entries> Table<'_, E> {
         });
 
         let mut file = writing.await??;
+        // The first call of `upload` begins the upload.
         let mut upload = None;
         self.folder.upload(&mut upload, self.mark.sequence, &mut file).await?;
         let written = upload.expect("it has just begun").finish(file).await?;

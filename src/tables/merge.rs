@@ -41,9 +41,9 @@ fn full_class<T, C: Ord>(items: Vec<T>, class_of: impl Fn(&T) -> Option<C>) -> O
     None
 }
 
-/// Chooses the next of the `candidates` to rewrite: a single file with many deleted rows, or else
-/// files of one size class that have the same columns. `manifests` are the snapshot's other
-/// manifests.
+/// Chooses which of the data files `candidates` to rewrite next: a single file of which a third is
+/// deleted, or else [`FILES`] files of one size class that have the same columns. Returns `None` if
+/// nothing is due. `manifests` are the snapshot's other manifests.
 fn choose_files(
     mut candidates: Vec<LiveDataFile>,
     manifests: &[Manifest],
@@ -90,11 +90,14 @@ impl<E: Entries> Table<'_, E> {
             let Some(index) = self.find_open_manifest(&others, DATA, self.day(moment().now)) else {
                 break;
             };
-            let mut candidates = self.live_files(&others.remove(index), &others).await?;
+            let open_manifest = others.remove(index);
+            let mut candidates = self.live_files(&open_manifest, &others).await?;
+            // Forget the damaged files that have left the manifest, and skip the others.
             damaged.retain(|url| candidates.iter().any(|live| live.file.file_path == *url));
             candidates.retain(|live| !damaged.contains(&live.file.file_path));
             let files = choose_files(candidates, &others);
 
+            // Of the other manifests, the writer's own with data may be merged, the oldest first.
             others.retain(|manifest| is_own(manifest) && manifest.content == DATA);
             others.reverse();
             let manifests = full_class(others, |manifest| {
@@ -105,6 +108,7 @@ impl<E: Entries> Table<'_, E> {
             }
 
             let _buffer = buffers.acquire().await?;
+            // Data files go first. Manifests are merged only when no files are due.
             let change = match files {
                 Some(files) => self.rewrite(files, &[]).await.inspect_err(|failure| {
                     if let Some(file) = failure.downcast_ref::<Damaged>() {
@@ -135,6 +139,7 @@ impl<E: Entries> Table<'_, E> {
         files: Vec<LiveDataFile>,
         erased: &[bool],
     ) -> Result<Change> {
+        // The new file and its upload begin with the first row group that is copied.
         let mut merged = None::<FileWriter>;
         let mut upload = None;
         let mut change = self.no_change();
@@ -145,10 +150,11 @@ impl<E: Entries> Table<'_, E> {
             for (is_dropped, is_erased) in dropped.iter_mut().zip(erased) {
                 *is_dropped |= is_erased;
             }
-            let kept = dropped.iter().filter(|is_dropped| !**is_dropped).count();
+            let remaining_rows = dropped.iter().filter(|is_dropped| !**is_dropped).count();
 
+            // A file without remaining rows is not copied.
             let mut stored = Stored::open(&self.folder, &live.file).await?;
-            while kept > 0
+            while remaining_rows > 0
                 && let Some(group) = stored.next().await?
             {
                 let schema = group.schema().root_schema_ptr();
@@ -160,6 +166,7 @@ impl<E: Entries> Table<'_, E> {
                         "it has other columns than its name says",
                     ));
                 }
+                // The writer moves to a worker thread for the copy, and comes back.
                 file = compute(move || {
                     file.copy(|column| group.column(column), &dropped).map(|()| file)
                 })
@@ -168,10 +175,11 @@ impl<E: Entries> Table<'_, E> {
                 merged = Some(file);
             }
 
-            expected_rows += kept as i64;
+            expected_rows += remaining_rows as i64;
             change.removed.extend([live.file].into_iter().chain(live.deletions));
         }
 
+        // The new file goes into the partition (the day) of the first old one.
         if let Some((upload, merged)) = upload.zip(merged) {
             change.added.push(upload.finish(merged).await?.in_day(change.removed[0].day()));
         }

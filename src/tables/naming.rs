@@ -1,5 +1,6 @@
-//! Finds the table of a topic, or reserves a name for it. A table belongs to a topic's id, so a new topic of the same
-//! name gets another one.
+//! Finds the Iceberg table of a topic, or reserves a name for it. Each table has an *entry* in the
+//! cluster's metadata. A table belongs to a topic's id, so a new topic of the same name gets
+//! another table.
 
 use std::sync::Arc;
 
@@ -38,13 +39,18 @@ pub(crate) async fn find_or_reserve_table(
     // `vltava undo` brings a topic back with the same offsets and a new id, perhaps more than once.
     let former_id = |id: &TopicId| {
         let source = undo::source(&image, *id)?;
+        // Only the restore of a whole topic under its own name counts.
         (source.since.is_none() && source.topic == topic).then_some(source.topic_id)
     };
     let mut former_ids = std::iter::successors(former_id(&topic_id), former_id).take(NAMES_MAX);
     let mut all_ids = former_ids.clone().chain([topic_id]);
+
+    // An entry that this release cannot decode may be this topic's, so no second table is made.
     if let Some(name) = all_ids.find_map(|id| tables::unreadable_of(&image, &id.to_string())) {
         return Err(format!("a later release has written the entry of {name}").into());
     }
+
+    // Take over the table of a former id. It no longer lacks the records of a deleted topic.
     if let Some((name, entry)) = former_ids.find_map(|id| tables::of_topic(&image, id)) {
         let taken_over = Entry { topic_id, lacking: Default::default(), ..entry.clone() };
         context.swap(name, Some(&entry), &taken_over).await?;
@@ -59,7 +65,7 @@ pub(crate) async fn find_or_reserve_table(
         is_external: catalog.remote.is_some(),
         metadata: None,
         lacking: Default::default(),
-        claimed: catalog.remote.as_ref().map(|_| 0),
+        claimed: if catalog.remote.is_some() { Some(0) } else { None },
     };
 
     // Take the first name that neither this cluster nor the remote catalog uses.

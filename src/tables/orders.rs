@@ -1,5 +1,6 @@
-//! Carries out an operator's order for one table. An erasure can take long, so it goes in steps,
-//! between which the writer takes its turns.
+//! Carries out an operator's *order* for one Iceberg table: to set properties, to move it to
+//! another catalog, or to erase rows. An erasure can take long, so it goes in steps, between which
+//! the table's writer can go on. An order that does not *execute* is a dry run.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +50,7 @@ impl Job {
     /// Takes one step of an order. Returns the report for the operator, or `None` if more steps are
     /// needed.
     async fn step(&mut self, shared: &Shared, name: &str, order: &Order) -> Result<Option<String>> {
-        let begun = self.0.take();
+        let unfinished = self.0.take();
         let mut table = Table::open(&shared.catalog, name).await?;
         let (columns, values, containing) = match &order.task {
             Task::Set(properties) => {
@@ -59,9 +60,10 @@ impl Job {
             Task::Erase { columns, values, containing } => (columns, values, *containing),
         };
 
+        // Continue the erasure of the last step if it is of the same order and table.
         let _buffer = shared.buffers.acquire().await?;
         let id = [order.id.clone(), table.folder.url.clone()];
-        let mut erasure = match begun.filter(|(begun_id, _)| *begun_id == id) {
+        let mut erasure = match unfinished.filter(|(unfinished_id, _)| *unfinished_id == id) {
             Some((_, erasure)) => erasure,
             None => Erasure::new(columns, values, containing, order.executes)?,
         };
@@ -102,9 +104,11 @@ async fn set_properties(
     after.properties.retain(|name, value| !value.is_empty() && !is_fixed(name));
     let mut report =
         String::from_iter(after.properties.iter().map(|(name, value)| format!("{name}={value}\n")));
+    // Without any properties to set, the order only lists the present ones.
     if !properties.is_empty() {
         // Refuse values with which the writer could not work out what expires.
-        retention::expiry_times(&after, 0)?;
+        let retention_ms = 0;
+        retention::expiry_times(&after, retention_ms)?;
         if let Some(days) = retention::days(&after, table.mark.kind)? {
             report += &format!(
                 "Rows that the table got more than {days} days ago are dropped, for good.\n"
@@ -132,6 +136,7 @@ async fn move_to_remote(table: &mut Open<'_>, executes: bool) -> Result<String> 
     let name = table.name.clone();
     let remote = catalog.remote.as_ref().ok_or("give all brokers an iceberg.catalog.uri first")?;
 
+    // For a table that has moved already, only the report is left.
     if !table.entry.is_external {
         if remote.load(&name).await?.is_some() {
             return Err("the other catalog has a table of that name".into());
@@ -142,6 +147,7 @@ async fn move_to_remote(table: &mut Open<'_>, executes: bool) -> Result<String> 
             ));
         }
 
+        // Have the other catalog delete its old metadata files, unless the table says otherwise.
         let unset = TIDY.iter().filter(|(name, _)| !table.metadata.properties.contains_key(*name));
         let properties = unset.map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
         set_properties(table, &properties, true).await?;

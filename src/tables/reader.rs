@@ -1,5 +1,8 @@
 //! Reads the committed records of a topic from its leaders, up to the ends that its partitions had
 //! when the writer's turn began.
+//! The writer copies a topic into an Iceberg table, in periodic *turns*. The table's *mark* has a
+//! position for each partition: the offset up to which the table has its records.
+//!
 //!
 //! A partition that fails is left out until the next turn, and the others go on.
 
@@ -85,7 +88,8 @@ impl<'a> Reader<'a> {
             }
         }
 
-        let asking = by_leader.iter().map(async |(leader, partitions)| {
+        // Send one ListOffsets request to each leader, all at once.
+        let requests = by_leader.iter().map(async |(leader, partitions)| {
             let request =
                 offsets::request(partitions.iter().map(|led| (reader.target(*led), LATEST)));
             let request = ListOffsetsRequest { isolation_level: READ_COMMITTED, ..request };
@@ -93,9 +97,11 @@ impl<'a> Reader<'a> {
             let ends = BTreeMap::from_iter(listed.map(|(place, end)| (place.partition, end)));
             Ok::<_, ClientError>(ends)
         });
-        for (partitions, answer) in by_leader.values().zip(together(asking).await) {
+        for (partitions, answer) in by_leader.values().zip(together(requests).await) {
             for &led in partitions {
                 match answer.as_ref().map(|ends| ends.get(&led.number)) {
+                    // The leader has answered for this partition, without an error, with a real
+                    // offset.
                     Ok(Some(Ok(end @ 0..))) => {
                         reader.ends.insert(led.number, *end);
                         reader.queue.push_back(led);
@@ -225,6 +231,7 @@ impl<'a> Reader<'a> {
             |led: &LedPartition| mark.positions.get(&led.number).copied().unwrap_or_default();
         let wanted = asked.iter().map(|led| {
             let (target, wanted) = self.target(*led).read_from(position(led).offset, FETCH_BYTES);
+            // With the epoch of the last record, the leader reports if its log has diverged.
             let last_fetched_epoch = position(led).epoch.map_or(NONE, |(epoch, _)| epoch);
             (target, FetchPartition { last_fetched_epoch, ..wanted })
         });
@@ -232,13 +239,17 @@ impl<'a> Reader<'a> {
             isolation_level: READ_COMMITTED,
             max_bytes: FETCH_BYTES,
             min_bytes: 1,
+            // Only a repeated fetch waits: the leader may have to get the records from a disk or
+            // store.
             max_wait_ms: if self.empty_fetches > 0 { WAIT_MS } else { 0 },
             ..fetch::request(wanted)
         };
+        // Ask the leader to say where offsets without records end, as after compaction.
         gap::ask(&mut request, i16::MAX);
         let answer = fetch::send(&leader, &request).await;
 
         let mut chunks = Vec::new();
+        // Counted as empty until a partition proves otherwise.
         self.empty_fetches += 1;
         // In reverse, so that the partitions which return to the front of the queue keep their
         // order.
@@ -252,6 +263,9 @@ impl<'a> Reader<'a> {
                 Err(error) => Err(error.clone()),
             };
             match taken {
+                // A partition with records goes to the back of the queue. One without is done if it
+                // is read to its end, and is otherwise asked again first, a limited number of
+                // times.
                 Ok(Some(chunk)) => {
                     self.queue.push_back(led);
                     chunks.push(chunk);
@@ -308,7 +322,8 @@ impl<'a> Reader<'a> {
             && let Some(start) = self.log_start(led).await
             && Some(start) > next_offset
         {
-            // What was deleted before the table began does not count as missed.
+            // What was deleted before the table began does not count as missed. A partition that
+            // was added to the topic later has missed all its deleted records.
             let is_added = mark.partitions.is_some_and(|count| led.number >= count);
             let missed = match next_offset {
                 Some(offset) => start - offset,
@@ -326,6 +341,8 @@ impl<'a> Reader<'a> {
 
         let position = mark.positions.entry(led.number).or_default();
         position.leader = led.epoch;
+
+        // The leader's log lacks records that the table has, as after an unclean election.
         let diverging = &data.diverging_epoch;
         if diverging.end_offset >= 0 {
             mark.diverged.add(position.diverge(diverging.epoch, diverging.end_offset), now);
@@ -333,6 +350,7 @@ impl<'a> Reader<'a> {
         }
 
         let end = self.ends[&led.number];
+        // The leader may have said that there are no records from the position up to some offset.
         if let Some(next) = gap::attached(data).map(|gap_end| gap_end.min(end))
             && next > position.offset
         {
@@ -341,7 +359,8 @@ impl<'a> Reader<'a> {
             *position = Position { offset: next, epoch: None, ..*position };
         }
 
-        // Compaction leaves gaps between batches and within them.
+        // Compaction leaves gaps between batches, and within a batch that has fewer records than
+        // offsets.
         let mut next = position.offset;
         for batch in split(data.records.as_deref().unwrap_or_default()).map_while(Result::ok) {
             let header = batch.header();

@@ -38,6 +38,7 @@ pub(crate) fn expiry_times(
     let by_id = BTreeMap::from_iter(
         metadata.snapshots.iter().map(|snapshot| (snapshot.snapshot_id, snapshot)),
     );
+    // The main branch always exists, and points to the current snapshot.
     let mut refs = metadata.refs.clone();
     refs.entry(MAIN.to_owned()).or_default().snapshot_id =
         metadata.current_snapshot_id.unwrap_or(-1);
@@ -58,8 +59,12 @@ pub(crate) fn expiry_times(
         let ancestry = std::iter::successors(Some(head), |snapshot| {
             by_id.get(&snapshot.parent_snapshot_id?).copied()
         });
+        // Walk back from the head. The newest `min_kept` snapshots stay as long as the branch does.
+        // Each older one stays until its successor, the previous one in this walk, is `max_age`
+        // old.
         let mut end = ref_end;
-        for (count, snapshot) in (1..).zip(ancestry).take(if is_tag { 1 } else { by_id.len() }) {
+        let depth_max = if is_tag { 1 } else { by_id.len() };
+        for (count, snapshot) in (1..).zip(ancestry).take(depth_max) {
             let until = held_until.entry(snapshot.snapshot_id).or_insert(end);
             *until = end.max(*until);
             if count >= min_kept {
@@ -70,10 +75,12 @@ pub(crate) fn expiry_times(
     }
 
     let max_age = limit(metadata, &Reference::default(), "max-snapshot-age-ms", retention_ms)?;
+    // With `gc.enabled=false` no snapshot expires.
     if metadata.is_off(COLLECTS) {
         return Ok(times);
     }
     for (id, snapshot) in by_id {
+        // A snapshot that no branch or tag holds expires by its own age.
         let end =
             held_until.get(&id).copied().unwrap_or(snapshot.timestamp_ms.saturating_add(max_age));
         if end < Millis::MAX {
@@ -112,11 +119,12 @@ impl<E: Entries> Table<'_, E> {
     /// each manifest. The files are deleted from the store later, when their snapshots expire.
     pub(crate) async fn drop_old_days(&mut self, moment: Moment) -> Result<()> {
         let today = moment.expiry.and_then(|now| self.day(now));
-        let Some((today, kept)) = today.zip(days(&self.metadata, self.mark.kind)?) else {
+        // Nothing is dropped while deletions are paused, or if the table has no such retention.
+        let Some((today, days_kept)) = today.zip(days(&self.metadata, self.mark.kind)?) else {
             return Ok(());
         };
         let is_old =
-            |day: Option<i32>| day.is_some_and(|day| i64::from(today) - i64::from(day) > kept);
+            |day: Option<i32>| day.is_some_and(|day| i64::from(today) - i64::from(day) > days_kept);
 
         loop {
             // A manifest with another partition spec does not tell its days, so it may be old too.

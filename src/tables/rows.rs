@@ -1,5 +1,9 @@
 //! Turns the records of one turn into the rows of one file. Pure, and slow: it runs on a thread of its own.
 //!
+//! The writer copies a topic into an Iceberg table in periodic *turns*, each of which makes one
+//! Parquet file. A *plan* says how rows of one schema are divided into the file's columns. A table
+//! of *last values* keeps only the newest row of each key, and the *identity* of a key is its hash.
+//!
 //! A row has the writer's own columns, and beside them the fields of the record's value. The columns of a file cannot
 //! change, so a schema that needs others ends the turn, unless it comes with the first record.
 
@@ -32,33 +36,37 @@ const REMEMBERED_BYTES_MAX: usize = 16 << 20;
 const TIMESTAMP_MAX: i64 = 253_402_300_799_999;
 const BYTES: &Shape = &Shape::Scalar(Scalar::Binary);
 
-/// The columns that the writer adds to each row, beside the fields of the record.
+/// The columns that the writer adds to each row, beside the fields of the record: the struct
+/// `_kafka` with the record's metadata, and two timestamps. `kind` is the kind of table.
 pub(crate) fn own_members(kind: Kind) -> Vec<Member> {
-    let single = |name, scalar| Member::named(name, Shape::Scalar(scalar));
-    let pair =
-        |fields: [_; 2]| Shape::Struct(fields.map(|(name, scalar)| single(name, scalar)).into());
-    let header = pair([("key", Scalar::String), ("value", Scalar::Binary)]);
+    let scalar_column = |name, scalar| Member::named(name, Shape::Scalar(scalar));
+    let pair_struct = |fields: [_; 2]| {
+        Shape::Struct(fields.map(|(name, scalar)| scalar_column(name, scalar)).into())
+    };
+    let header = pair_struct([("key", Scalar::String), ("value", Scalar::Binary)]);
     let mut kafka = vec![
-        single("partition", Scalar::Int),
-        single("offset", Scalar::Long),
-        single("timestamp", Scalar::Instant),
-        single("key", Scalar::Binary),
+        scalar_column("partition", Scalar::Int),
+        scalar_column("offset", Scalar::Long),
+        scalar_column("timestamp", Scalar::Instant),
+        scalar_column("key", Scalar::Binary),
         Member::named("headers", Shape::List(header.into())),
-        single("tombstone", Scalar::Boolean),
-        single("raw", Scalar::Binary),
-        single("error", Scalar::String),
-        Member::named("schema", pair([("id", Scalar::Int), ("name", Scalar::String)])),
+        scalar_column("tombstone", Scalar::Boolean),
+        scalar_column("raw", Scalar::Binary),
+        scalar_column("error", Scalar::String),
+        Member::named("schema", pair_struct([("id", Scalar::Int), ("name", Scalar::String)])),
     ];
     if kind == Kind::Last {
-        kafka
-            .push(Member::named("identity", pair([("high", Scalar::Long), ("low", Scalar::Long)])));
+        kafka.push(Member::named(
+            "identity",
+            pair_struct([("high", Scalar::Long), ("low", Scalar::Long)]),
+        ));
     }
 
     let mut members = vec![Member::named("_kafka", Shape::Struct(kafka))];
     // Some readers skip files only by top-level columns, so the times are repeated there. A plain
     // table does not get these columns, because a query by them would miss its old rows.
     if kind != Kind::Plain {
-        members.extend(["_timestamp", WRITTEN].map(|name| single(name, Scalar::Instant)));
+        members.extend(["_timestamp", WRITTEN].map(|name| scalar_column(name, Scalar::Instant)));
     }
     members
 }
@@ -133,8 +141,9 @@ impl<'a> Draft<'a> {
         members
     }
 
-    /// Builds the row, with a cell for each of the [members](Self::members). The decoded key and
-    /// value are moved out of the draft. `written` is the time for the column [`WRITTEN`].
+    /// Builds the row, with a cell for each of the [members](Self::members), in their order. The
+    /// decoded key and value are moved out of the draft. `written` is the time for the column
+    /// [`WRITTEN`].
     fn row(&mut self, kind: Kind, written: Millis) -> Cell<'a> {
         let record = self.record;
         let value_type = self.value.as_ref().map(|(value_type, _)| *value_type);
@@ -151,6 +160,8 @@ impl<'a> Draft<'a> {
         let identity =
             (kind == Kind::Last).then(|| self.identity.unwrap_or_default().map(Cell::Long));
 
+        let is_tombstone = record.value.is_none();
+
         // In the order of the fields in `own_members`.
         let kafka = Cell::Items(vec![
             Cell::Long(self.partition.into()),
@@ -158,7 +169,7 @@ impl<'a> Draft<'a> {
             time(record.timestamp),
             bytes(record.key),
             Cell::Items(headers.collect()),
-            Cell::Long(record.value.is_none().into()),
+            Cell::Long(is_tombstone.into()),
             bytes(raw),
             self.error.as_ref().map_or(Cell::Null, Cell::text),
             schema,
@@ -175,6 +186,7 @@ impl<'a> Draft<'a> {
             other => vec![other.map_or(bytes(record.value), |(_, cell)| cell)],
         };
 
+        // Up to four cells precede the fields: `_kafka`, the two times, and the key.
         let mut cells = Vec::with_capacity(4 + fields.len());
         cells.push(kafka);
         if kind != Kind::Plain {
@@ -214,7 +226,7 @@ pub(crate) struct Rows {
     /// The time in the column [`WRITTEN`] of all rows.
     pub(crate) written: Millis,
     /// The offsets below which records have waited long enough for their schemas.
-    pub(crate) settled: BTreeMap<PartitionId, Offset>,
+    pub(crate) waited_below: BTreeMap<PartitionId, Offset>,
     kind: Kind,
     /// `None` if the values stay bytes.
     schemas: Option<Schemas>,
@@ -237,8 +249,9 @@ impl Rows {
         }
     }
 
-    /// Adds the records of `chunk` that lie before `end`, and moves `position` past them. If it
-    /// stops at an earlier record, it returns the reason.
+    /// Adds the records of `chunk` that lie before the offset `end` as rows, and moves the
+    /// partition's `position` past them. Returns `Some` if it has to stop at an earlier record,
+    /// with the reason.
     pub(crate) fn add(
         &mut self,
         chunk: &Chunk,
@@ -259,6 +272,7 @@ impl Rows {
         })?;
 
         match obstacle {
+            // Also move past what makes no rows, such as transaction markers and aborted records.
             None => position.skip_to(next.min(end), chunk.epoch_before(end)),
             Some(Obstacle::Stop(stop)) => return Ok(Some(stop)),
             Some(Obstacle::Unfit(why)) => return Err(why.into()),
@@ -277,14 +291,15 @@ impl Rows {
         record: &Record<'a>,
         is_key: bool,
     ) -> Result<Result<Option<Typed<'a>>, String>, Obstacle> {
-        // A leader that cannot mask a value sends an empty one, with the reason in a header.
-        let masked = if !is_key && record.value == Some(&[]) {
+        // The topic may have fields that must be masked (hidden) in the table. A leader that cannot
+        // mask a value sends an empty one, with the reason in a header.
+        let masking_failure = if !is_key && record.value == Some(&[]) {
             let mut headers = record.headers;
             headers.find(|header| header.key == MASKED.as_bytes()).and_then(|header| header.value)
         } else {
             None
         };
-        let typed = match (masked, &mut self.schemas) {
+        let typed = match (masking_failure, &mut self.schemas) {
             (Some(WITHHELD), _) => Err(Unusable::NotYet(
                 "the topic is masked, and the record's schema is unknown".to_owned(),
             )),
@@ -297,8 +312,9 @@ impl Rows {
 
         let offset = record.offset;
         match typed {
+            // A record waits for a schema that may still arrive, unless it has waited long enough.
             Err(Unusable::NotYet(why))
-                if self.settled.get(&partition.partition).is_none_or(|end| offset >= *end) =>
+                if self.waited_below.get(&partition.partition).is_none_or(|end| offset >= *end) =>
             {
                 let why = format!(
                     "{partition} waits at offset {offset} for a schema, up to five minutes: {why}"
@@ -311,11 +327,16 @@ impl Rows {
 
     /// Adds the row of one record to the file. A record that fits no typed columns still gets a
     /// row, with its raw value and the error. In a table of last values, a deletion gets none.
-    fn add_record(&mut self, place: &TopicPartition, record: &Record<'_>) -> Result<(), Obstacle> {
+    fn add_record(
+        &mut self,
+        topic_partition: &TopicPartition,
+        record: &Record<'_>,
+    ) -> Result<(), Obstacle> {
         if self.file.as_ref().is_some_and(FileWriter::is_full) {
             return Err(Obstacle::Stop(Stop::Full));
         }
 
+        // Limit the memory of the cached schemas and plans.
         let plan_bytes = self.plans.len() * self.layout.last_id as usize * size_of::<Plan>();
         if let Some(schemas) = &mut self.schemas
             && schemas.bytes + plan_bytes > REMEMBERED_BYTES_MAX
@@ -324,27 +345,33 @@ impl Rows {
             self.plans.clear();
         }
 
-        let key = self.find_type(place, record, true)?;
-        let value = self.find_type(place, record, false)?;
+        let is_key = true;
+        let key = self.find_type(topic_partition, record, is_key)?;
+        let is_key = false;
+        let value = self.find_type(topic_partition, record, is_key)?;
         let is_bytes =
             self.schemas.is_none() || (record.value.is_some() && matches!(value, Ok(None)));
         // Decode before columns are planned, so that bytes which only look like a schema id add no
         // columns.
         let (key, key_error) = decode(&key);
         let (value, error) = decode(&value);
-        let partition = place.partition;
+        let partition = topic_partition.partition;
         let mut draft = Draft { partition, record, identity: None, key, value, is_bytes, error };
 
         let has_row = self.kind != Kind::Last || self.prepare_last_value(&mut draft, key_error)?;
         if has_row {
             match self.push(&mut draft) {
+                // Try again without typed columns, so that the row has only the raw value and the
+                // error.
                 Err(Obstacle::Unfit(why)) => {
                     draft = Draft { key: None, value: None, error: Some(why), ..draft };
                     self.push(&mut draft)?;
                 }
                 pushed => pushed?,
             }
-            self.rejected += i64::from(draft.error.is_some());
+            if draft.error.is_some() {
+                self.rejected += 1;
+            }
         }
         if self.kind == Kind::Last {
             self.keys.note(draft.identity, partition, has_row);
@@ -375,6 +402,7 @@ impl Rows {
                 Some("a key could not be decoded, and has replaced no row with a decoded key");
         }
 
+        // A tombstone deletes its key, and so does a Debezium event for a deleted database row.
         let mut deletes = draft.record.value.is_none();
         let mut flaw = None;
         if let Some((value_type @ RecordType { envelope: Some(envelope), .. }, event)) =
@@ -393,6 +421,7 @@ impl Rows {
             }
         }
 
+        // A record without a key can delete nothing, and becomes a row with an error.
         if draft.identity.is_none() {
             deletes = false;
             flaw = Some("it has no key");
@@ -432,11 +461,12 @@ impl Rows {
             }
         };
         let file = match &mut self.file {
+            // The open file lacks columns for this record, so it goes into the next file.
             Some(_) if !layout.has_columns_of(&self.layout) => {
                 return Err(Obstacle::Stop(Stop::Full));
             }
             Some(file) => file,
-            none => none.insert(
+            no_file => no_file.insert(
                 FileWriter::new(layout.parquet().map_err(unfit)?).map_err(Obstacle::Failed)?,
             ),
         };

@@ -1,4 +1,8 @@
-//! Finds the schemas of the keys and the values of one turn, and remembers them. Pure.
+//! Finds the schemas of the keys and the values that a table's writer reads in one turn (one round
+//! of reading and committing), and remembers them. Pure.
+//!
+//! A record names its schema in a *frame*: the schema registry's prefix with an id, in the data or
+//! in a header. JSON without a frame may embed a schema of Kafka Connect, or have none.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -102,7 +106,7 @@ impl Schemas {
     /// `None` if the key or value is null, or is meant to be bytes.
     pub(crate) fn find<'a>(
         &mut self,
-        place: &TopicPartition,
+        topic_partition: &TopicPartition,
         record: &Record<'a>,
         is_key: bool,
     ) -> Result<Option<Typed<'a>>, Unusable> {
@@ -117,18 +121,20 @@ impl Schemas {
 
         // The schema ids in mirrored records are those of the source cluster.
         let Registry { state, strategies, source, stops } = &self.registry;
-        let is_mirrored =
-            source.is_some() && stops.get(&place.partition).is_none_or(|end| record.offset < *end);
+        let is_mirrored = source.is_some()
+            && stops.get(&topic_partition.partition).is_none_or(|end| record.offset < *end);
         let source = if is_mirrored { source.as_ref() } else { None };
         let origin = source.map(|(cluster, progress)| Origin { cluster, progress: *progress });
+        let side_index = if is_key { 0 } else { 1 };
         let subjects = TopicSchemas {
             state,
-            topic: &place.topic,
+            topic: &topic_partition.topic,
             is_key,
-            strategy: strategies[usize::from(!is_key)],
+            strategy: strategies[side_index],
             origin,
         };
-        let side = &mut self.sides[usize::from(!is_key)][usize::from(origin.is_some())];
+        let origin_index = if origin.is_some() { 1 } else { 0 };
+        let side = &mut self.sides[side_index][origin_index];
 
         // Find the bytes that name the schema: Connect's embedded schema, or a frame's id. They
         // are empty for bare JSON.
@@ -138,22 +144,29 @@ impl Schemas {
         let is_json = header.is_none()
             && self.kind != Kind::Plain
             && matches!(data.trim_ascii_start(), [b'{' | b'[', ..]);
-        let (name, frame, payload) = match is_json.then(|| connect::split(data)) {
+        let embedded = if is_json { Some(connect::split(data)) } else { None };
+        let (name, frame, payload) = match embedded {
+            // JSON with Connect's schema.
             Some(Some([schema, payload])) => (schema, None, payload),
+            // JSON without a schema: a Debezium event, any other value, or a key, which stays
+            // bytes.
             Some(None) if is_last_value && data.starts_with(BARE_EVENT) => (BARE_EVENT, None, data),
             Some(None) if !is_key => (&[][..], None, data),
             Some(None) => return Ok(None),
-            // A frame begins with the byte 0 or 1.
+            // If the registry expects no schema, a key stays bytes. So does a last value, unless it
+            // begins like a frame, with the byte 0 or 1.
             None if !is_expected && (is_key || (is_last_value && !matches!(data, [0 | 1, ..]))) => {
                 return Ok(None);
             }
             None => {
                 let frame = Frame::read(header, data).map_err(never)?;
+                // The first byte, and an id of 4 bytes or a GUID of 16.
                 let length = if matches!(frame.id, SchemaId::Id(_)) { 5 } else { 17 };
                 (&header.unwrap_or(data)[..length], Some(frame), data)
             }
         };
 
+        // Parse each schema only once, and remember a failure too.
         if !side.by_name.contains_key(name) {
             let parsed = parse(&subjects, name, frame.as_ref())?.map(Arc::new);
             self.bytes += name.len()
@@ -164,6 +177,7 @@ impl Schemas {
             side.by_name.get_mut(name).expect("it was inserted above");
         let parsed = parsed.as_ref().map_err(never)?;
 
+        // A Protobuf schema has several messages, and the frame's indexes choose one.
         let (indexes, payload) = match frame {
             Some(frame) => frame.payload(parsed.schema.format()).map_err(never)?,
             None => (Vec::new(), payload),
@@ -193,6 +207,7 @@ fn parse(
     name: &[u8],
     frame: Option<&Frame<'_>>,
 ) -> Result<Result<Parsed, String>, Unusable> {
+    // `text` is the JSON Schema to use if none is registered.
     let (registered, text) = match (frame, name) {
         (Some(frame), _) => (Some(subjects.find(frame)?), String::new()),
         (None, []) => (subjects.newest_of_json(), "{}".to_owned()),

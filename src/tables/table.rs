@@ -1,4 +1,8 @@
-//! One version of a table, and the checks that it passes before a writer builds on it.
+//! One version of an Iceberg table, and the checks that it passes before a writer builds on it.
+//!
+//! The table's *entry* in the cluster's metadata says where it is. Its *mark* is the writer's
+//! state, such as the offsets that the table has, and is stored in the table's properties. The
+//! mark's `sequence` is the sequence number of the writer's last commit.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -69,6 +73,7 @@ impl<'a, E: Entries> Table<'a, E> {
 
     /// Reads the current version of a table. Fails if a writer cannot safely build on it.
     pub(crate) async fn open(catalog: &'a Catalog<E>, name: &str) -> Result<Self> {
+        // This also finishes a move to another catalog, if one has begun.
         let entry = catalog.settled_entry(name).await?;
         let metadata = catalog.load(name, &entry).await?;
         let is_plain = metadata.properties.contains_key(PLAIN_MARK);
@@ -202,15 +207,18 @@ fn partition_spec(layout: &Layout, kind: Kind) -> Result<Spec> {
     }
 }
 
-/// Refuses a table whose rows may not be those that its mark stands for.
+/// Fails if the table's rows may not be those that its mark describes: if it is another table of
+/// the same name, if another cluster has committed to it, or if it was rolled back.
 fn check_history(entry: &Entry, metadata: &Metadata, mark: &Mark) -> Result<()> {
     if mark.folder != entry.folder {
         return Err("another table has its name in the catalog".into());
     }
+    // This cluster claims each sequence number in the entry before it commits to a remote catalog.
     if entry.claimed.is_some_and(|claimed| claimed < mark.sequence) {
         return Err(format!("the catalog {UNKNOWN_COMMIT}").into());
     }
 
+    // The writer's last commit must be an ancestor of the current snapshot.
     let history = metadata.history();
     let has_last_commit =
         match history.iter().find(|snapshot| snapshot.sequence_number <= mark.sequence) {

@@ -1,4 +1,8 @@
-//! The writer of one table. In each turn it reads the table, appends one file, and merges and expires what is due.
+//! The writer that copies one topic into an Iceberg table. It works in periodic *turns*: in each it
+//! reads the table, appends one file with the new records, and merges and expires what is due.
+//!
+//! The table's *mark* is the writer's state, such as the offsets that the table has, and is
+//! committed with the rows. An *order* is an operator's command for the table, such as an erasure.
 //!
 //! What it remembers between turns only saves work or informs the operator. The position at which
 //! to go on is read from the table each time.
@@ -66,7 +70,7 @@ struct Writer {
     /// then.
     waiting: Option<(Instant, Ends)>,
     /// The offsets below which records have waited long enough for their schemas.
-    settled: Ends,
+    waited_below: Ends,
     /// The partitions whose logs were found to have the history that the table has.
     verified: BTreeSet<PartitionId>,
     /// The start of the last turn that has read all records.
@@ -94,15 +98,16 @@ pub(crate) async fn run(shared: Rc<Shared>, topic_id: TopicId) {
         writer.has_order = order.is_some();
         let failure = writer.turn(&shared).await.err().map(|failure| failure.to_string());
 
+        // Brief failures are normal, so only a lasting one is reported, and logged once.
         failing_since = if failure.is_some() { failing_since.or(Some(began)) } else { None };
         let is_lasting = failing_since.is_some_and(|since| since.elapsed() >= FAILING_MIN);
-        let lasting = if is_lasting { failure } else { None };
-        if let Some(why) = lasting.as_ref()
+        let lasting_failure = if is_lasting { failure } else { None };
+        if let Some(why) = lasting_failure.as_ref()
             && writer.report.failure.is_none()
         {
             tracing::warn!(table = writer.name, %topic_id, why, "a table cannot be written");
         }
-        writer.report.failure = lasting;
+        writer.report.failure = lasting_failure;
         writer.publish(context);
 
         // An erasure waits until the table has caught up, so that it finds all rows.
@@ -110,6 +115,7 @@ pub(crate) async fn run(shared: Rc<Shared>, topic_id: TopicId) {
         match (order, &writer.report.failure) {
             (Some(order), _) if !matches!(order.task, Task::Erase { .. }) || has_caught_up => {
                 writer.job.advance(&shared, &writer.name, &order).await;
+                // The order may have changed the table, so the next turn reads it again.
                 writer.last_seen = None;
                 continue;
             }
@@ -117,7 +123,9 @@ pub(crate) async fn run(shared: Rc<Shared>, topic_id: TopicId) {
                 let why = format!("the table must first catch up, or have iceberg.mode=off: {why}");
                 context.tables.orders.end(&writer.name, &order, Some(Err(why)));
             }
+            // The erasure waits for a later turn.
             (Some(_), None) => {}
+            // Without an order, an unfinished erasure is forgotten.
             (None, _) => writer.job = Job::default(),
         }
 
@@ -170,25 +178,29 @@ impl Writer {
 
         let began = context.clock.now();
         let mut reader = Reader::begin(&shared.peers, &image, topic).await;
+        // No leader has answered.
         if reader.ends.is_empty() {
             return Err(reader.failure.unwrap_or_default().into());
         }
 
+        // Find the table in the first turn, and again if its entry is gone or is another topic's.
         if context.get(&self.name).is_none_or(|entry| entry.topic_id != topic.id) {
             self.last_seen = None;
             self.name =
                 naming::find_or_reserve_table(&shared.catalog, &topic.name, topic.id).await?;
         }
-        let is_last = tables::mode(&image, &topic.name) == Some(Mode::Last);
-        let is_of_kind = |mark: &Mark| is_last == (mark.kind == Kind::Last);
-        self.last_seen.take_if(|(mark, _)| !is_of_kind(mark));
 
-        let mut outcome = Ok(());
-        if !self.is_at_rest(context, &reader) {
-            let kind = if is_last { Kind::Last } else { Kind::Daily };
+        // A table of last values has one row for each key, and any other table one for each record.
+        let has_last_values = tables::mode(&image, &topic.name) == Some(Mode::Last);
+        let matches_mode = |mark: &Mark| has_last_values == (mark.kind == Kind::Last);
+        self.last_seen.take_if(|(mark, _)| !matches_mode(mark));
+
+        let mut upkeep_outcome = Ok(());
+        if !self.has_nothing_to_do(context, &reader) {
+            let kind = if has_last_values { Kind::Last } else { Kind::Daily };
             let mut table =
                 Table::begin(&shared.catalog, &self.name, kind, moment(context).now).await?;
-            if !is_of_kind(&table.mark) {
+            if !matches_mode(&table.mark) {
                 return Err(
                     "a table cannot change to or from iceberg.mode=last: begin again".into()
                 );
@@ -208,7 +220,7 @@ impl Writer {
             self.has_more = !reader.is_done(&table.mark);
             self.update_report(context, &table, &reader);
 
-            outcome = self.run_upkeep(shared, &mut table).await;
+            upkeep_outcome = self.run_upkeep(shared, &mut table).await;
             self.update_report(context, &table, &reader);
         }
 
@@ -216,11 +228,11 @@ impl Writer {
             self.report.current_at = began;
             self.current_at = Some(began);
         }
-        reader.failure.map_or(outcome, |why| Err(why.into()))
+        reader.failure.map_or(upkeep_outcome, |why| Err(why.into()))
     }
 
     /// Whether there is nothing to do. An idle table costs no request to the store or the catalog.
-    fn is_at_rest(&mut self, context: &Context, reader: &Reader<'_>) -> bool {
+    fn has_nothing_to_do(&mut self, context: &Context, reader: &Reader<'_>) -> bool {
         let Some((mark, due)) = &self.last_seen else { return false };
         self.report.lag = Some(reader.lag(mark));
         let expires = due.is_some() && *due <= moment(context).expiry;
@@ -267,7 +279,8 @@ impl Writer {
         image: &Image,
         topic: &TopicImage,
     ) -> Result<()> {
-        // If any writer has committed since, the table has these records, or the file may be deleted.
+        // If any writer has committed since, the table has these records, or the file may be
+        // deleted. A deliberate bug, which the simulator must find, commits the file all the same.
         let still_fits = |(change, layout): &(Change, Layout)| {
             (change.mark.sequence == table.mark.sequence || is_planted("table-committed-twice"))
                 && change.mark.folder == table.mark.folder
@@ -279,6 +292,7 @@ impl Writer {
             None => self.write_file(shared, table, reader, image, topic).await?,
         };
 
+        // The change stays pending if the commit fails. One without news is not worth a commit.
         if change.mark.has_news(&table.mark) {
             self.pending = Some((change.clone(), table.layout.clone()));
             table.commit(&change, moment(shared.context())).await?;
@@ -309,14 +323,17 @@ impl Writer {
         let _buffer = shared.buffers.acquire().await?;
 
         let mut mark = table.mark.clone();
+        // Remember how many partitions the table began with, to tell which ones were added later.
         let partitions_in_table = mark.positions.keys().last().map(|last| last + 1);
         mark.partitions
             .get_or_insert(partitions_in_table.unwrap_or(topic.partitions.len() as PartitionId));
+        // Records that have waited long enough for their schemas get rows without typed columns.
         if let Some((_, ends)) = self.waiting.take_if(|(since, _)| since.elapsed() >= SCHEMA_WAIT) {
-            self.settled = ends;
+            self.waited_below = ends;
         }
         let mut rows = Rows::new(table.layout.clone(), mark.kind, schemas, moment(context).now);
-        rows.settled = self.settled.clone();
+        rows.waited_below = self.waited_below.clone();
+        // Check once that the leaders' logs still have the history that the table has.
         reader.verify(&mut mark, &mut self.verified, context.clock.now()).await;
 
         let deadline = Instant::now() + READING_MAX;
@@ -350,8 +367,8 @@ impl Writer {
         let mut added = Vec::new();
         if let Some((upload, file)) = upload.zip(rows.file) {
             added.push(upload.finish(file).await?.in_day(table.day(rows.written)));
-            // A tag counts as masked only if it was masked before and after the reading, and in all
-            // earlier files.
+            // Record which tagged fields are masked (hidden) in all rows of the table. A tag counts
+            // only if it was masked before and after the reading, and in all earlier files.
             let masked =
                 &masked_tags(image, &topic.name) & &masked_tags(&context.image(), &topic.name);
             mark.masked = Some(mark.masked.as_ref().unwrap_or(&masked) & &masked);
@@ -379,13 +396,17 @@ impl Writer {
         began: Millis,
     ) {
         let settings = context.image().configs.topic(topic).cloned().unwrap_or_default();
-        let kept_ms = LogConfig::lenient(&context.config.load(), &settings).delete_retention_ms;
+        let tombstone_retention_ms =
+            LogConfig::lenient(&context.config.load(), &settings).delete_retention_ms;
+        // The last time at which the table is known to have had all records.
         let current_at = mark.current_at.max(self.current_at).unwrap_or(began);
         if mark.missed.total > 0 || mark.diverged.total > 0 {
             mark.stale.get_or_insert_with(|| {
                 "it has missed records, or the topic has lost some".to_owned()
             });
-        } else if reader.has_gaps && context.clock.now() - current_at > kept_ms {
+        // Compaction has removed records that were not read, and tombstones may have been among
+        // them.
+        } else if reader.has_gaps && context.clock.now() - current_at > tombstone_retention_ms {
             mark.stale.get_or_insert_with(|| {
                 "it was behind for longer than delete.retention.ms".to_owned()
             });
@@ -427,6 +448,8 @@ async fn load_registry(context: &Context, image: &Image, topic: &TopicImage) -> 
         .await
         .ok_or("this broker cannot catch up with the schemas topic")?;
 
+    // A mirror is a copy of another cluster's topic. Its records have the schema ids of that
+    // cluster.
     let source = mirrors::mirror_of(image, topic.id).map(|mirror| {
         let progress = match mirrors::link(image, &mirror.link) {
             _ if mirror.phase == Phase::Stopped => Progress::Stopped,
@@ -435,6 +458,8 @@ async fn load_registry(context: &Context, image: &Image, topic: &TopicImage) -> 
         };
         (mirror.registry(), progress)
     });
+
+    // After a mirror has stopped, only the records before these offsets are from its source.
     let mut stops = BTreeMap::new();
     if matches!(source, Some((_, Progress::Stopped))) {
         for (number, _) in topic.partitions.iter() {

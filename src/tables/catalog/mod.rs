@@ -112,8 +112,9 @@ impl<E: Entries> Catalog<E> {
         }
     }
 
-    /// Commits if the table is still at `base`. After an error, the commit may have happened all
-    /// the same, or may still happen later.
+    /// Applies `commit` to the table `name`, if its entry is still `entry` and its metadata still
+    /// `base`. After an error, the commit may have happened all the same, or may still happen
+    /// later.
     pub(crate) async fn commit(
         &self,
         name: &str,
@@ -131,6 +132,8 @@ impl<E: Entries> Catalog<E> {
             return remote.commit(name, &base.request(commit)).await;
         }
 
+        // In the cluster's own catalog, the swap of the entry is the commit. The hint file, for
+        // readers without a catalog, follows.
         let folder = self.folder(entry);
         let next = base.after(commit, entry.metadata.clone().unwrap_or_default());
         let file = own::write(&folder, &next).await?;

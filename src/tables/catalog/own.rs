@@ -35,8 +35,11 @@ pub(super) async fn announce(folder: &Folder, url: &str) -> Result<()> {
     folder.put(&hint_url(folder), file_name(url).replace(METADATA_ENDING, "")).await
 }
 
-/// Reads the metadata file that `entry` names, and repairs an outdated hint. Fails if the hint
-/// shows that another cluster has committed to the table, or has moved it.
+/// Reads the metadata file that `entry` names as the current one, and repairs an outdated hint
+/// (`version-hint.text`).
+///
+/// Fails if the hint shows that another cluster has committed to the table, or has moved it. That
+/// error wins over a failure to read the file, which the other cluster may have deleted.
 pub(super) async fn load(folder: &Folder, entry: &Entry) -> Result<Metadata> {
     let current = entry.metadata.as_ref().ok_or("it is not created yet")?;
     let loaded = folder.json::<Metadata>(current).await;
@@ -45,6 +48,7 @@ pub(super) async fn load(folder: &Folder, entry: &Entry) -> Result<Metadata> {
         return Err("it has moved to another catalog, and this cluster does not know that".into());
     }
 
+    // The hint is a file's name without its ending. Make the file's URL of it.
     let hint =
         format!("{}{:.100}{METADATA_ENDING}", folder.metadata(), String::from_utf8_lossy(&hint));
     let earlier = loaded
@@ -52,6 +56,7 @@ pub(super) async fn load(folder: &Folder, entry: &Entry) -> Result<Metadata> {
         .flat_map(|metadata| &metadata.metadata_log)
         .map(|logged| &logged.metadata_file);
     let known_files = Vec::from_iter(earlier.chain([current]));
+    // The hint is from this cluster if it names a known file, or one older than all of them.
     let is_ours = known_files.contains(&&hint) || version_in(&hint) < version_in(known_files[0]);
     if !is_ours {
         return Err(

@@ -72,14 +72,17 @@ impl Remote {
         };
         let catalog = endpoint("iceberg.catalog.uri", uri)?;
 
-        // A token, an OAuth2 credential and signing for AWS exclude each other.
+        // A token, an OAuth2 credential and signing for AWS exclude each other. An empty setting is
+        // one that is not set, and none of the three need be set.
         let given = [config.iceberg_catalog_token(), config.iceberg_catalog_credential()];
-        let service = Some(config.iceberg_catalog_signing_name()).filter(|name| !name.is_empty());
+        let aws_service =
+            Some(config.iceberg_catalog_signing_name()).filter(|name| !name.is_empty());
         let (secret, issuer) = match given.map(Option::unwrap_or_default) {
-            [token, ""] if token.is_empty() || service.is_none() => {
+            [token, ""] if token.is_empty() || aws_service.is_none() => {
                 (Secret::new("iceberg.catalog.token", token.to_owned()), None)
             }
-            ["", credential] if service.is_none() => {
+            // A credential is exchanged for tokens at the `issuer`.
+            ["", credential] if aws_service.is_none() => {
                 let uri = match config.iceberg_catalog_oauth2_server_uri() {
                     "" => format!("{uri}/v1/oauth/tokens"),
                     named => named.to_owned(),
@@ -100,7 +103,7 @@ impl Remote {
             secret,
             issuer,
             token: Mutex::default(),
-            signer: service.map(|service| (service.to_owned(), Identity::default())),
+            signer: aws_service.map(|aws_service| (aws_service.to_owned(), Identity::default())),
             namespaces: OnceCell::new(),
             dependency: Dependency::on("iceberg-catalog"),
         }))
@@ -195,10 +198,14 @@ impl Remote {
         })
     }
 
-    /// Sends a GET, or a POST of `body`. Any status but a success or one of `expected` is a failure.
+    /// Sends an authenticated request to the catalog: a GET, or a POST of `body`. Any status but a
+    /// success or one of `expected` is a failure.
+    ///
+    /// The outcome is reported to `self.dependency`, which tracks the catalog's health.
     async fn call(&self, path: &str, body: Option<&Value>, expected: &[u16]) -> Result<Response> {
         let secret = self.secret.value(&self.dependency).await;
         let credential = Fingerprint::of(&[&self.endpoint.url.origin(), &secret]);
+        // Fails without a request during the pause after the catalog has refused this credential.
         self.dependency.admit(credential)?;
         let (token, is_fresh) = self.token(secret, credential).await?;
 
@@ -209,8 +216,9 @@ impl Remote {
         }
         let body = body.map(Value::to_string);
         let mut signature = Vec::new();
-        if let Some((service, identity)) = &self.signer {
-            signature = identity.sign(service, (&self.endpoint.url, path), body.as_deref()).await?;
+        if let Some((aws_service, identity)) = &self.signer {
+            signature =
+                identity.sign(aws_service, (&self.endpoint.url, path), body.as_deref()).await?;
         }
         headers.extend(signature.iter().map(|(name, value)| (*name, value.as_str())));
 
@@ -227,7 +235,8 @@ impl Remote {
             .chain([&token])
             .filter(|secret| !secret.is_empty());
         let why = secrets.fold(refusal(&response), |why, secret| why.replace(secret, "…"));
-        // A remembered token may only have expired, so the next call asks for a new one.
+        // 401 and 419 refuse the token. A remembered one may only have expired, so the next call
+        // asks for a new one.
         match response.status {
             401 | 419 if is_fresh => self.dependency.refused(credential, PAUSE, &why),
             401 | 419 => *self.token.lock().await = None,
@@ -236,8 +245,11 @@ impl Remote {
         Err(why.into())
     }
 
-    /// Returns the token for a request: the configured one, a remembered one, or a new one from the
-    /// OAuth2 server. The flag is `false` for a remembered token, which asking again could improve.
+    /// Returns the token for a request, and whether it is fresh. Without OAuth2, `secret` is the
+    /// token. Otherwise it is `client id:client secret`, and the token is a remembered one, or a
+    /// new one from the OAuth2 server. Only a remembered token is not fresh.
+    ///
+    /// `credential` identifies `secret`, so that a refused one is not tried again at once.
     async fn token(&self, secret: String, credential: Fingerprint) -> Result<(String, bool)> {
         let Some((issuer, scope)) = &self.issuer else { return Ok((secret, true)) };
         let mut remembered = self.token.lock().await;

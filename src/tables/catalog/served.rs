@@ -55,7 +55,8 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Returns the JSON body of the answer to a request, or the error to send.
+    /// Handles one request of Iceberg's REST protocol by its path. Returns the JSON body of the
+    /// answer, or the error to send.
     async fn route(&self, head: &Head) -> Result<Vec<u8>, Answer> {
         if !matches!(head.method.as_str(), "GET" | "HEAD") {
             let why =
@@ -72,6 +73,9 @@ impl Reader<'_> {
                     .target()
                     .split(['?', '&'])
                     .any(|parameter| parameter.starts_with("parent=") && parameter != "parent=");
+
+                // The user sees the namespaces of its tables, and the one for new tables. The
+                // protocol has each namespace as a list of its levels.
                 let names = self.visible_tables().await?;
                 let configured = self.configured_namespace();
                 let mut namespaces = BTreeSet::new();
@@ -82,6 +86,7 @@ impl Reader<'_> {
                 json!({"namespaces": namespaces})
             }
             ["v1", "namespaces", namespace] => {
+                // Only to fail if the namespace does not exist for this user.
                 self.tables_in(namespace).await?;
                 json!({"namespace": [namespace], "properties": {}})
             }
@@ -134,15 +139,16 @@ impl Reader<'_> {
             .collect())
     }
 
-    /// Returns the answer that loads the table `name`: its current metadata file, as the store has
-    /// it, wrapped in the fields of the protocol.
+    /// Returns the body of the answer that loads the table `name`: its current metadata file,
+    /// wrapped in the fields of the protocol. The file is passed on as the store has it, without
+    /// parsing it.
     async fn table(&self, name: &str) -> Result<Vec<u8>, Answer> {
         let context = self.registry.context();
-        let why = "There is no such table, or this user may not read its topic";
+        let not_found = "There is no such table, or this user may not read its topic";
         loop {
             let entry = match tables::entry(&context.image(), name) {
                 Some(entry) if self.sees(&entry).await? => entry,
-                _ => return Err(error(404, "NoSuchTableException", why)),
+                _ => return Err(error(404, "NoSuchTableException", not_found)),
             };
             let lake = context
                 .tables
@@ -152,9 +158,10 @@ impl Reader<'_> {
                 .ok_or_else(|| unavailable("This broker has no iceberg.location"))?;
 
             let url = entry.metadata.as_deref().unwrap_or_default();
-            let head = format!(r#"{{"metadata-location":{},"config":{{}},"metadata":"#, json!(url));
+            let json_prefix =
+                format!(r#"{{"metadata-location":{},"config":{{}},"metadata":"#, json!(url));
             match (Folder { lake, url: entry.folder.clone() }).find(url).await {
-                Ok(Some(file)) => return Ok([head.as_bytes(), &file, b"}"].concat()),
+                Ok(Some(file)) => return Ok([json_prefix.as_bytes(), &file, b"}"].concat()),
                 // Later commits have removed the file meanwhile, so try the newer entry.
                 Ok(None) if tables::entry(&context.image(), name).as_ref() != Some(&entry) => {}
                 Ok(None) => return Err(unavailable(&format!("The store lacks {url}"))),

@@ -100,21 +100,18 @@ impl FileWriter {
         self.writer.schema_descr().root_schema_ptr()
     }
 
-    /// Writes the leaves as a row group, if they take at least `cost_min` bytes of memory.
+    /// Writes the buffered values of all columns (the leaves) as a row group, if they take at least
+    /// `cost_min` bytes of memory.
     fn write_group(&mut self, cost_min: usize) -> Result<()> {
         if self.cost < cost_min {
             return Ok(());
         }
 
+        // The columns with the hashes of the keys are later read without the rest of the file, so
+        // each gets a checksum of its own in the footer.
         for (index, leaf) in self.leaves.iter().enumerate() {
-            if self
-                .writer
-                .schema_descr()
-                .column(index)
-                .path()
-                .string()
-                .starts_with("_kafka.identity.")
-            {
+            let path = self.writer.schema_descr().column(index).path().string();
+            if path.starts_with("_kafka.identity.") {
                 let name = sum_note(self.writer.flushed_row_groups().len(), index);
                 self.writer.append_key_value_metadata(KeyValue::new(name, leaf.sum()));
             }

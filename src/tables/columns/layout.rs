@@ -1,5 +1,9 @@
 //! The columns of a table, and their evolution.
 //!
+//! A *member* is a field in the schema of the records, and a [`Field`] is a column of the Iceberg
+//! table. Each column remembers *keys*: texts that identify the members which it has taken, such as
+//! their names and Protobuf numbers.
+//!
 //! A field keeps its column for as long as its type fits, and the column is widened where Iceberg allows that. After
 //! any other change the field gets a second column. No column is removed, so records of all versions may come in any
 //! order.
@@ -45,7 +49,7 @@ impl Layout {
         let mut next = self.clone();
         let mut sources = Sources::new();
         let mut fields = std::mem::take(&mut next.schema.fields);
-        next.place_all(&mut fields, members, &mut sources);
+        next.give_columns(&mut fields, members, &mut sources);
         next.schema.fields = fields;
 
         // A row with only the writer's struct must always fit.
@@ -105,20 +109,21 @@ impl Layout {
         };
 
         // First by the name, unless the keys contradict it, and then by the keys alone.
-        let mut places = vec![None; members.len()];
-        claim(&mut places, fields, members, |member, column| {
+        let mut columns = vec![None; members.len()];
+        match_free_columns(&mut columns, fields, members, |member, column| {
             has_name(member, column) && (column_keys[column].is_empty() || has_key(member, column))
         });
-        claim(&mut places, fields, members, has_key);
+        match_free_columns(&mut columns, fields, members, has_key);
 
         // The other rules are only for Protobuf.
-        let Some(message) = protobuf_message(members) else { return places };
+        let Some(message) = protobuf_message(members) else { return columns };
 
-        // Release 0.3.0 has noted only numbers as keys. Match its columns by their names, and a
-        // field's further columns, such as `name_2`, also by the number.
+        // Release 0.3.0 has stored only numbers as keys. Match its columns by their names. If a
+        // field has got further columns for other types, such as `name_2`, match those also by the
+        // number.
         let number_prefix = format!("{message} ");
         let name_prefix = format!("{message}.");
-        claim(&mut places, fields, members, |member, column| {
+        match_free_columns(&mut columns, fields, members, |member, column| {
             let has_key_with = |prefix: &str| {
                 column_keys[column].iter().any(|key| {
                     key.starts_with(prefix)
@@ -138,29 +143,30 @@ impl Layout {
         // stable: the message is not Connect's, and no matched field has a new number.
         let is_renumbered = (0..members.len()).any(|member| {
             numbers[member].is_some()
-                && places[member].is_some_and(|column| !has_number(member, column))
+                && columns[member].is_some_and(|column| !has_number(member, column))
         });
         if !is_named_by_connect(message) && !is_renumbered {
-            claim(&mut places, fields, members, |member, column| {
+            match_free_columns(&mut columns, fields, members, |member, column| {
                 has_number(member, column)
                     && !column_keys[column].contains(DROPPED)
                     && !(0..members.len())
                         .any(|other| has_name(other, column) || has_key(other, column))
             });
         }
-        places
+        columns
     }
 
     /// Gives each of the `members` of a struct a column among `fields`, which it adds or widens if
-    /// necessary. Notes in `sources` which member each column takes.
-    fn place_all(&mut self, fields: &mut Vec<Field>, members: &[Member], sources: &mut Sources) {
-        let places = self.assign(fields, members);
+    /// necessary, at any depth. Notes in `sources` which member each column takes.
+    fn give_columns(&mut self, fields: &mut Vec<Field>, members: &[Member], sources: &mut Sources) {
+        let columns = self.assign(fields, members);
 
-        // Mark the columns of this Protobuf message that this version has no field for.
+        // Mark the columns of this Protobuf message that this version has no field for, so that a
+        // later field with the same number is not taken for a renamed one.
         if let Some(message) = protobuf_message(members) {
             let number_prefix = format!("{message} ");
             for (column, field) in fields.iter().enumerate() {
-                if !places.contains(&Some(column))
+                if !columns.contains(&Some(column))
                     && let Some(keys) = self.keys.get_mut(&field.id)
                     && keys.iter().any(|key| key.starts_with(&number_prefix))
                 {
@@ -170,7 +176,7 @@ impl Layout {
         }
 
         for (position, member) in members.iter().enumerate() {
-            let column = places[position].unwrap_or_else(|| {
+            let column = columns[position].unwrap_or_else(|| {
                 fields.push(Field {
                     id: self.next_id(),
                     name: free_name(fields, members, &member.name),
@@ -182,23 +188,24 @@ impl Layout {
             });
             let field = &mut fields[column];
             sources.insert(field.id, position);
+            // A column remembers the number only of its first field, but the other keys of all.
             self.keys
                 .entry(field.id)
                 .or_insert_with(|| Keys::from_iter(number_key(member)))
                 .extend(keys_of(member));
-            self.place(&mut field.kind, &member.shape, sources);
+            self.extend_type(&mut field.kind, &member.shape, sources);
         }
     }
 
     /// Extends the type of a column, at any depth, so that it takes the values of `shape`.
-    fn place(&mut self, kind: &mut Type, shape: &Shape, sources: &mut Sources) {
+    fn extend_type(&mut self, kind: &mut Type, shape: &Shape, sources: &mut Sources) {
         match (kind, shape) {
             (Type::Struct { fields }, Shape::Struct(members)) => {
-                self.place_all(fields, members, sources);
+                self.give_columns(fields, members, sources);
             }
             (Type::List { element: inner, .. }, Shape::List(shape))
             | (Type::Map { value: inner, .. }, Shape::Map(_, shape)) => {
-                self.place(inner, shape, sources);
+                self.extend_type(inner, shape, sources);
             }
             (kind, Shape::Scalar(new)) if kind.scalar().is_some_and(|old| widens(old, *new)) => {
                 *kind = Type::from_scalar(*new);
@@ -207,8 +214,8 @@ impl Layout {
         }
     }
 
-    /// The type of a new column for `shape`. Its structs are still empty, until [`Self::place`]
-    /// fills them.
+    /// The type of a new column for `shape`. Its structs are still empty, until
+    /// [`Self::extend_type`] fills them.
     fn new_type(&mut self, shape: &Shape) -> Type {
         match shape {
             Shape::Scalar(scalar) => Type::from_scalar(*scalar),
@@ -236,20 +243,20 @@ impl Layout {
     }
 }
 
-/// Gives each member that has no entry in `places` yet the first free column that `matches` it and
+/// Gives each member that has no entry in `columns` yet the first free column that `matches` it and
 /// can take its values. `matches` gets the index of the member and that of the column.
-fn claim(
-    places: &mut [Option<usize>],
+fn match_free_columns(
+    columns: &mut [Option<usize>],
     fields: &[Field],
     members: &[Member],
     matches: impl Fn(usize, usize) -> bool,
 ) {
     for (index, member) in members.iter().enumerate() {
-        if places[index].is_none() {
-            places[index] = (0..fields.len()).find(|&column| {
+        if columns[index].is_none() {
+            columns[index] = (0..fields.len()).find(|&column| {
                 matches(index, column)
                     && fits(&fields[column].kind, &member.shape)
-                    && !places.contains(&Some(column))
+                    && !columns.contains(&Some(column))
             });
         }
     }

@@ -26,8 +26,8 @@ impl Layout {
             .collect()
     }
 
-    /// The Parquet type of one column. `None` if the writer has nothing to put into it, because
-    /// another engine has removed all of the writer's fields in it.
+    /// The Parquet type of the column `id`, whose Iceberg type is `kind`. `None` if the writer has
+    /// nothing to put into it, because another engine has removed all of the writer's fields in it.
     fn column(
         &self,
         id: i32,
@@ -79,6 +79,7 @@ fn repeated(name: &str, fields: Vec<Option<TypePtr>>) -> Result<Vec<TypePtr>> {
 
 /// The Parquet type of a column of `scalar` values.
 fn primitive(id: i32, name: &str, scalar: Scalar, repetition: Repetition) -> Result<TypePtr> {
+    // `plain` begins a type that has only a physical form, and `with` one with a logical type too.
     let plain = |physical| Parquet::primitive_type_builder(name, physical);
     let with = |physical, logical| plain(physical).with_logical_type(Some(logical));
     let builder = match scalar {
@@ -90,6 +91,7 @@ fn primitive(id: i32, name: &str, scalar: Scalar, repetition: Repetition) -> Res
         Scalar::Binary => plain(Physical::BYTE_ARRAY),
         Scalar::String => with(Physical::BYTE_ARRAY, LogicalType::String),
         Scalar::Date => with(Physical::INT32, LogicalType::Date),
+        // The flag of times and timestamps says whether they are adjusted to UTC.
         Scalar::Time => with(Physical::INT64, LogicalType::time(false, TimeUnit::MICROS)),
         Scalar::Instant => with(Physical::INT64, LogicalType::timestamp(true, TimeUnit::MICROS)),
         Scalar::LocalTime => with(Physical::INT64, LogicalType::timestamp(false, TimeUnit::MICROS)),

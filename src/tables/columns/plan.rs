@@ -75,8 +75,13 @@ impl Plan {
         }
     }
 
-    /// Appends `cell` to the `leaves` of the file. It lies within `depth` lists, and `levels` are
-    /// those of the value around it.
+    /// Takes the value `cell` of this column apart, and appends its primitive values to the
+    /// `leaves`, the primitive columns of the file. This is Parquet's record shredding (from
+    /// Dremel).
+    ///
+    /// The column lies within `depth` lists, and `levels` are those of the value around it. The
+    /// definition level counts the optional values and lists on the path that are present. The
+    /// repetition level is the depth of the list in which a value begins a further element.
     pub(super) fn append(
         &self,
         cell: &Cell<'_>,
@@ -84,13 +89,18 @@ impl Plan {
         depth: i16,
         leaves: &mut [Leaf],
     ) {
-        levels.definition += i16::from(self.is_optional && !matches!(cell, Cell::Null));
+        if self.is_optional && !matches!(cell, Cell::Null) {
+            levels.definition += 1;
+        }
+
         match cell {
+            // A struct.
             Cell::Items(items) if !self.is_repeated => {
                 for plan in &self.inner {
                     plan.append(plan.pick(items), levels, depth, leaves);
                 }
             }
+            // A list or a map with elements.
             Cell::Items(items) if !items.is_empty() => {
                 levels.definition += 1;
                 // The items of a map are its keys and values in turn.
@@ -98,6 +108,7 @@ impl Plan {
                     for (plan, item) in self.inner.iter().zip(element) {
                         plan.append(item, levels, depth + 1, leaves);
                     }
+                    // Only the first element inherits the repetition level from outside.
                     levels.repetition = depth + 1;
                 }
             }

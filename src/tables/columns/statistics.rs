@@ -14,8 +14,9 @@ const COLUMNS_MAX: usize = 48;
 /// A bound as a number and as its bytes. Bounds are ordered by the number, which is 0 for texts.
 type Bound<'a> = (i64, &'a [u8]);
 
-/// Describes a file for its manifest, without its URL and its size. Columns within lists get no
-/// statistics.
+/// Describes a Parquet file for its Iceberg manifest, from its `footer`: the number of rows, and
+/// for each column its nulls and its lowest and highest value. The URL and the size are left to the
+/// caller. Columns within lists get no statistics.
 pub(super) fn describe(footer: &ParquetMetaData) -> DataFile {
     let record_count = footer.file_metadata().num_rows();
     let mut file =
@@ -25,6 +26,7 @@ pub(super) fn describe(footer: &ParquetMetaData) -> DataFile {
     let unrepeated = columns.filter(|(_, column)| column.max_rep_level() == 0);
     for (index, column) in unrepeated.take(COLUMNS_MAX) {
         let key = column.get_basic_info().id();
+        // A chunk is this column's part of one row group.
         let chunks = footer.row_groups().iter().map(|group| group.column(index));
         file.value_counts.push(OfColumn { key, value: record_count });
         if let Some(value) = chunks.clone().map(nulls).sum::<Option<u64>>() {
@@ -32,8 +34,8 @@ pub(super) fn describe(footer: &ParquetMetaData) -> DataFile {
         }
 
         // The file has bounds only if each chunk with a value has them.
-        let filled = chunks.filter(|chunk| nulls(chunk) != chunk.num_values().try_into().ok());
-        let Some(ranges) = filled.map(bounds).collect::<Option<Vec<_>>>() else { continue };
+        let with_values = chunks.filter(|chunk| nulls(chunk) != chunk.num_values().try_into().ok());
+        let Some(ranges) = with_values.map(bounds).collect::<Option<Vec<_>>>() else { continue };
         let entry = |(_, bytes): Bound<'_>| OfColumn { key, value: bound(bytes) };
         file.lower_bounds.extend(ranges.iter().map(|[lower, _]| *lower).min().map(entry));
         file.upper_bounds.extend(ranges.iter().map(|[_, upper]| *upper).max().map(entry));

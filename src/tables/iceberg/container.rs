@@ -36,8 +36,10 @@ pub(super) fn write(
 ) -> Result<Vec<u8>> {
     let schema = schema.to_string();
     let header = [header, &[("avro.schema", &schema), ("avro.codec", "deflate")]].concat();
+    // The random marker that follows the header and each block.
     let sync = entropy();
 
+    // The header is an Avro map: the count, each key and value, and a 0 at its end.
     let mut file = MAGIC.to_vec();
     write_varlong(&mut file, header.len() as i64);
     for text in header.into_iter().flat_map(<[&str; 2]>::from) {
@@ -89,7 +91,8 @@ pub(super) fn read<T: DeserializeOwned>(file: &[u8]) -> Result<Vec<T>> {
     let compression = header.get("avro.codec").map_or("null", |name| name);
     let mut records = Vec::new();
     while !rest.is_empty() {
-        // Turn the block into an array.
+        // Turn the block into an Avro array: the count, the decompressed records, and a 0 at its
+        // end.
         let mut array = Vec::new();
         write_varlong(&mut array, read_long(rest)?);
         unpack(compression, read_sized(rest)?, &mut array)?;

@@ -113,8 +113,9 @@ impl Manifest {
         })
     }
 
-    /// Encodes a manifest of `files` for a new snapshot. Returns its entry for the snapshot's list,
-    /// and its bytes.
+    /// Encodes a manifest of `files`, which will be stored at `manifest_path`, for the snapshot
+    /// with the id `added_snapshot_id` and this `sequence_number`. Returns its entry for the
+    /// snapshot's manifest list, and its bytes.
     pub(crate) fn write(
         manifest_path: String,
         added_snapshot_id: i64,
@@ -134,7 +135,8 @@ impl Manifest {
         ];
         let bytes = container::write(&manifest_schema(spec), &header, files)?;
 
-        // The range of days is that of the live files, or of the deleted ones if none is live.
+        // The writer partitions by day. The manifest list has the range of days: that of the live
+        // files, or of the deleted ones if none is live.
         let is_empty = files.iter().all(|file| file.status == DELETED);
         let days = files
             .iter()
@@ -142,16 +144,17 @@ impl Manifest {
             .filter_map(|file| file.data_file.day());
         let lower = days.clone().min().map(|day| bound(&day.to_le_bytes()));
         let upper = days.max().map(|day| bound(&day.to_le_bytes()));
-        let days = json!({
+        let day_range = json!({
             "contains_null": false,
             "contains_nan": false,
             "lower_bound": lower,
             "upper_bound": upper,
         });
 
-        let with = |status| files.iter().filter(move |file| file.status == status);
-        let rows = |status| with(status).map(|file| file.data_file.record_count).sum();
-        let earlier = with(EXISTING).filter_map(|file| file.sequence_number);
+        let with_status = |status| files.iter().filter(move |file| file.status == status);
+        let count_rows = |status| with_status(status).map(|file| file.data_file.record_count).sum();
+        let earlier = with_status(EXISTING).filter_map(|file| file.sequence_number);
+
         let manifest = Self {
             manifest_path,
             content,
@@ -160,13 +163,14 @@ impl Manifest {
             sequence_number,
             min_sequence_number: earlier.fold(sequence_number, i64::min),
             added_snapshot_id,
-            added_files_count: with(ADDED).count() as u32,
-            existing_files_count: with(EXISTING).count() as u32,
-            deleted_files_count: with(DELETED).count() as u32,
-            added_rows_count: rows(ADDED),
-            existing_rows_count: rows(EXISTING),
-            deleted_rows_count: rows(DELETED),
-            partitions: Some(vec![days; spec.fields.len()]),
+            added_files_count: with_status(ADDED).count() as u32,
+            existing_files_count: with_status(EXISTING).count() as u32,
+            deleted_files_count: with_status(DELETED).count() as u32,
+            added_rows_count: count_rows(ADDED),
+            existing_rows_count: count_rows(EXISTING),
+            deleted_rows_count: count_rows(DELETED),
+            // One summary for each field of the spec, which has the day or nothing.
+            partitions: Some(vec![day_range; spec.fields.len()]),
             ..Self::default()
         };
         Ok((manifest, bytes))
@@ -217,7 +221,8 @@ fn by_column(key_id: i32, kind: &str) -> Value {
     json!({"type": "array", "items": items, "logicalType": "map"})
 }
 
-/// The Avro schema of the entries of a manifest, for files that are partitioned by `spec`.
+/// The Avro schema of the entries of a manifest, for files that are partitioned by `spec`. The
+/// numbers are the field ids of Iceberg's specification.
 fn manifest_schema(spec: &Spec) -> Value {
     let file = [
         field(134, "content", "int"),
@@ -235,6 +240,7 @@ fn manifest_schema(spec: &Spec) -> Value {
         optional(125, "lower_bounds", by_column(126, "bytes")),
         optional(128, "upper_bounds", by_column(129, "bytes")),
     ];
+
     let fields = [
         field(0, "status", "int"),
         optional(1, "snapshot_id", "long"),
@@ -245,7 +251,8 @@ fn manifest_schema(spec: &Spec) -> Value {
     record("manifest_entry", &fields)
 }
 
-/// The Avro schema of the entries of a manifest list.
+/// The Avro schema of the entries of a manifest list. The numbers are the field ids of Iceberg's
+/// specification.
 fn list_schema() -> Value {
     let summary = [
         field(509, "contains_null", "boolean"),
@@ -254,6 +261,7 @@ fn list_schema() -> Value {
         optional(511, "upper_bound", "bytes"),
     ];
     let summaries = json!({"type": "array", "items": record("r508", &summary), "element-id": 508});
+
     let fields = [
         field(500, "manifest_path", "string"),
         field(501, "manifest_length", "long"),

@@ -146,6 +146,8 @@ impl Metadata {
     /// Returns the metadata after `commit`. `file` is the URL of the present metadata file.
     pub(crate) fn after(&self, commit: &Commit, file: String) -> Self {
         let mut next = self.clone();
+
+        // The present file joins the log of earlier files, of which only the last few stay.
         next.metadata_log
             .push(EarlierFile { metadata_file: file, timestamp_ms: self.last_updated_ms });
         next.metadata_log.drain(..next.metadata_log.len().saturating_sub(EARLIER_FILES));
@@ -156,6 +158,7 @@ impl Metadata {
         next.last_sequence_number = commit.snapshot.sequence_number;
         next.last_updated_ms = commit.snapshot.timestamp_ms;
 
+        // An empty value removes a property.
         next.properties.extend(commit.properties.clone());
         next.properties.retain(|_, value| !value.is_empty());
 
@@ -171,7 +174,8 @@ impl Metadata {
         next
     }
 
-    /// The metadata file of a table that only the writer changes: it has one branch, and one spec.
+    /// Returns the JSON of Iceberg's metadata file. It is only for a table in the cluster's own
+    /// catalog, which nobody but the writer changes, and so has one branch and one partition spec.
     pub(crate) fn file(&self) -> Value {
         let log = self
             .snapshots
@@ -181,7 +185,9 @@ impl Metadata {
             Some(current) => json!({MAIN: {"snapshot-id": current.snapshot_id, "type": "branch"}}),
             None => json!({}),
         };
+        // Iceberg numbers partition fields from 1000 on, so a table without any has 999.
         let is_unpartitioned = self.partition_specs.iter().all(|spec| spec.fields.is_empty());
+        let last_partition_id = if is_unpartitioned { DAY.1 - 1 } else { DAY.1 };
 
         json!({
             "format-version": self.format_version,
@@ -194,7 +200,7 @@ impl Metadata {
             "schemas": self.schemas,
             "default-spec-id": 0,
             "partition-specs": self.partition_specs,
-            "last-partition-id": DAY.1 - i32::from(is_unpartitioned),
+        "last-partition-id": last_partition_id,
             "default-sort-order-id": 0,
             "sort-orders": [{"order-id": 0, "fields": []}],
             "properties": self.properties,
@@ -221,6 +227,7 @@ impl Metadata {
         if let Some((schema, last_id)) = &commit.schema {
             updates
                 .push(json!({"action": "add-schema", "schema": schema, "last-column-id": last_id}));
+            // The id −1 stands for the schema that was just added.
             updates.push(json!({"action": "set-current-schema", "schema-id": -1}));
         }
 
@@ -231,6 +238,7 @@ impl Metadata {
             main[name] = value.clone();
         }
 
+        // A property with an empty value is removed.
         let (removed, set): (Properties, Properties) =
             properties.clone().into_iter().partition(|(_, value)| value.is_empty());
         updates.extend([
