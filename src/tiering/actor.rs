@@ -1,5 +1,10 @@
 //! Schedules the work on the tiered replicas, and reports those that make no progress.
 //!
+//! To *compare* a replica is to find out from the remote log metadata how far its log is uploaded.
+//! To *copy* is to upload a segment. To *purge* is to delete all remote segments of a partition.
+//! Each kind of work has a `Schedule`, in which `want` and `hurry` make a partition due, and `end`
+//! finishes its work, with the pause before the next run, or `None` if there is to be none.
+//!
 //! Each replica is compared with its remote segments every `remote.log.manager.task.interval.ms`, and at once when its
 //! role changes. On a leader that schedules a run of expiry, and one upload for each segment. The three kinds of work
 //! have their own concurrency limits, so a store that hangs keeps no follower from deleting its local segments.
@@ -108,7 +113,7 @@ impl Uploader {
     fn update_roles(&mut self, now: Millis) {
         let tiering = self.tiering.clone();
         let image = self.tiering.node.image.load_full();
-        let mut before = std::mem::take(&mut self.roles);
+        let mut old_roles = std::mem::take(&mut self.roles);
 
         for replica in tiering.node.table.all() {
             let id = replica.id;
@@ -118,7 +123,7 @@ impl Uploader {
             }
 
             self.roles.insert(id, role);
-            let old = before.remove(&id);
+            let old = old_roles.remove(&id);
             if old == Some(role) {
                 continue;
             }
@@ -136,10 +141,12 @@ impl Uploader {
             self.comparing.hurry(id, now);
         }
 
-        // The replicas that are left in `before` have lost their roles.
-        for (id, role) in before {
+        // The replicas that are left in `old_roles` have lost their roles.
+        for (id, role) in old_roles {
             let partition = image.topics.partition_by_id(id.topic_id, id.partition);
-            // Keeps the role: a deleted topic's replica leaves the partition table before the metadata changes.
+            // A deleted topic's replica leaves the partition table before the metadata shows the
+            // deletion. Keep its role until then, or nobody would know that this node led it and
+            // must purge it.
             let still_leads =
                 partition.is_some_and(|partition| partition.leader == tiering.node.node_id);
             if still_leads && tiering.node.table.get(&id).is_none() {
@@ -257,7 +264,8 @@ impl Uploader {
         ));
     }
 
-    /// Schedules the expiry and the upload that a comparison calls for, and the next comparison.
+    /// Takes the result of comparing a replica with its remote segments: schedules the expiry and
+    /// the upload that it calls for, and the next comparison.
     fn finish_comparison(
         &mut self,
         id: TopicIdPartition,
@@ -265,7 +273,8 @@ impl Uploader {
         compared: Result<Option<Compared>, String>,
     ) {
         let now = self.tiering.monotonic_now();
-        let stuck = self.stuck.remove(&id);
+        // A follower's earlier failures are forgotten, unless this comparison has failed too.
+        let earlier_failures = self.stuck.remove(&id);
         let pause_ms = match compared {
             // The log or the remote log metadata is not ready yet.
             Ok(None) => self.tick_ms(),
@@ -276,6 +285,7 @@ impl Uploader {
                 if compared.next.is_some() {
                     self.copying.want(id, now);
                 } else {
+                    // Nothing waits for its upload, so an earlier failure no longer matters.
                     self.tiering
                         .progress_table
                         .change(&id, |progress| progress.copy_failure = None);
@@ -284,9 +294,10 @@ impl Uploader {
             }
             Err(why) if !replica.leads() => {
                 let why = format!("{}: {why}", replica.name);
-                self.stuck.insert(id, Failing::after(stuck, why, now));
+                self.stuck.insert(id, Failing::after(earlier_failures, why, now));
                 self.interval_ms()
             }
+            // On a leader, a failed comparison prevents the upload, and counts as its failure.
             Err(why) => self.copy_failed(replica, Failure::Passing(why), now),
         };
         self.comparing.end(id, Some(pause_ms), now);
@@ -305,6 +316,7 @@ impl Uploader {
         ctx.spawn(wrap_future::<_, Self>(copying).map(move |(copied, replica), uploader, ctx| {
             let now = uploader.tiering.monotonic_now();
             let pause_ms = match copied {
+                // Nothing was uploaded. The next comparison schedules an upload if one is due.
                 Ok(false) => None,
                 Ok(true) => {
                     uploader
@@ -407,8 +419,11 @@ impl Uploader {
             self.roles.len()
         ));
 
+        // Something is a problem once it has lasted for ten task intervals.
         let limit_ms = self.interval_ms().saturating_mul(10).clamp(LAG_MS[0], LAG_MS[1]);
         let [lagging, deleting] = self.tiering.progress_table.problems(limit_ms, now);
+
+        // Forget the failures of replicas that are no longer followers here.
         let roles = &self.roles;
         self.stuck.retain(|id, _| roles.get(id).is_some_and(|role| role.leads.is_none()));
         let stuck = self.stuck.values().find(|failing| now - failing.since >= limit_ms);

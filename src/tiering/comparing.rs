@@ -36,6 +36,7 @@ impl Tiering {
             return Ok(None);
         }
         let Ok(view) = replica.view().await else { return Ok(None) };
+        // This is the first comparison since the log was opened.
         if view.highest_remote_offset().is_none() {
             self.restore_epochs(replica, &view, &remote).await?;
         }
@@ -47,6 +48,7 @@ impl Tiering {
             tier.copies(&id).map(|copies| apply_remote_segments(log, &copies))
         });
         let Ok(Some(applied)) = applied.await else { return Ok(None) };
+        // The offset up to which the log is uploaded.
         let Some(copied) = applied.map_err(|error| error.to_string())? else { return Ok(None) };
 
         if !replica.leads() && remote.skips(copied..view.log_end_offset(), &view.epochs()) {
@@ -59,8 +61,9 @@ impl Tiering {
         Ok(Some(Compared { view, next }))
     }
 
-    /// Restores the epochs of a log's uploaded records if its epochs begin too late: their file was lost, or the
-    /// checkpoint of the log start.
+    /// Restores the leader epochs of a log's uploaded records from a remote segment, if the log's
+    /// own epochs begin after its start. That happens if their file was lost, or the checkpoint of
+    /// the log start.
     async fn restore_epochs(
         &self,
         replica: &Replica,
@@ -71,14 +74,16 @@ impl Tiering {
         let first = view.epochs().earliest();
         let known_from = first.map_or(local_start, |first| first.start_offset.min(local_start));
         let epoch = first.map_or(LeaderEpoch::MAX, |first| first.epoch);
-        let Some(copy) = copies.before(known_from, epoch) else { return Ok(()) };
+        // The remote segment just before the known epochs has an index with all earlier ones.
+        let Some(remote_segment) = copies.before(known_from, epoch) else { return Ok(()) };
         if known_from <= view.log_start_offset() {
             return Ok(());
         }
 
         let failed =
             |why: String| format!("the leader epochs of a remote segment cannot be read: {why}");
-        let text = self.tier().storage.index(&copies.key(copy), IndexKind::LeaderEpochs).await;
+        let text =
+            self.tier().storage.index(&copies.key(remote_segment), IndexKind::LeaderEpochs).await;
         let older = match text {
             // A lost object must not stop all later uploads and the retention. The metadata has the epochs too.
             Err(StoreError::NotFound(_) | StoreError::Damaged(_)) => copies.epochs_before(
@@ -111,9 +116,13 @@ impl Tiering {
         let settings = replica.settings().clone();
         let first =
             segments.partition_point(|segment| segment.base_offset() <= copied).saturating_sub(1);
+        // A mirror (a copy of another cluster's topic) uploads nothing while it may still be
+        // truncated.
         let is_copying = settings.log.tier.is_some_and(|tier| tier.is_copying)
             && !(settings.is_mirrored && mirrors::may_be_cut(&self.node.image.load(), replica.id));
         let waiting = if is_copying { &segments[first..] } else { &[] };
+
+        // The closed segments that are not uploaded yet. Each ends where the next one begins.
         let closed: Vec<_> = waiting
             .windows(2)
             .map(|pair| Closed {
@@ -141,6 +150,7 @@ impl Tiering {
         // The next segment is committed, but an open transaction holds its upload back.
         let is_held = closed.first().is_some_and(|next| stable < next.end && next.end <= committed);
         self.progress_table.change(&replica.id, |progress| {
+            // While the same transaction holds it back, keep the time at which that began.
             let held = progress.held.filter(|(offset, _)| *offset == stable);
             progress.held = is_held.then(|| held.unwrap_or((stable, self.monotonic_now())));
             progress.copy_lag =
@@ -155,8 +165,9 @@ impl Tiering {
     }
 }
 
-/// Updates the log from its remote segments, and returns the offset up to which it is uploaded; none if it is not
-/// tiered.
+/// Updates the log from its remote segments `copies`: tells it how far it is uploaded, and on a
+/// leader repairs its oldest leader epochs and its start. Returns the offset up to which it is
+/// uploaded, or `None` if it is not tiered.
 fn apply_remote_segments(log: &mut Log, copies: &RemoteSegments) -> Result<Option<Offset>, Error> {
     if !log.view().is_tiered() {
         return Ok(None);
@@ -180,11 +191,12 @@ fn apply_remote_segments(log: &mut Log, copies: &RemoteSegments) -> Result<Optio
 
     let epochs = log.view().epochs();
     if leads_remote_only {
-        // Advances the log start if a former leader deleted remote segments or a crash lost it. That is no command,
-        // so followers set aside what they still have.
-        let first =
+        // Advance the log start if a former leader has deleted remote segments, or a crash has lost
+        // it. Nobody has ordered that deletion, so followers keep what they still have beside their
+        // logs.
+        let first_remote =
             copies.chain(log.log_start_offset(), &epochs).next().map(|(_, offsets)| offsets.start);
-        let start = first.map_or(local_start, |first| first.min(local_start));
+        let start = first_remote.map_or(local_start, |first| first.min(local_start));
         if start > log.log_start_offset() {
             tracing::info!(partition = %log.topic_partition(), start, "advancing the log start: no remote segment has the records before this offset");
             log.advance_start(start)?;

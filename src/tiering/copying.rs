@@ -54,12 +54,14 @@ impl From<StoreError> for Failure {
 }
 
 impl Tiering {
-    /// Uploads the leader's next segment that is due, within the quota. Returns `false` if there is
-    /// none.
+    /// Uploads the leader's next segment that is due, within the quota. Returns `false` if none was
+    /// uploaded: if none is due, if this node no longer leads, or during the pause for a store that
+    /// is down.
     pub(super) async fn copy_next(&self, replica: &Arc<Replica>) -> Result<bool, Failure> {
         let now = self.monotonic_now();
         let waits_for_store =
             self.progress_table.change(&replica.id, |progress| progress.waits_for_store(now));
+        // `None` means that this node no longer leads the partition.
         if waits_for_store != Some(false) {
             return Ok(false);
         }
@@ -82,6 +84,7 @@ impl Tiering {
             Err(_) => count(RemoteEvent::CopyError, 1),
         }
 
+        // A segment that may never be uploaded must not block retention for ever.
         if matches!(copied, Err(Failure::Lasting(_) | Failure::Refused(_))) {
             self.expire_stuck_segment(replica, &segment, end).await;
         }
@@ -93,20 +96,21 @@ impl Tiering {
         loop {
             let config = self.tier().config.load_full();
             let now = self.monotonic_now();
+            // The quota may be saved up for the length of its complete windows.
             let windows = Millis::from(config.remote_log_manager_copy_quota_window_num() - 1);
-            let seconds =
+            let burst_seconds =
                 windows * Millis::from(config.remote_log_manager_copy_quota_window_size_seconds());
             let quota = Fill::of_rate(
                 config.remote_log_manager_copy_max_bytes_per_second(),
-                seconds.saturating_mul(1_000),
+                burst_seconds.saturating_mul(1_000),
             );
 
             // As in Kafka a segment is never slowed down: the next one waits.
             let pause_ms = {
-                let mut pace = self.pace.lock();
-                let pause_ms = pace.wait_ms(quota, now);
+                let mut bucket = self.pace.lock();
+                let pause_ms = bucket.wait_ms(quota, now);
                 if pause_ms == 0 {
-                    pace.spend(bytes as f64, quota, now);
+                    bucket.spend(bytes as f64, quota, now);
                     return;
                 }
                 pause_ms
@@ -136,6 +140,8 @@ impl Tiering {
         let epochs = view.epochs();
         let start = view.log_start_offset().max(segment.base_offset());
         let original = self.check(replica, segment, end, epochs.clone()).await?;
+
+        // Describe the remote segment for the remote log metadata.
         let mut copy = RemoteSegment::new(
             ids::for_cluster(Uuid::random(), &self.node.cluster_id),
             segment.base_offset()..end,
@@ -145,10 +151,11 @@ impl Tiering {
         copy.size = u32::try_from(original.size).unwrap_or(u32::MAX);
         copy.max_timestamp = original.max_timestamp;
         copy.changed_at = self.tier().clock.now();
+        // A deliberate bug, which the simulator must find: the aborted transactions are left out.
         copy.txn_index_empty =
             original.transactions.is_empty() || faults::is_planted("copy-without-aborted");
 
-        let names = RemoteSegments::new(&replica.name.topic, replica.id);
+        let partition_names = RemoteSegments::new(&replica.name.topic, replica.id);
         self.progress_table
             .change(&replica.id, |progress| progress.attempted_at = self.monotonic_now());
         let master = if original.is_encrypted {
@@ -158,23 +165,27 @@ impl Tiering {
         } else {
             None
         };
-        let uploaded = self.upload(&names, &mut copy, original, master).await;
+        let uploaded = self.upload(&partition_names, &mut copy, original, master).await;
 
-        // A former leader's log may have been truncated while its file was read. A mirror may even
-        // have other records under the same epochs after a cut, but that raises its leader epoch.
+        // A former leader's log may have been truncated while its file was read. A mirror (a copy
+        // of another cluster's topic) may even have other records under the same epochs after a
+        // truncation, but that raises its leader epoch.
         let is_valid = replica.leads()
             && replica.is_tiered()
             && (replica.leader_epoch() == leader_epoch || !replica.settings().is_mirrored)
             && copy.agrees_until(start, &view.epochs()) >= end;
+        // A deliberate bug, which the simulator must find, records a failed upload as finished.
         if (uploaded.is_err() && !faults::is_planted("failed-copy-finished")) || !is_valid {
             self.progress_table.change(&replica.id, |progress| progress.given_up.insert(copy.id));
+            // If this deletion fails, the next expiry repeats it, because the upload is marked as
+            // given up.
             if uploaded.is_ok() {
-                drop(self.tier().storage.delete(&[names.key(&copy)]).await);
+                drop(self.tier().storage.delete(&[partition_names.key(&copy)]).await);
             }
             return uploaded.map(|()| false);
         }
 
-        self.mark(names.partition(), [&copy], RemoteSegmentState::Finished)
+        self.mark(partition_names.partition(), [&copy], RemoteSegmentState::Finished)
             .await
             .map_err(Failure::Passing)?;
         let state = self
@@ -183,15 +194,16 @@ impl Tiering {
             .map(|copies| copies.get(copy.id).map(|recorded| recorded.state));
         if matches!(state, Some(None | Some(RemoteSegmentState::Deleting))) {
             // The remote segment was deleted before all its objects were written, so remove them.
-            drop(self.tier().storage.delete(&[names.key(&copy)]).await);
+            drop(self.tier().storage.delete(&[partition_names.key(&copy)]).await);
             return Ok(false);
         }
         tracing::info!(partition = %replica.name, start, end, id = %copy.id, "uploaded a segment to remote storage");
         Ok(true)
     }
 
-    /// Reads and checks the whole segment on the blocking pool, and returns what its upload needs.
-    /// An encrypted segment is refused if the bucket is not encrypted.
+    /// Reads and checks the whole segment, which ends at the offset `end`, on the blocking pool.
+    /// Returns what its upload needs. An encrypted segment is refused if the bucket is not
+    /// encrypted.
     async fn check(
         &self,
         replica: &Replica,
@@ -211,6 +223,7 @@ impl Tiering {
             checked.original(end, epochs, interval)
         });
         match checking.await.map_err(|panicked| Failure::Lasting(panicked.to_string()))? {
+            // The segment may be encrypted although the topic no longer is.
             Ok(original) if is_bucket_plain && original.is_encrypted => {
                 Err(Failure::Lasting(IN_CLEAR.to_owned()))
             }
@@ -225,7 +238,8 @@ impl Tiering {
     }
 
     /// Records the upload as started, writes its objects within a deadline, and adds the store's
-    /// custom metadata to `copy`. `master` is the master key, if the segment is encrypted.
+    /// custom metadata to `copy`. `master` is the master key, if the segment is encrypted. Of
+    /// `names`, only the partition's name and id are used, for the keys of the objects.
     async fn upload(
         &self,
         names: &RemoteSegments,
@@ -237,6 +251,8 @@ impl Tiering {
 
         let failures =
             self.progress_table.change(&names.partition().1, |progress| progress.failures());
+        // A diskless topic's segment has references to batches in shared objects. Those are fetched
+        // during the upload (the `feed`), which needs extra time for each reference.
         let stored_bytes =
             if original.references.is_some() { original.file.len().unwrap_or(0) } else { 0 };
         let resolving_ms = (stored_bytes / reference::SIZE as u64) as Millis * REFERENCE_MS;
@@ -263,6 +279,9 @@ impl Tiering {
         let copied = timeout(deadline, self.tier().storage.copy_fed(upload, feed, master))
             .await
             .map_err(|_| Failure::Passing(format!("the upload timed out after {deadline:?}")))?;
+
+        // The custom metadata also names the master key, so that it is known which keys are still
+        // needed.
         let metadata = copied?.custom_metadata;
         copy.set_custom_metadata(with_masters(metadata.as_ref(), &masters).as_deref());
         let len = metadata.map_or(0, |metadata| metadata.len());
@@ -284,12 +303,14 @@ impl Tiering {
             .newest_or_modified()
             .map_or(0, |newest| self.confirmed_time().saturating_sub(newest));
         let base = segment.base_offset();
+
         let segments = replica.open_view().map(|view| view.segments()).unwrap_or_default();
         let later_bytes: u64 = segments
             .iter()
             .filter(|later| later.base_offset() > base)
             .map(|later| settings.counted_size(later))
             .sum();
+        // A negative limit is never reached.
         let is_due = (0..age_ms).contains(&settings.retention_ms)
             || u64::try_from(settings.retention_bytes).is_ok_and(|limit| later_bytes >= limit);
         if !settings.delete || !is_due || self.node.table.deletions().is_paused() {

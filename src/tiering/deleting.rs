@@ -40,8 +40,9 @@ impl Drop for Purging<'_> {
 }
 
 impl Tiering {
-    /// Deletes the `doomed` segments of `copies`: marks them all as being deleted, deletes their
-    /// objects, and records them as gone.
+    /// Deletes the remote segments `doomed` of the partition whose segments are `copies`. In the
+    /// remote log metadata they are first marked as being deleted, and as gone once their objects
+    /// are deleted.
     ///
     /// A failed deletion does not stop the others, unless the store is unavailable. It is returned
     /// as the error, and retried in the next run.
@@ -110,7 +111,9 @@ impl Tiering {
     }
 
     /// Deletes the remote segments of a partition whose topic is missing: all of them if this node
-    /// has seen the topic's removal, and otherwise only those that are marked for deletion.
+    /// has seen the topic's removal, and otherwise only those that are marked for deletion. A topic
+    /// may also be missing because the metadata is an old copy, and its records must then not be
+    /// lost.
     pub(super) async fn purge_deleted(&self, id: TopicIdPartition) -> Result<(), String> {
         let Some(copies) = self.tier().copies(&id).filter(|copies| copies.iter().len() > 0) else {
             return Ok(());
@@ -152,7 +155,8 @@ impl Tiering {
     }
 
     /// Returns the partitions that have had remote segments but no topic for [`MISSING_MS`]. Only
-    /// the catalogs whose partitions this broker leads are searched.
+    /// the partitions of `__remote_log_metadata` that this broker leads are searched. The *catalog*
+    /// of each has the remote segments that it records.
     ///
     /// `missing` has the time since when each such partition is known, and is updated.
     pub(super) fn long_missing(
@@ -170,8 +174,9 @@ impl Tiering {
             self.tier().with_catalog(number, |catalog: &Catalog| {
                 for copies in catalog.iter() {
                     let (_, id) = copies.partition();
-                    // A record in the wrong metadata partition is ignored: the record that ends it
-                    // would go to the right one.
+                    // Only segments that this cluster has uploaded count. A record in the wrong
+                    // metadata partition is ignored, because the record that ends it would go to
+                    // the right one.
                     if image.topics.by_id(id.topic_id).is_none()
                         && copies.iter().any(|copy| is_of_cluster(copy.id, &self.node.cluster_id))
                         && self.tier().catalog_of(&id) == number
@@ -194,6 +199,7 @@ impl Tiering {
         &self,
         mut missing: Vec<TopicIdPartition>,
     ) -> Result<Vec<TopicIdPartition>, String> {
+        // Ask the quorum where the metadata log ends now.
         let topic = TopicData {
             topic_name: METADATA_TOPIC.to_owned(),
             partitions: vec![PartitionData::default()],

@@ -1,5 +1,10 @@
 //! Deletes the shared objects of diskless topics that no replica refers to.
 //!
+//! A diskless topic stores its batches in object storage, in *shared objects* that hold batches of
+//! many partitions. Its logs have only references to them. A *run* is one process of a broker,
+//! which numbers its objects. A broker's *ledger* is a local file of the runs and objects that are
+//! known to belong to this cluster. An upload is *unsettled* while it may still get a reference.
+//!
 //! In each sweep a broker writes a report of the objects that it needs into the object store, reads those of the others
 //! (`machine::census`), and lists its own objects. An object is deleted if the broker's ledger covers it
 //! (`machine::ledger`), and two sweeps in a row find it unneeded. So objects of deleted topics, failed uploads and
@@ -56,12 +61,12 @@ impl Tiering {
     /// Sweeps shared objects periodically. The first sweeps with a diskless replica come soon, so that the ledger
     /// learns of the references before any is deleted, and the store has a report of each broker run.
     pub(super) async fn keep_sweeping(&self) {
-        let mut last = Round::default();
+        let mut last_round = Round::default();
         let mut failures = 0u32;
         let interval_ms = self.tier().config.load().diskless_sweep_interval_ms();
         let mut pause_ms = EARLY_MS[0];
         let mut swept_at = self.monotonic_now();
-        let mut has_begun = false;
+        let mut has_diskless_replica = false;
         let mut stamps = Stamps::new();
         // An error is ignored: the ledger is then created with this broker's first report.
         drop(self.begin_ledger().await);
@@ -69,26 +74,29 @@ impl Tiering {
         loop {
             sleep(duration(pause_ms.min(interval_ms))).await;
             let is_due = self.monotonic_now() - swept_at >= interval_ms;
-            has_begun =
-                has_begun || self.node.table.all().iter().any(|replica| replica.is_diskless());
+            has_diskless_replica = has_diskless_replica
+                || self.node.table.all().iter().any(|replica| replica.is_diskless());
             // The pause doubles up to the interval. Without a diskless replica it stays short, to
             // notice the first one soon, but only the regular sweeps run.
             pause_ms = pause_ms.saturating_mul(2);
-            if !has_begun {
+            if !has_diskless_replica {
                 pause_ms = pause_ms.min(EARLY_MS[1]);
                 if !is_due {
                     continue;
                 }
             }
 
-            let problem = match self.sweep_shared(&last, &mut stamps).await {
+            let problem = match self.sweep_shared(&last_round, &mut stamps).await {
                 Ok(round) => {
-                    last = round;
+                    last_round = round;
                     failures = 0;
                     None
                 }
                 Err(why) => {
-                    failures = failures.saturating_add(is_due.into());
+                    // The early extra sweeps do not count towards the limit of failures.
+                    if is_due {
+                        failures = failures.saturating_add(1);
+                    }
                     (failures >= FAILURES_MAX).then(|| not_deleted(&why))
                 }
             };
@@ -110,7 +118,8 @@ impl Tiering {
     }
 
     /// Runs one sweep: publishes this broker's report, reads those of the others, and deletes the
-    /// objects that neither this sweep nor the one `before` has found a need for.
+    /// objects that neither this sweep nor the one `before` has found a need for. `stamps` identify
+    /// the reports that were last read, and are updated.
     ///
     /// The error says why nothing more can be deleted.
     async fn sweep_shared(&self, before: &Round, stamps: &mut Stamps) -> Result<Round, String> {
@@ -125,11 +134,15 @@ impl Tiering {
             listed => listed.map_err(text),
         };
 
+        // Without diskless replicas or objects there is nothing to do, but to clear an earlier
+        // problem.
         if own_report.replicas.is_empty() && folders.as_ref().is_ok_and(Vec::is_empty) {
             self.report_unknown(&Round::default(), before, &Ledger::default());
             return Ok(Round::default());
         }
 
+        // Logs that no replica uses any more may still be recovered, so their objects are needed
+        // too.
         own_report.needs.join(&self.needs_of_strays().await?);
         // Other brokers need this broker's report even if listing the folders has failed.
         self.publish(&mut own_report, unsettled).await?;
@@ -149,6 +162,8 @@ impl Tiering {
             let topic = image.topics.name(id.topic_id).map_or("", |name| name);
             format!("broker {node} has no current report on {topic}-{}", id.partition)
         };
+        // The census needs a current report on every replica. Nothing is deleted unless it also
+        // confirms the census of the sweep before.
         let census = Census::new(&diskless_replicas, &reports).map_err(describe_late_report)?;
         let is_confirmed = !before.unneeded.is_empty()
             && census.confirms(&before.census).map_err(describe_late_report)?;
@@ -204,26 +219,29 @@ impl Tiering {
         round: &mut Round,
     ) -> Result<(), archive::Error> {
         let needs = &round.census.needs;
+        // Skip a folder that is needed as a whole, and stop when the round has enough to delete.
         if needs.has_folder_of(*first) || round.unneeded.len() >= UNNEEDED_MAX {
             return Ok(());
         }
+        // An operator may have declared that all objects of a run belong to this cluster.
         let is_adopted = self.adopted_runs().contains(&first.run) || !is_guarded();
         let names = self.tier().storage.list_shared(folder).await?.objects;
         if names.is_empty() && !self.tier().diskless.path_of(unsettled).starts_with(folder) {
-            // Otherwise each sweep would list it again. After a failure the next one does.
+            // Remove an empty folder that takes no more uploads, or each sweep would list it again.
+            // After a failure the next sweep tries again.
             drop(self.tier().storage.remove_shared_folder(folder).await);
         }
 
         for name in names {
             let Ok(number) = name.parse() else { continue };
             let object = ObjectId { number, ..*first };
-            let is_running = first.run == unsettled.run;
-            if needs.has(object) || (is_running && number >= unsettled.number) {
+            let is_own_run = first.run == unsettled.run;
+            if needs.has(object) || (is_own_run && number >= unsettled.number) {
                 continue;
             }
             if ledger.covers(object) || is_adopted {
                 round.unneeded.insert(object);
-            } else if !is_running {
+            } else if !is_own_run {
                 *round.unknown.entry((first.node, first.run)).or_default() += 1;
             }
         }

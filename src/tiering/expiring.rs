@@ -27,13 +27,15 @@ impl Tiering {
 
         let begun = self.monotonic_now();
         let mut plan = expiry::plan(&copies, &leader, self.confirmed_time());
+        // While an operator has paused deletions, the plan serves only the metrics.
         if self.node.table.deletions().is_paused() {
             plan.log_start = leader.log_start;
             plan.doomed = Vec::new();
         }
         let planning_ms = self.monotonic_now() - begun;
 
-        // An upload that another leader has left unfinished goes only if it really is incomplete.
+        // An upload that another leader has left unfinished is deleted only if the store confirms
+        // that it is incomplete. `doomed` are the remote segments to delete.
         for copy in std::mem::take(&mut plan.doomed) {
             let is_abandoned = copy.state == RemoteSegmentState::Started
                 && copy.end_offset >= plan.log_start
@@ -43,6 +45,7 @@ impl Tiering {
             }
         }
 
+        // Update the metrics.
         let config = replica.settings().config.clone();
         self.progress_table.change(&replica.id, |progress| {
             let stored = copies.iter().filter(|copy| copy.state != RemoteSegmentState::Started);
@@ -59,6 +62,7 @@ impl Tiering {
         // Confirm the leadership first: a former leader may have outdated settings.
         let has_work = !plan.doomed.is_empty() || plan.log_start > leader.log_start;
         if has_work && replica.still_leads().await {
+            // The log start moves first, so that no reader is sent to a deleted segment.
             let start = plan.log_start;
             let epoch = leader.epoch;
             let moved = replica.with_log(move |log| {
@@ -80,7 +84,8 @@ impl Tiering {
         matches!(self.tier().storage.size(&copies.key(copy)).await, Err(StoreError::NotFound(_)))
     }
 
-    /// The leader's state; none unless this node leads, and the log was compared with the remote segments.
+    /// Collects what remote retention must know of a leader's log. Returns `None` unless this node
+    /// leads, and the log knows how far it is uploaded.
     fn leader(
         &self,
         replica: &Replica,
@@ -103,6 +108,8 @@ impl Tiering {
             .iter()
             .rfind(|segment| segment.base_offset() <= log_start)
             .map_or(0, |first| first.base_offset());
+
+        // The uploads that this leader has given up, without those that are deleted by now.
         let given_up = self.progress_table.change(&replica.id, |progress| {
             progress.given_up.retain(|id| copies.get(*id).is_some());
             progress.given_up.clone()
@@ -117,6 +124,7 @@ impl Tiering {
                 .filter(|segment| segment.base_offset() >= first_base)
                 .map(|segment| settings.counted_size(segment))
                 .sum(),
+            // Without `cleanup.policy=delete` there is no limit.
             retention: if settings.delete {
                 (settings.retention_ms, settings.retention_bytes)
             } else {
@@ -159,10 +167,12 @@ impl Tiering {
         };
 
         let Some(copies) = self.tier().copies(&id) else { return };
+        // Only objects that have not changed for two intervals count, so no upload is still at
+        // work.
         let before = self.confirmed_time().saturating_sub(every_ms.saturating_mul(2));
-        let (remains, whole) = expiry::orphans(listed, &copies, before, copied);
-        if let Some(first) = whole.first() {
-            tracing::warn!(partition = %replica.name, copies = whole.len(), first = first.key.start_offset,
+        let (remains, unknown_segments) = expiry::orphans(listed, &copies, before, copied);
+        if let Some(first) = unknown_segments.first() {
+            tracing::warn!(partition = %replica.name, copies = unknown_segments.len(), first = first.key.start_offset,
                 "remote storage has segments that the remote log metadata does not know: they are kept");
         }
         if !remains.is_empty() {

@@ -44,8 +44,9 @@ pub struct Notes {
 }
 
 impl Notes {
-    /// Opens the notes in these log directories. Fails if the settings of `storage` lead to another location than
-    /// before, and the objects are not there.
+    /// Opens the note files in the log directories `dirs`. Fails if the settings of `storage` lead
+    /// to another location (the *place*: endpoint, bucket and prefix) than before, and the objects
+    /// are not there.
     pub fn open(
         files: Arc<dyn Files>,
         dirs: Vec<PathBuf>,
@@ -58,6 +59,8 @@ impl Notes {
             place: Mutex::default(),
             strays: Mutex::default(),
         };
+
+        // Any log directory's copy of the file will do.
         let place = notes.read(PLACE).next().unwrap_or_default();
         let place = String::from_utf8_lossy(&place).into_owned();
         storage.check_place(&place).map_err(|why| {
@@ -216,10 +219,15 @@ impl Tiering {
         }
     }
 
-    /// The text that records where the replicas' objects are stored; none while their remote segments are unknown.
-    /// `copy` is the remote segment that the text names, which stays the same as long as it exists.
+    /// Returns the text of the file that records where the replicas' objects are stored. `None`
+    /// while their remote segments are unknown.
+    ///
+    /// The text names one remote segment, by which the next start can check the location. `copy`
+    /// remembers that segment between calls, so that the text changes only when the segment is
+    /// gone.
     fn place_note(&self, copy: &mut Option<SegmentKey>) -> Option<String> {
         let is_finished = |copy: &&RemoteSegment| copy.state == RemoteSegmentState::Finished;
+        // Forget the remembered segment if it no longer exists.
         copy.take_if(|key| {
             let id = TopicIdPartition { topic_id: key.topic_id, partition: key.partition };
             self.tier()
@@ -228,6 +236,7 @@ impl Tiering {
         });
 
         let replicas = self.node.table.all();
+        // Otherwise choose the best segment of all tiered replicas.
         if copy.is_none() {
             let mut candidates = Vec::new();
             for replica in replicas.iter().filter(|replica| replica.is_tiered()) {
@@ -238,6 +247,7 @@ impl Tiering {
             *copy = candidates.into_iter().max_by_key(|(rank, _)| *rank).map(|(_, key)| key);
         }
 
+        // The shared objects of diskless topics are stored under the cluster's id.
         let is_diskless = replicas.iter().any(|replica| replica.is_diskless());
         let cluster_id = is_diskless.then_some(self.node.cluster_id.as_str());
         Some(self.tier().storage.place_note(cluster_id, copy.as_ref()))

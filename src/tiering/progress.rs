@@ -162,21 +162,25 @@ impl ProgressTable {
         let mut total = [0; 8];
         let mut by_topic = BTreeMap::<&str, [u64; 8]>::new();
         for (name, progress) in table.values() {
-            let Progress { copy_lag, delete_lag, stored, planning_ms, .. } = *progress;
+            let (copy_lag_segments, copy_lag_bytes) = progress.copy_lag;
+            let (delete_lag_segments, delete_lag_bytes) = progress.delete_lag;
+            let (stored_segments, stored_bytes) = progress.stored;
             let summed = [
-                copy_lag.0,
-                copy_lag.1,
-                delete_lag.0,
-                delete_lag.1,
-                stored.0,
-                stored.1,
-                planning_ms.unsigned_abs(),
+                copy_lag_segments,
+                copy_lag_bytes,
+                delete_lag_segments,
+                delete_lag_bytes,
+                stored_segments,
+                stored_bytes,
+                progress.planning_ms.unsigned_abs(),
             ];
             for sums in [&mut total, by_topic.entry(&name.topic).or_default()] {
                 for (sum, value) in sums.iter_mut().zip(summed) {
                     *sum += value;
                 }
-                sums[7] = sums[7].max(progress.waiting.for_ms(now).unsigned_abs() / 1_000);
+                let [.., longest_wait_seconds] = sums;
+                let wait_seconds = progress.waiting.for_ms(now).unsigned_abs() / 1_000;
+                *longest_wait_seconds = wait_seconds.max(*longest_wait_seconds);
             }
             let percents = progress.percents.map(|percent| Some(percent as f64));
             partitions.add(&[("topic", &name.topic), ("partition", &name.partition)], percents);
@@ -184,6 +188,7 @@ impl ProgressTable {
 
         let mut topics = Table::new(TOPIC_COLUMNS);
         let cells = |sums: [u64; 8]| sums.map(|sum| Some(sum as f64));
+        // The row without labels is the node's total.
         topics.add(&[], cells(total));
         for (topic, sums) in by_topic {
             topics.add(&[("topic", &topic)], cells(sums));
@@ -208,7 +213,8 @@ fn upload_lag_problem(partitions: &Partitions, limit_ms: Millis, now: Millis) ->
     let (name, longest) =
         lagging.iter().max_by_key(|(_, progress)| progress.waiting.for_ms(now))?;
 
-    let bytes: u64 = lagging.iter().map(|(_, progress)| progress.copy_lag.1).sum();
+    let bytes: u64 =
+        lagging.iter().map(|(_, progress)| progress.copy_lag).map(|(_, bytes)| bytes).sum();
     let count = lagging.len();
     let seconds = longest.waiting.for_ms(now) / 1_000;
     let why = longest

@@ -1,5 +1,8 @@
 //! Follows `__remote_log_metadata`, and keeps the catalogs of the node's [`Tier`](vltava_replicas::remote_log::Tier) up
 //! to date. Creates the topic if it is missing.
+//! A *catalog* is the in-memory state of one partition of that topic: the remote segments that its
+//! records describe.
+//!
 //!
 //! It reads the partitions that have the metadata of this broker's replicas, and those that this broker leads: their
 //! leader cleans up after deleted topics. There is one request at a time to each broker. It never gives up, and a node
@@ -115,6 +118,7 @@ impl MetadataReader {
 
     /// Asks this broker to create `__remote_log_metadata`. Every broker tries, and the first one succeeds.
     fn create(&mut self, image: &Image, now: Millis, ctx: &mut Context<Self>) {
+        // Until this broker is unfenced it does not try, and the wait does not count as a stall.
         if !image.cluster.is_alive(self.tiering.node.node_id) {
             self.usable_at = now;
             return;
@@ -123,6 +127,7 @@ impl MetadataReader {
             return;
         }
 
+        // No other attempt begins until this one has ended.
         self.create_at = Millis::MAX;
         let tiering = self.tiering.clone();
         let creating = async move {
@@ -156,7 +161,8 @@ impl MetadataReader {
     /// of them if the `topic` was created anew.
     fn follow(&mut self, image: &Arc<Image>, topic: &TopicImage, now: Millis) {
         let tiering = &self.tiering;
-        if self.topic_id.replace(topic.id) != Some(topic.id) {
+        let previous_id = self.topic_id.replace(topic.id);
+        if previous_id != Some(topic.id) {
             self.followed.clear();
             tiering.tier().change_catalogs(BTreeMap::clear);
         }
@@ -189,7 +195,8 @@ impl MetadataReader {
         });
     }
 
-    /// Sends a request to each leader that has none in flight.
+    /// Sends a fetch for the followed metadata partitions to each of their leaders that has no
+    /// request in flight.
     fn ask_idle(&mut self, ctx: &mut Context<Self>) {
         let image = self.tiering.node.image.load();
         let Some(topic) = self.topic_id.and_then(|id| image.topics.by_id(id)) else { return };
@@ -239,7 +246,10 @@ impl MetadataReader {
             let now = reader.tiering.monotonic_now();
             let mut has_changed = false;
             for (number, news) in answers {
-                has_changed |= reader.topic_id == Some(topic_id) && reader.apply(number, news, now);
+                // Answers about an earlier topic of this name are dropped.
+                if reader.topic_id == Some(topic_id) {
+                    has_changed |= reader.apply(number, news, now);
+                }
             }
 
             let ask_again = move |reader: &mut Self, ctx: &mut Context<Self>| {
@@ -275,8 +285,8 @@ impl MetadataReader {
         }
     }
 
-    /// Applies the batches that were fetched from the offset `from`, and returns whether the
-    /// catalog has advanced.
+    /// Applies the batches in `bytes`, which were fetched from the offset `from` of the metadata
+    /// partition `number`, to its catalog. Returns whether the catalog has advanced.
     fn apply_records(
         &mut self,
         number: PartitionId,
@@ -291,6 +301,7 @@ impl MetadataReader {
         }
 
         let decoded = reading::decode(bytes);
+        // A catalog is complete once it is read up to the end offset that the leader has reported.
         let is_complete = tier.with_catalog(number, Catalog::is_complete) == Some(true);
         // A leader may answer fetches but never report its end offset. That is no progress: nothing
         // is uploaded or deleted then.
@@ -313,6 +324,7 @@ impl MetadataReader {
             catalog.next_offset > before
         });
         if has_grown {
+            // Write a snapshot of the catalog, if one is due.
             self.store(number);
         }
         has_grown
@@ -415,6 +427,7 @@ fn needed_partitions(
         let is_set = |key: &str| {
             settings.get(key).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
         };
+        // A topic whose tiering was switched off may still have remote segments to delete.
         if !is_set("remote.storage.enable") && !is_set("remote.log.delete.on.disable") {
             continue;
         }

@@ -64,11 +64,15 @@ pub(super) async fn ask(
     let without_end: Vec<_> =
         read_requests.iter().filter(|request| request.needs_end).map(target).collect();
     for (number, end) in internal_topic::offsets(&leader, &without_end, LATEST).await {
-        news.push((number, end.map_or_else(|error| News::Failed(error.into()), News::End)));
+        let result = match end {
+            Ok(end) => News::End(end),
+            Err(error) => News::Failed(error.into()),
+        };
+        news.push((number, result));
     }
 
-    // A catalog that has just learned its end may be complete, so that news must not wait for a
-    // fetch.
+    // With its end offset, a partition may turn out to be read completely. That result must not be
+    // delayed by a fetch that waits for records.
     let wait_ms =
         if news.iter().any(|(_, result)| matches!(result, News::End(_))) { 0 } else { WAIT_MS };
     let wanted: Vec<_> =

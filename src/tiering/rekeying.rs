@@ -1,5 +1,8 @@
 //! Rewraps the remote segments of an encrypted topic with its present master key, so that the old one can be removed.
 //!
+//! Each encrypted segment has a data key, which its manifest stores *wrapped* (encrypted) by a
+//! master key. Rewrapping rewrites only the manifest, and not the records.
+//!
 //! The remote log metadata names the master keys that each segment may need. It names the new one before the manifest
 //! is rewritten, and drops the old one afterwards, so it is right after a crash at any step.
 
@@ -43,11 +46,14 @@ impl Tiering {
         else {
             return Ok(());
         };
+        // The master keys that each segment should name in the end: one, or none if encryption is
+        // off.
         let target = Vec::from_iter(master.clone());
         if !storage.is_encrypted() || !target.iter().all(|name| storage.has_master(name)) {
             return Ok(());
         }
 
+        // A segment can be rewrapped only if this node has one of its old master keys.
         let due: Vec<_> = copies
             .iter()
             .filter(|copy| {
@@ -83,6 +89,7 @@ impl Tiering {
                 announced.push(with_master_names(copy, &[&masters[..], target].concat()));
             }
         }
+        // The state stays `Finished`: these records only update the names of the master keys.
         self.mark(copies.partition(), &announced, RemoteSegmentState::Finished).await?;
 
         let mut done = Vec::new();

@@ -1,5 +1,10 @@
 //! Writes a broker's report about the shared objects that its replicas need, and reads those of the others.
 //!
+//! A diskless topic stores its batches in *shared objects* in object storage, and its logs have
+//! only references to them. A *run* is one process of a broker. The broker's *ledger* is a local
+//! file of the objects that belong to this cluster and may be deleted, and of the reports that it
+//! has written, which it knows by their *stamps*.
+//!
 //! A broker replaces only a report written from its own disks. Any other report shows that its disks are an old
 //! snapshot, or that another cluster has the same id. The broker then writes no report, so no broker of its cluster
 //! deletes a shared object, and the conflicting report stays in the store as evidence.
@@ -33,8 +38,9 @@ impl Tiering {
             .await
     }
 
-    /// Adds the shared objects before `unsettled`, and those that `report` needs, to the ledger.
-    /// Then gives the report its next stamp, and uploads it.
+    /// Uploads this broker's `report`, with its next stamp. Before that, it adds to the ledger the
+    /// objects of earlier runs that the report needs, and those of this run before `unsettled`, the
+    /// first upload that may still get a reference.
     ///
     /// Fails without an upload if the store has a report of this broker that these disks have not
     /// written.
@@ -52,6 +58,8 @@ impl Tiering {
 
         let referred: Vec<_> =
             report.needs.newest().filter(|object| object.run != unsettled.run).collect();
+        // The ledger must not get ahead of the logs on the disk, so it grows only if they are
+        // synced.
         let is_synced = self.sync_references().await;
         let adopted = self.adopted_runs();
         let stamp = self.change_ledger(move |ledger| {
@@ -154,6 +162,7 @@ fn incarnation(image: &Image, node: NodeId) -> Uuid {
 
 /// Whether deletions are limited to the objects that the cluster has recorded.
 pub(super) fn is_guarded() -> bool {
+    // A deliberate bug, which the simulator must find, switches the limit off.
     !faults::is_planted("unknown-run-swept")
 }
 
@@ -162,8 +171,8 @@ pub(super) fn not_deleted(why: &str) -> String {
     format!("shared objects of diskless topics are not deleted: {why}")
 }
 
-/// The objects that a replica's segments refer to, with the leader epoch and the high watermark. None if the log cannot
-/// be read, or the epoch has changed meanwhile.
+/// Returns a replica's leader epoch and high watermark, and the shared objects that its segments
+/// refer to. `None` if the log cannot be read, or the epoch has changed meanwhile.
 async fn needs_of(replica: &Replica) -> Option<((LeaderEpoch, Offset), Needs)> {
     // Read the log's state in the partition's actor, so that no append of an earlier epoch is in progress.
     let state = replica.with_log(|log| {
@@ -171,6 +180,7 @@ async fn needs_of(replica: &Replica) -> Option<((LeaderEpoch, Offset), Needs)> {
     });
     let (epoch, committed, segments) = state.await.ok()?;
 
+    // A deliberate bug, which the simulator must find: the last segment is overlooked.
     let skipped = usize::from(faults::is_planted("needed-object-swept"));
     let reading = spawn_blocking(move || -> Result<Needs, Error> {
         // The objects of deleted segments may go after this report, so those segments must never come back.

@@ -4,7 +4,7 @@ use vltava_config::MetadataSettings;
 use vltava_protocol::types::REMOTE_LOG_TOPIC;
 use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 
-/// The request that creates the topic.
+/// Describes `__remote_log_metadata` for a CreateTopics request.
 pub(super) fn topic(settings: &MetadataSettings) -> CreatableTopic {
     let configs = [
         ("cleanup.policy", "delete".to_owned()),

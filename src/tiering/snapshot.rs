@@ -23,7 +23,9 @@ fn path(dir: &Path, number: PartitionId) -> PathBuf {
     dir.join(format!("remote-log-metadata-{number}.snapshot"))
 }
 
-/// Writes the catalog of the partition `number` of the metadata topic, whose id is `topic_id`.
+/// Writes the snapshot file of the partition `number` of the metadata topic, whose id is
+/// `topic_id`. Its `catalog` has the remote segments that the partition records, and each is stored
+/// as one record.
 pub(super) fn write(
     files: &dyn Files,
     dir: &Path,
@@ -37,9 +39,13 @@ pub(super) fn write(
     bytes.extend(catalog.next_offset.to_be_bytes());
     for copies in catalog.iter() {
         for copy in copies.iter() {
-            let record =
-                RemoteLogRecord::RemoteLogSegmentMetadata(copy.record(copies.partition(), NONE));
-            let record = record.encode(0).map_err(|error| io::Error::other(error.to_string()))?;
+            let broker_id = NONE;
+            let version = 0;
+            let record = RemoteLogRecord::RemoteLogSegmentMetadata(
+                copy.record(copies.partition(), broker_id),
+            )
+            .encode(version)
+            .map_err(|error| io::Error::other(error.to_string()))?;
             bytes.extend((record.len() as u32).to_be_bytes());
             bytes.extend_from_slice(&record);
         }
@@ -58,6 +64,7 @@ pub(super) fn read(
     number: PartitionId,
 ) -> Option<Catalog> {
     let mut bytes = Bytes::from(files.read(&path(dir, number)).ok()?);
+    // Each `try_get` consumes its field, so the checksum covers all that follows the crc.
     let is_valid = bytes.try_get_u32().ok()? == checksum(&bytes)
         && bytes.try_get_u8().ok()? == VERSION
         && bytes.try_get_u128().ok()?.to_be_bytes() == *topic_id.as_bytes();

@@ -1,6 +1,10 @@
 //! The shared objects that stray logs refer to. The metadata does not list such a log, but the metadata may be older
 //! than the log, or come from new controllers. So the objects stay for as long as the directory does. The same
 //! holds for references that were cut from a log, and may have been acknowledged.
+//!
+//! A *stray* is a log directory that no replica uses any more, and that was *set aside* under
+//! another name. *Shared objects* hold the batches of diskless topics, whose logs have only
+//! references to them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -33,6 +37,7 @@ impl Strays {
         is_diskless: impl Fn(&TopicPartition) -> Option<bool>,
     ) -> Result<Needs, String> {
         let mut present = find_set_aside(files, dirs, is_diskless)?;
+        // Update the cache: forget the directories that are gone, and read the new ones.
         self.0.retain(|path, _| present.contains(path));
 
         present.sort();
@@ -57,7 +62,9 @@ impl Strays {
     }
 }
 
-/// Lists the stray directories, and the folders of cut records in them and in diskless logs.
+/// Lists the stray directories in the log directories `dirs`, and the folders of truncated records
+/// in them and in diskless logs. Fails if a partition's directory belongs to no replica, for which
+/// `is_diskless` returns `None`.
 fn find_set_aside(
     files: &dyn Files,
     dirs: &[PathBuf],
@@ -81,6 +88,7 @@ fn find_set_aside(
                 _ => continue,
             }
 
+            // Both a stray and a diskless log may have folders with truncated records.
             let inside =
                 files.list(&path).map_err(|error| format!("{}: {error}", path.display()))?;
             let cuts = inside

@@ -62,6 +62,7 @@ impl Tiering {
     /// broker has read them back. Retriable errors are retried until the timeout. After an error
     /// the records may or may not be there.
     async fn write(&self, id: TopicIdPartition, records: &[RemoteLogRecord]) -> Result<(), String> {
+        // The partition of `__remote_log_metadata` that has the records of `id`.
         let number = self.tier().catalog_of(&id);
         let mut batch = BatchBuilder::new();
         for record in records {
@@ -70,6 +71,7 @@ impl Tiering {
         }
         let batch = batch.build();
 
+        // If the time runs out, the last retriable error is the one to report.
         let mut last_error = ErrorCode::RequestTimedOut;
         let writing = async {
             let mut backoff = BACKOFF;
@@ -83,7 +85,8 @@ impl Tiering {
                 }
                 sleep(backoff.next_delay()).await;
             };
-            self.tier().until_read(number, base_offset + records.len() as Offset - 1).await;
+            let last_offset = base_offset + records.len() as Offset - 1;
+            self.tier().until_read(number, last_offset).await;
             Ok(())
         };
 

@@ -60,12 +60,15 @@ pub(crate) fn plan(copies: &RemoteSegments, leader: &Leader, now: Millis) -> Pla
     let total_bytes =
         leader.only_local_bytes + chain.iter().map(|(_, _, bytes)| bytes).sum::<u64>();
 
+    // Delete from the oldest segment on. A negative `retention.bytes` is no limit, and leaves no
+    // excess.
     let (_, retention_bytes) = leader.retention;
     let mut excess = total_bytes.saturating_sub(u64::try_from(retention_bytes).unwrap_or(u64::MAX));
     let mut log_start = leader.log_start;
     for (copy, end, bytes) in chain {
         // A segment is deleted by size only if the remaining log is still at least `retention.bytes` large.
-        if !is_too_old(copy, leader, now) && (excess == 0 || excess < bytes) {
+        let is_beyond_size = excess > 0 && excess >= bytes;
+        if !is_too_old(copy, leader, now) && !is_beyond_size {
             break;
         }
         excess = excess.saturating_sub(bytes);
@@ -101,6 +104,8 @@ fn is_doomed(
         // The segment is from a later leader, of which this leader has not heard yet.
         return false;
     }
+    // A deliberate bug, which the simulator must find: a segment goes when only its start has
+    // expired.
     let last =
         if faults::is_planted("copy-expired-early") { copy.start_offset } else { copy.end_offset };
     if last < log_start {
@@ -118,9 +123,10 @@ fn is_doomed(
             leader.given_up.contains(&copy.id)
                 || (is_old && copies.copied_until(offsets, &leader.epochs) > copy.end_offset)
         }
-        // A segment of a diverged history stays for as long as its records would have, or until the log start is past
-        // its epochs and its beginning. A leader that has lost its disk knows none of the epochs, and the remote
-        // segments are all that is left.
+        // The segment is of a diverged history: its leader epochs are not those of this log. It
+        // stays for as long as its records would have, or until the log start is past its epochs
+        // and its beginning. It must not go at once: a leader that has lost its disk knows none of
+        // the epochs, and the remote segments are then all that is left.
         RemoteSegmentState::Finished if !copy.agrees_behind(log_start, &leader.epochs) => {
             let first = leader.epochs.earliest().filter(|first| first.start_offset <= log_start);
             let is_forgotten = first.is_some_and(|first| copy.last_epoch() < first.epoch);
