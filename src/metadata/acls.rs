@@ -191,14 +191,16 @@ impl AclsImage {
         self.by_kind.get(&resource_type)
     }
 
-    /// The ACLs of `principal` with exactly this operation and kind of resource, and with `name` in their pattern, if
-    /// it is given.
+    /// Returns the ACLs of `principal` with exactly this operation and type of resource, each with
+    /// its id. If `name` is given, returns only those whose pattern has exactly that name.
     pub fn of<'a>(
         &'a self,
         principal: &'a str,
         (operation, resource_type): (i8, i8),
         name: Option<&'a str>,
     ) -> impl Iterator<Item = (&'a Uuid, &'a Arc<Acl>)> {
+        // The ACLs are sorted by these fields, so the matches are a range. `first` sorts at its
+        // beginning.
         let resource_name = name.unwrap_or_default().to_owned();
         let first = Acl {
             principal: principal.to_owned(),

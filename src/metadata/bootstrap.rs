@@ -73,6 +73,7 @@ pub fn read(files: &dyn Files, dir: &Path) -> Result<Vec<MetadataRecord>, Error>
             tracing::warn!(path = %path.display(), %error, "the bootstrap metadata file is damaged; ignoring it, because the metadata log has already begun");
             continue;
         }
+        // A snapshot may have only the quorum's control records. The other file is then tried.
         if !records.is_empty() {
             return Ok(records);
         }

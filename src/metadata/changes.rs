@@ -51,7 +51,8 @@ impl Changes {
         *self == Self::default()
     }
 
-    /// Compares two images, for a snapshot that replaces an image.
+    /// Finds what differs between the metadata images `old` and `new`, by comparing all of them.
+    /// This is for a snapshot that replaces an image, where there are no records to tell.
     pub fn between(old: &Image, new: &Image) -> Self {
         let mut changes = Self {
             brokers: differing_keys(&old.cluster.brokers, &new.cluster.brokers),
@@ -63,6 +64,7 @@ impl Changes {
         };
         changes.compare_topics(old, new);
 
+        // For each kind, look at the entries of both images, so that removed ones are found too.
         changes.features = old
             .features
             .iter()
@@ -71,6 +73,7 @@ impl Changes {
             .filter(|name| old.features.level(name) != new.features.level(name))
             .map(str::to_owned)
             .collect();
+
         changes.configs = old
             .configs
             .iter()
@@ -78,6 +81,7 @@ impl Changes {
             .filter(|(kind, name, _)| old.configs.get(*kind, name) != new.configs.get(*kind, name))
             .map(|(kind, name, _)| ConfigResource::new(kind, &**name))
             .collect();
+
         changes.client_quotas = old
             .client_quotas
             .iter()
@@ -86,6 +90,7 @@ impl Changes {
             .filter(|entity| old.client_quotas.get(entity) != new.client_quotas.get(entity))
             .cloned()
             .collect();
+
         changes.scram = old
             .scram
             .iter()
@@ -111,6 +116,7 @@ impl Changes {
                 self.topics.insert(topic.id, topic.partitions.iter().map(|(id, _)| id).collect());
                 continue;
             };
+            // Images share the topics that have not changed.
             if Arc::ptr_eq(before, topic) {
                 continue;
             }

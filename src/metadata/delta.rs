@@ -61,7 +61,8 @@ impl Delta {
         (Image { provenance, ..self.image }, self.changes)
     }
 
-    /// Applies one record. Records of transactions have no effect here: see `Loader`.
+    /// Applies one record of the metadata log to the image, and notes what it changes. Fails with
+    /// `Corrupt` if the record contradicts the image.
     pub fn replay(&mut self, record: &MetadataRecord) -> Result<(), Error> {
         match record {
             MetadataRecord::RegisterBroker(record) => self.register_broker(record),
@@ -71,17 +72,20 @@ impl Delta {
             MetadataRecord::Config(record) => self.config(record),
             MetadataRecord::PartitionChange(record) => self.partition_change(record)?,
             MetadataRecord::AccessControlEntry(record) => self.access_control_entry(record),
+
             MetadataRecord::FenceBroker(record) => {
                 self.broker(record.id, record.epoch, "FenceBrokerRecord")?.fenced = true;
             }
             MetadataRecord::UnfenceBroker(record) => {
                 self.broker(record.id, record.epoch, "UnfenceBrokerRecord")?.fenced = false;
             }
+
             MetadataRecord::RemoveTopic(record) => self.remove_topic(record.topic_id)?,
             MetadataRecord::DelegationToken(record) => self.delegation_token(record),
             MetadataRecord::UserScramCredential(record) => self.user_scram_credential(record),
             MetadataRecord::FeatureLevel(record) => self.feature_level(record)?,
             MetadataRecord::ClientQuota(record) => self.client_quota(record),
+
             MetadataRecord::ProducerIds(record) => {
                 self.image.next_producer_id = record.next_producer_id;
                 self.changes.producer_ids = true;
@@ -92,6 +96,7 @@ impl Delta {
             MetadataRecord::BrokerRegistrationChange(record) => {
                 self.broker_registration_change(record)?
             }
+
             MetadataRecord::RemoveUserScramCredential(record) => {
                 self.image.scram.remove(record.mechanism, &record.name);
                 self.changes.scram.insert((record.mechanism, record.name.clone()));
@@ -100,12 +105,14 @@ impl Delta {
                 self.image.delegation_tokens.remove(&record.token_id);
                 self.changes.delegation_tokens.insert(record.token_id.clone());
             }
+
             MetadataRecord::RegisterController(record) => self.register_controller(record),
             MetadataRecord::ClearElr(record) => self.clear_elr(record)?,
             MetadataRecord::UnregisterController(record) => {
                 self.image.cluster.controllers.remove(&record.controller_id);
                 self.changes.controllers.insert(record.controller_id);
             }
+            // These change no metadata. The `Loader` handles the records of transactions.
             MetadataRecord::NoOp(_)
             | MetadataRecord::ZkMigrationState(_)
             | MetadataRecord::BeginTransaction(_)
@@ -115,6 +122,7 @@ impl Delta {
         Ok(())
     }
 
+    /// Adds a broker's registration, in place of any earlier one with its id.
     fn register_broker(&mut self, record: &RegisterBrokerRecord) {
         let broker = BrokerRegistration {
             id: record.broker_id,
@@ -169,7 +177,8 @@ impl Delta {
         Ok(Arc::make_mut(broker))
     }
 
-    /// Applies the fields of the record that are set. In the two state fields, 0 means no change.
+    /// Applies the fields of the record that are set. In the two state fields, 1 sets the state and
+    /// 0 means no change; −1 unfences the broker.
     fn broker_registration_change(
         &mut self,
         record: &BrokerRegistrationChangeRecord,
@@ -302,7 +311,10 @@ impl Delta {
                 leader_recovery_state: recovery_state(record.leader_recovery_state)?,
                 leader_epoch: record.leader_epoch,
                 partition_epoch: record.partition_epoch,
+                // The record tells nothing of earlier elections, so any of them may have lost
+                // records.
                 clean_since: CleanSince(record.leader_epoch),
+                // Vltava's own state travels in tagged fields, which Kafka ignores.
                 inherited: Inherited::of(&record.unknown_tags),
             },
         );
@@ -341,7 +353,7 @@ impl Delta {
 
         for id in ids {
             let Some(topic) = self.image.topics.by_id(id) else { continue };
-            let partitions: Vec<_> = topic
+            let to_clear: Vec<_> = topic
                 .partitions
                 .iter()
                 .filter(|(_, partition)| {
@@ -349,14 +361,14 @@ impl Delta {
                 })
                 .map(|(id, _)| id)
                 .collect();
-            for partition in partitions {
+            for number in to_clear {
                 let topic = self.topic_to_change(id, "ClearElrRecord")?;
-                if let Some(partition) = topic.partitions.get_mut(partition) {
+                if let Some(partition) = topic.partitions.get_mut(number) {
                     partition.elr.clear();
                     partition.last_known_elr.clear();
                     partition.partition_epoch = partition.partition_epoch.wrapping_add(1);
                 }
-                self.note_partition_changed(id, partition);
+                self.note_partition_changed(id, number);
             }
         }
         Ok(())
@@ -469,6 +481,7 @@ pub fn merge(
     partition: &mut PartitionRegistration,
     record: &PartitionChangeRecord,
 ) -> Result<(), Error> {
+    // Remember the epoch of the last election that may have lost committed records.
     if may_lose_records(partition, record) {
         partition.clean_since = CleanSince(partition.leader_epoch.wrapping_add(1));
     }
@@ -500,6 +513,7 @@ pub fn merge(
         partition.leader = record.leader;
         partition.leader_epoch = partition.leader_epoch.wrapping_add(1);
     }
+    // −1 means no change.
     if record.leader_recovery_state != -1 {
         partition.leader_recovery_state = recovery_state(record.leader_recovery_state)?;
     }

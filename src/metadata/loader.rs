@@ -36,7 +36,9 @@ impl Loader {
         self.before.is_some()
     }
 
-    /// Replays one record.
+    /// Applies one committed record to the pending delta, or begins, ends or aborts a transaction.
+    /// Fails with `Corrupt` if the record contradicts the image, or transactions are not properly
+    /// paired.
     pub fn replay(&mut self, record: &MetadataRecord) -> Result<(), Error> {
         let delta = self.delta.get_or_insert_with(|| Box::new(Delta::new(&self.image)));
         match record {
@@ -47,6 +49,7 @@ impl Loader {
                 self.before = Some(delta.clone());
                 Ok(())
             }
+            // The transaction's records are in the delta already, so only the copy is dropped.
             MetadataRecord::EndTransaction(_) => match self.before.take() {
                 Some(_) => Ok(()),
                 None => Err(mismatch("ends without having begun")),

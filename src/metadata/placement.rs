@@ -150,13 +150,16 @@ impl Racks {
         Self { racks, unfenced, round: 1, since_shuffle: 0, offset }
     }
 
-    /// The replicas of one partition. The caller has checked that there are enough brokers, and that one is unfenced.
+    /// Chooses the `factor` replicas of the next partition, the leader first. The caller has
+    /// checked that there are enough brokers, and that one is unfenced.
     fn place(&mut self, factor: usize, random: &mut Random) -> Vec<NodeId> {
+        // Shuffle each time that every unfenced broker has led once.
         if self.since_shuffle == self.unfenced && self.unfenced > 1 {
             self.shuffle(random);
             self.since_shuffle = 0;
         }
 
+        // The leader is from the first rack, in this round's order, that has an unfenced broker.
         let count = self.racks.len();
         self.offset %= count;
         let (leader_rack, leader) = (0..count)
@@ -164,6 +167,7 @@ impl Racks {
             .find_map(|index| Some((index, self.racks.get_mut(index)?.unfenced.next(self.round)?)))
             .expect("each round sees every unfenced broker, and there is one");
 
+        // The followers come from the racks in turn, one from each in a pass.
         let mut replicas = vec![leader];
         let mut skip = Some(leader_rack);
         let mut index = self.offset;

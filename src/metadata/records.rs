@@ -79,7 +79,9 @@ impl Image {
         records
     }
 
-    /// As `to_records`, one record at a time, so that a snapshot of a large cluster need not fit into memory twice.
+    /// Calls `write` with each of the records that build this image from an empty one, as a cluster
+    /// at `version` writes them. They are not collected, so that a snapshot of a large cluster need
+    /// not fit into memory twice.
     pub(crate) fn visit_records(
         &self,
         version: MetadataVersion,
@@ -103,6 +105,7 @@ impl Image {
         self.write_configs(&mut write);
         self.write_quotas(&mut write);
         if self.next_producer_id > 0 {
+            // The image knows only the next id, and not which broker took the last block.
             write(MetadataRecord::ProducerIds(ProducerIdsRecord {
                 broker_id: NONE,
                 broker_epoch: -1,
@@ -211,6 +214,7 @@ pub fn partition_record(
     version: MetadataVersion,
     with_elr: bool,
 ) -> PartitionRecord {
+    // Both lists are optional fields, which are null instead of empty.
     let elr_field = |list: &Vec<_>| (with_elr && !list.is_empty()).then(|| list.clone());
     let with_directories = version.is_directory_assignment_supported();
     PartitionRecord {
@@ -227,6 +231,7 @@ pub fn partition_record(
         directories: if with_directories { partition.directories.clone() } else { Vec::new() },
         eligible_leader_replicas: elr_field(&partition.elr),
         last_known_elr: elr_field(&partition.last_known_elr),
+        // Vltava's own state travels in tagged fields, which Kafka ignores.
         unknown_tags: partition.inherited.map(Inherited::to_tags).unwrap_or_default(),
     }
 }

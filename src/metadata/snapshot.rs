@@ -144,6 +144,7 @@ impl SnapshotWriter {
 
     /// The bytes of the snapshot.
     pub fn finish(mut self) -> Bytes {
+        // A deliberate bug, which the simulator must find: the last batch is dropped.
         if !faults::is_planted("snapshot-without-tail") {
             self.flush();
         }
@@ -199,8 +200,8 @@ pub fn encode(image: &Image, contents: &Contents, now: Millis) -> Result<Bytes, 
     Ok(writer.finish())
 }
 
-/// Decodes a snapshot and passes each record to `visit`. Fails if the snapshot is damaged or
-/// incomplete.
+/// Decodes a snapshot, and passes each metadata record to `visit`. Returns what its control records
+/// say. Fails if the snapshot is damaged or incomplete.
 pub fn decode(
     bytes: &[u8],
     mut visit: impl FnMut(MetadataRecord) -> Result<(), Error>,
@@ -208,6 +209,7 @@ pub fn decode(
     let mut contents = Contents::default();
     let mut has_header = false;
     let mut has_footer = false;
+    // The base offset and the epoch that the next batch must have.
     let mut expected = None;
     let mut batches = split(bytes);
     for batch in &mut batches {
@@ -238,6 +240,7 @@ pub fn decode(
     if !has_footer {
         return Err(corrupt("it ends without a footer"));
     }
+    // Bytes that are no whole batch end the loop without an error.
     if batches.position() != bytes.len() {
         return Err(corrupt("there is data after the footer"));
     }
@@ -255,6 +258,7 @@ fn decode_control(
     for record in batch.payload(BATCH_UNPACKED_MAX).map_err(corrupt)?.records() {
         let record = record.map_err(corrupt)?;
         let value = record.value.unwrap_or_default();
+
         match ControlType::parse(record.key).map_err(corrupt)? {
             ControlType::SnapshotHeader if !*has_header => {
                 let header: SnapshotHeaderRecord = parse(value)?;
@@ -266,6 +270,7 @@ fn decode_control(
             }
             ControlType::KraftVoters => contents.voters = Some(parse(value)?),
             ControlType::SnapshotFooter => {
+                // The footer has nothing of use, and is parsed only to check it.
                 parse::<SnapshotFooterRecord>(value)?;
                 *has_footer = true;
             }

@@ -71,8 +71,11 @@ impl SnapshotBackup {
         let mut db = self.db.lock();
         // A closed database with leftover blobs is not even opened.
         if db.is_some() || !self.has_blobs() {
-            match self.with_database(&mut db, |db| parts.save(db).and_then(|()| db.size_on_disk()))
-            {
+            let saved = self.with_database(&mut db, |db| {
+                parts.save(db)?;
+                db.size_on_disk()
+            });
+            match saved {
                 Ok(size) if size <= GROWTH_MAX * snapshot.len() as u64 + SLACK_BYTES => {
                     return Ok(());
                 }
@@ -86,6 +89,7 @@ impl SnapshotBackup {
             }
         }
 
+        // Rebuild the database from nothing. It is closed before its files are removed.
         *db = None;
         std::fs::remove_dir_all(&self.path).map_err(Error::io(self.path.display()))?;
         self.with_database(&mut db, |db| parts.save(db))
@@ -131,8 +135,9 @@ impl SnapshotBackup {
         config.open()
     }
 
-    /// Runs `work` with the database in `open`, which is opened if necessary, and closed after an
-    /// error. sled panics over damaged files, so a panic is an error too.
+    /// Runs `work` with the sled database. `open` holds the database between calls: it is opened if
+    /// `open` is `None`, and is closed after an error. sled panics over damaged files, so a panic
+    /// is an error too.
     fn with_database<T>(
         &self,
         open: &mut Option<sled::Db>,
@@ -287,6 +292,7 @@ impl Parts {
         let mut acls = Vec::new();
         let acl_tree = db.open_tree("acls")?;
         for acl in &acl_tree {
+            // In the other format the pieces have everything, and any ACLs here are leftovers.
             if format != WITHOUT_ACLS {
                 break;
             }

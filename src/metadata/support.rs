@@ -368,6 +368,7 @@ impl Ability {
                 if let Some(topic) = first_resource(image, ResourceType::TOPIC, needs) {
                     return Some(format!("topic '{topic}'"));
                 }
+                // The broker with the empty name stands for the defaults of all brokers.
                 let defaults = image.configs.get(ResourceType::BROKER, "")?;
                 needs(defaults).then(|| "the brokers' defaults".to_owned())
             }
@@ -375,11 +376,16 @@ impl Ability {
                 let group = first_resource(image, ResourceType::GROUP, needs)?;
                 Some(format!("group '{}'", group.escape_debug()))
             }
+
+            // A mirror copies topics from another cluster, over a link.
             Usage::Mirror => Some(format!("topic '{}'", mirrors::any_mirrored(image)?)),
             Usage::Link => {
                 let link = mirrors::links(image).into_iter().find(Link::is_of_platforms)?;
                 Some(format!("the cluster mirror '{}'", link.name))
             }
+
+            // A switch moves clients to the other cluster of a link. It fences topics against
+            // writes meanwhile, and redirects the clients afterwards.
             Usage::Switch => {
                 if let Some((topic, _)) = switches::fences(image).next() {
                     return Some(format!("topic '{}'", topic.name));
@@ -388,6 +394,8 @@ impl Ability {
                     switches::moved(image).or_else(|| Some(switches::under_way(image)?.1))?;
                 Some(format!("the switch of the cluster mirror '{}'", switch.link))
             }
+
+            // Here a group is one of users, not of consumers.
             Usage::GroupDenial if config.authorizer_groups_enable() => {
                 let denial = image.acls.by_id().values().find(|acl| acl.is_group_denial())?;
                 Some(format!("the ACLs of {}", denial.principal.escape_debug()))

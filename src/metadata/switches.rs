@@ -1,4 +1,6 @@
-//! Switches between clusters in the metadata, beside the entries of [`crate::mirrors`]:
+//! A *switch* moves a cluster's clients to another cluster that mirrors its topics. While it is
+//! under way, the topics are *fenced* against writes. Switches are stored in the metadata, beside
+//! the entries of [`crate::mirrors`]:
 //!
 //! ```text
 //! vltava.mirror:switch:<id of the other cluster>   the latest switch with it
