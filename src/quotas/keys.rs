@@ -56,7 +56,8 @@ fn is_host_label(label: &str) -> bool {
     (1..=63).contains(&label.len()) && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
 }
 
-/// Checks a quota for an address, or for a user or client id.
+/// Checks that `key` is a quota that may be set, and that `value` is in its range. The quota is for
+/// an IP address if `for_addresses` is set, and otherwise for a user or client id.
 ///
 /// # Errors
 /// `INVALID_REQUEST`, with Kafka's message.
@@ -81,6 +82,7 @@ pub fn check(for_addresses: bool, key: &str, value: f64) -> Result<(), ApiError>
     if value > max {
         return invalid(format!("Proposed value for {key} is too large for {article}."));
     }
+    // All values arrive as floats, so a whole number may have a tiny rounding error.
     if (value % 1.0).abs() > 1e-6 {
         return invalid(format!("{key} cannot be a fractional value."));
     }
