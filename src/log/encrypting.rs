@@ -117,7 +117,9 @@ impl Log {
         // secrets.
         if keys.master.is_none() && (newest.is_some() || keys.has_damaged) {
             let text = format!(
-                "{} is encrypted, and neither encryption.key nor its data keys name a master key: set encryption.key, to none for plain records",
+                "{} is encrypted, but neither encryption.key nor its data keys name a \
+                     master key: set encryption.key to the name of a master key, or to none to \
+                     write unencrypted records",
                 self.topic_partition
             );
             return Err(ApiError::new(ErrorCode::KafkaStorageError, text).into());
@@ -171,7 +173,8 @@ impl Log {
             && self.kept_master.is_none()
         {
             tracing::warn!(partition = %self.topic_partition, %master,
-                "encryption.key is missing, so the log keeps its master key: set it again, to none for plain records");
+                "encryption.key is missing, so the log goes on using its last master key: \
+                     set encryption.key again, or set it to none to write unencrypted records");
         }
         self.kept_master = fallback;
 

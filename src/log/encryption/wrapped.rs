@@ -96,7 +96,7 @@ fn key_from_answer(bytes: &[u8]) -> Result<Key, Failure> {
     Key::try_from(bytes)
         .ok()
         .or_else(|| parse_key(std::str::from_utf8(bytes).ok()?))
-        .ok_or_else(|| Failure::Unknown("Vault's answer is no key of 32 bytes".to_owned()))
+        .ok_or_else(|| Failure::Unknown("Vault's answer has no key of 32 bytes".to_owned()))
 }
 
 fn digest_of(key: &Key) -> Vec<u8> {

@@ -65,7 +65,8 @@ impl Leftover {
             let header = Header::decode(&bytes).map_err(|version| {
                 let path = path.display();
                 Error::Config(format!(
-                    "{path} has version {version}: start and stop the release that wrote it"
+                    "{path} has version {version}, which this release cannot read: start \
+                         the release that wrote it, and stop it cleanly"
                 ))
             })?;
             halves.push((header, path, bytes));

@@ -182,7 +182,11 @@ impl Replay {
         let mut pending = pending.lock();
         let Some(writes) = &*pending else { return Ok(()) };
         if self.needs_recovery() {
-            return Err(io::Error::other(format!("{} must be opened first", path.display())));
+            return Err(io::Error::other(format!(
+                "{} must be opened first, so that its records are recovered from the damaged \
+                 journal",
+                path.display()
+            )));
         }
         if !fill(&*self.files, path, &writes.intact, self.is_trusted)? {
             self.keep_lost_batches(

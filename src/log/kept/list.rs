@@ -51,7 +51,8 @@ impl LogManager {
         if kept.is_unreadable
             && !folders.iter().any(|listed| listed.is_unreadable && listed.path == kept.path)
         {
-            tracing::warn!(folder = %kept.path.display(), "a note for undo is damaged or of a later release: its folder is kept, but cannot be restored");
+            tracing::warn!(folder = %kept.path.display(), "the file that describes a deletion for undo is damaged, or was written by a \
+                 later release: the records in its folder are kept, but cannot be restored");
         }
         folders.retain(|listed| listed.path != kept.path);
         folders.push(kept);

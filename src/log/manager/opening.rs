@@ -161,7 +161,8 @@ impl LogManager {
             .find(|entry| entry.name != own_name && entry.name.eq_ignore_ascii_case(&own_name))
         {
             Some(Entry { name, .. }) => Err(Error::Config(format!(
-                "{} ignores case, so {own_name} cannot be stored beside {name}",
+                "the file system of {} ignores case, so {own_name} cannot be stored beside \
+                     {name}: use a file system that distinguishes case, or another topic name",
                 dir.path.display()
             ))),
             None => Ok(()),

@@ -67,7 +67,8 @@ impl LogManager {
     /// Moves the notes out of a partition's directory before the replica leaves that disk. Waits for the disk.
     pub(crate) fn leave_notes(&self, log_dir: usize, partition: &TopicPartition) {
         if let Err(error) = self.move_notes(log_dir, partition) {
-            tracing::warn!(partition = %partition, %error, "the notes for undo go with a replica that moves");
+            tracing::warn!(partition = %partition, %error, "cannot keep the descriptions of earlier deletions while a replica leaves this \
+                 disk: vltava undo will not know what it had deleted");
         }
     }
 

@@ -344,7 +344,7 @@ impl LogManager {
             return self.install(log_dir, &staging, target);
         }
         Err(Error::Io(io::Error::other(
-            "the log gives up segments faster than they can be gathered",
+            "the log deletes segments faster than they can be copied for the restore",
         )))
     }
 
