@@ -138,10 +138,9 @@ impl Erasure {
 
         // One regular expression finds any of the values within a text.
         let pattern = Vec::from_iter(values.iter().map(|value| regex::escape(value))).join("|");
-        let pattern = RegexBuilder::new(&pattern)
-            .size_limit(PATTERN_BYTES_MAX)
-            .build()
-            .map_err(|_| "there are too many values for one erasure")?;
+        let pattern = RegexBuilder::new(&pattern).size_limit(PATTERN_BYTES_MAX).build().map_err(
+            |_| "there are too many values for one erasure: divide them among several erasures",
+        )?;
 
         let values = Arc::new(Values {
             texts: values.iter().map(|value| value.clone().into()).collect(),
@@ -173,9 +172,11 @@ impl Erasure {
             if leaves.iter().all(|(_, is_number)| *is_number)
                 && self.values.numbers.len() < self.values.texts.len()
             {
-                return Err(
-                    format!("{path} has whole numbers, and one of the values is none").into()
-                );
+                return Err(format!(
+                    "the column {path} has whole numbers, but one of the values is not a \
+                         whole number"
+                )
+                .into());
             }
             ids.extend(leaves.iter().map(|(id, _)| id));
         }
@@ -318,7 +319,10 @@ impl<E: Entries> Table<'_, E> {
         // Collect the names of all files that the one remaining snapshot uses.
         let only = match &self.metadata.snapshots[..] {
             [only] if !self.entry.is_external => only,
-            _ => return Err("another broker has changed it meanwhile".into()),
+            _ => return Err(
+                "another broker has changed the table during the erasure: order the erasure again"
+                    .into(),
+            ),
         };
         let mut needed = BTreeSet::<Box<str>>::from([file_name(&only.manifest_list).into()]);
         for manifest in self.manifests().await? {

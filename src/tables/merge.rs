@@ -163,7 +163,8 @@ impl<E: Entries> Table<'_, E> {
                 if file.schema() != schema {
                     return Err(damaged(
                         &live.file.file_path,
-                        "it has other columns than its name says",
+                        "its columns differ from those of the other files to merge, although \
+                         its name says that they are the same",
                     ));
                 }
                 // The writer moves to a worker thread for the copy, and comes back.
@@ -184,7 +185,9 @@ impl<E: Entries> Table<'_, E> {
             change.added.push(upload.finish(merged).await?.in_day(change.removed[0].day()));
         }
         if change.added.first().map_or(0, |file| file.record_count) != expected_rows {
-            return Err("the files to merge have other rows than their manifest says".into());
+            return Err(
+                "the files to merge have another number of rows than their manifest says".into()
+            );
         }
         Ok(change)
     }

@@ -92,7 +92,7 @@ async fn set_properties(
 ) -> Result<String> {
     for (name, value) in properties {
         if is_fixed(name) {
-            return Err(format!("{name} is no property that can be set").into());
+            return Err(format!("there is no property {name} that an operator may set").into());
         }
         if [MERGES, COLLECTS].contains(&&**name) && !["true", "false", ""].contains(&&**value) {
             return Err(format!("{name} must be true or false").into());
@@ -139,7 +139,9 @@ async fn move_to_remote(table: &mut Open<'_>, executes: bool) -> Result<String> 
     // For a table that has moved already, only the report is left.
     if !table.entry.is_external {
         if remote.load(&name).await?.is_some() {
-            return Err("the other catalog has a table of that name".into());
+            return Err(
+                "the catalog of iceberg.catalog.uri already has a table of that name".into()
+            );
         }
         if !executes {
             return Ok(format!(
@@ -157,7 +159,7 @@ async fn move_to_remote(table: &mut Open<'_>, executes: bool) -> Result<String> 
             Entry { is_external: true, claimed: Some(table.mark.sequence), ..table.entry.clone() };
         catalog.entries.swap(&name, Some(&table.entry), &moving).await?;
         if !Table::open(catalog, &name).await?.entry.is_external {
-            return Err("the other catalog has not taken it".into());
+            return Err("the catalog of iceberg.catalog.uri has not registered the table".into());
         }
     }
     Ok(format!("{name} is in the catalog of iceberg.catalog.uri.\n"))

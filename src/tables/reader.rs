@@ -113,7 +113,7 @@ impl<'a> Reader<'a> {
                         );
                     }
                     Err(error) | Ok(Some(Err(error))) => reader.fail(led, error),
-                    _ => reader.fail(led, "its leader names no end"),
+                    _ => reader.fail(led, "its leader has not reported an end offset"),
                 }
             }
         }

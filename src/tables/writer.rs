@@ -202,7 +202,9 @@ impl Writer {
                 Table::begin(&shared.catalog, &self.name, kind, moment(context).now).await?;
             if !matches_mode(&table.mark) {
                 return Err(
-                    "a table cannot change to or from iceberg.mode=last: begin again".into()
+                    "an existing table cannot change to or from iceberg.mode=last: set the \
+                         mode back, or begin again with a new table (see docs/tables.md)"
+                        .into(),
                 );
             }
             if table.entry.topic_id != topic.id {

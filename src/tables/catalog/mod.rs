@@ -85,7 +85,9 @@ impl<E: Entries> Catalog<E> {
             let back = Entry { is_external: false, claimed: None, ..entry.clone() };
             self.entries.swap(name, Some(&entry), &back).await?;
             own::announce(&self.folder(&entry), file).await?;
-            return Err(registered.err().unwrap_or_else(|| "the catalog has not taken it".into()));
+            return Err(registered.err().unwrap_or_else(|| {
+                "the catalog of iceberg.catalog.uri has not registered the table".into()
+            }));
         }
 
         own::announce(&self.folder(&entry), own::MOVED).await?;
