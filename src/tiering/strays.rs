@@ -79,7 +79,10 @@ fn find_set_aside(
                 Directory::Stray(_) => paths.push(path.clone()),
                 Directory::Partition(partition) if partition.topic != METADATA_TOPIC => {
                     let Some(is_diskless) = is_diskless(&partition) else {
-                        return Err(format!("the directory {partition} belongs to no replica"));
+                        return Err(format!(
+                            "the log directory has a folder for {partition}, but this broker \
+                             has no replica of that partition"
+                        ));
                     };
                     if !is_diskless {
                         continue;
