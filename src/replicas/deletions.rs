@@ -1,10 +1,14 @@
-//! Whether a broker may delete by itself, and by which time. Everything that expires asks here.
+//! Whether a broker may delete expired data, and the time by which it judges what has expired.
+//! Everything that expires asks here.
 //!
-//! The *agreed time* is the latest that a majority of the compared clocks have reached, this node's among them. Others'
-//! clocks are kept as distances from the monotonic time, so a jump of this node's clock is outvoted at once.
+//! The *agreed time* is the latest time that a majority of the compared clocks have reached, this
+//! node's among them. The other nodes' clocks are kept as distances from the monotonic time, so a
+//! jump of this node's wall clock is outvoted at once.
 //!
-//! * Ages are measured at the earlier of the node's time and the agreed time: a clock that is ahead deletes nothing.
-//! * Stored times are the later of both: a clock that is behind makes nothing look old to the others.
+//! * Ages are measured at the earlier of the node's time and the agreed time, so a clock that is
+//!   ahead deletes nothing early.
+//! * Stored timestamps are the later of both, so a clock that is behind makes nothing look old to
+//!   the other nodes.
 //!
 //! A node that has nobody to compare with goes by its own clock. `node::survey` asks the others.
 
@@ -17,16 +21,17 @@ use vltava_config::Config;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::Millis;
 
-/// Stored times are those of the node's own clock, unless that is further behind.
+/// Stored timestamps come from the node's own clock, unless it is further behind than this.
 const BEHIND_MAX_MS: Millis = 2_000;
 
-/// The brake and the time of a broker's deletions.
+/// Decides whether a broker's automatic deletions are paused, and which time they go by.
 #[derive(Debug)]
 pub struct Deletions {
     config: Option<Arc<ArcSwap<Config>>>,
     /// Whether the broker has caught up with the metadata. Before that, it may not know of a pause.
     has_begun: AtomicBool,
-    /// How far the others' clocks are ahead of the monotonic time, ascending; none while none of them has answered.
+    /// How far each other node's clock is ahead of the monotonic time, in ascending order. `None`
+    /// until another node has answered.
     others: ArcSwapOption<Vec<Millis>>,
 }
 
@@ -38,7 +43,8 @@ impl Default for Deletions {
 }
 
 impl Deletions {
-    /// The deletions of a broker that starts: they wait for [`Deletions::begin`] and [`Deletions::compare_with`].
+    /// Creates the state of a starting broker. Nothing expires before [`Deletions::begin`] and
+    /// [`Deletions::compare_with`] have been called.
     pub fn new(config: Arc<ArcSwap<Config>>) -> Self {
         Self { config: Some(config), has_begun: false.into(), others: ArcSwapOption::empty() }
     }
@@ -48,19 +54,22 @@ impl Deletions {
         self.has_begun.store(true, Ordering::Release);
     }
 
-    /// Sets how far each other clock is ahead of the monotonic time; none if there are others, but they are unknown.
+    /// Sets how far each other node's clock is ahead of the monotonic time. `None` means that there
+    /// are other nodes, but their clocks are unknown.
     pub fn compare_with(&self, mut others: Option<Vec<Millis>>) {
-        others.iter_mut().for_each(|all| all.sort_unstable());
+        if let Some(distances) = &mut others {
+            distances.sort_unstable();
+        }
         self.others.store(others.map(Arc::new));
     }
 
-    /// Whether all deletions that nobody has ordered must wait.
+    /// Whether automatic deletions must wait. Those that a user has ordered are not affected.
     pub fn is_paused(&self) -> bool {
         !self.has_begun.load(Ordering::Acquire)
             || self.config.as_ref().is_some_and(|config| config.load().deletions_paused())
     }
 
-    /// The node's own time and the agreed time; none until another node has answered.
+    /// Returns the node's own time and the agreed time, or `None` until another node has answered.
     pub fn times(&self, clock: &Clock) -> Option<(Millis, Millis)> {
         let others = self.others.load();
         let own = clock.now();
@@ -69,10 +78,13 @@ impl Deletions {
             return Some((own, own));
         }
         let others = others.as_deref()?;
-        // The lower median of all is the own time, held between its two possible neighbours.
+
+        // The agreed time is the lower median of all clocks. That is this node's time, clamped
+        // between the two other clocks in the middle.
         let (earlier, later) = others.split_at(others.len() / 2);
         let at_least = earlier.last().map_or(own, |ahead| own.max(monotonic + ahead));
-        Some((own, later.first().map_or(at_least, |ahead| at_least.min(monotonic + ahead))))
+        let agreed = later.first().map_or(at_least, |ahead| at_least.min(monotonic + ahead));
+        Some((own, agreed))
     }
 
     /// The time at which ages are measured, whether or not deletions are paused. While the other clocks are unknown it
@@ -81,16 +93,25 @@ impl Deletions {
         self.times(clock).map_or(0, |(own, agreed)| own.min(agreed))
     }
 
-    /// The time at which ages are measured; none while nothing may expire.
+    /// The time at which ages are measured, or `None` while nothing may expire.
     pub fn expiry_time(&self, clock: &Clock) -> Option<Millis> {
-        self.times(clock).filter(|_| !self.is_paused()).map(|(own, agreed)| own.min(agreed))
+        let (own, agreed) = self.times(clock)?;
+        if self.is_paused() {
+            return None;
+        }
+        Some(own.min(agreed))
     }
 
     /// The largest distance of another clock from this node's.
     pub fn skew_ms(&self, clock: &Clock) -> Millis {
         let others = self.others.load();
         let own = clock.ahead_ms();
-        others.iter().flat_map(|all| all.iter()).map(|ahead| (ahead - own).abs()).max().unwrap_or(0)
+        others
+            .iter()
+            .flat_map(|distances| distances.iter())
+            .map(|ahead| (ahead - own).abs())
+            .max()
+            .unwrap_or(0)
     }
 
     /// The time to store with something that expires later.

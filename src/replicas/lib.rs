@@ -1,6 +1,6 @@
 //! The replicas of a broker, and the runtime of the coordinators that live in them.
 
-// Whether the broker may delete by itself, and by which time.
+// Whether the broker may delete expired data, and which clock decides what has expired.
 pub mod deletions;
 
 // Whether a copy of a compacted log may have missed a tombstone or a marker.

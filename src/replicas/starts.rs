@@ -1,8 +1,9 @@
 //! Decides what a follower does if its log starts before or after its leader's. Pure.
 //!
-//! A start needs a reason: retention, a command, or remote storage. A log that opens without one has lost its oldest
-//! records ([`vltava_log::removals`]). As a follower it copies the log anew before it joins the in-sync set. As a
-//! leader it moves no follower's start, and hands over to one that has the records.
+//! A log start offset needs a reason: retention, a command, or remote storage. A log that opens
+//! without a reason for its start has lost its oldest records ([`vltava_log::removals`]). As a
+//! follower it copies the log anew before it joins the in-sync set. As a leader it moves no
+//! follower's start, and hands over to a replica that has the records.
 
 use vltava_log::removals::Removals;
 use vltava_protocol::types::Offset;
@@ -19,7 +20,7 @@ pub(crate) enum Fate {
     SetAside,
 }
 
-/// The verdict of a follower's own settings on those records.
+/// What the follower's own settings would do with the records before its leader's start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OwnRules {
     /// Its retention would delete them too.
@@ -32,35 +33,42 @@ pub(crate) enum OwnRules {
     KeepAll,
 }
 
-/// The start to which a leader at `start` may move a follower's. Kafka and earlier releases give no `reasons`.
+/// Returns the offset to which a follower may move its start, given its leader's `start`: only as
+/// far as the leader has a reason. Kafka and earlier releases give no `reasons`, and are trusted.
 pub(crate) fn adopted_start(start: Offset, reasons: Option<Removals>) -> Offset {
     reasons.map_or(start, |reasons| reasons.explained_start.min(start))
 }
 
-/// The fate of a follower's records before `end`, which its leader does not have.
-pub(crate) fn fate(end: Offset, reasons: Option<Removals>, own: impl FnOnce() -> OwnRules) -> Fate {
+/// Decides what happens to a follower's records before `end`, which its leader does not have.
+/// `reasons` are the leader's. `own_rules` is not called if a command has deleted the records.
+pub(crate) fn fate(
+    end: Offset,
+    reasons: Option<Removals>,
+    own_rules: impl FnOnce() -> OwnRules,
+) -> Fate {
     if reasons.is_some_and(|reasons| end <= reasons.ordered_start) {
         return Fate::Deleted;
     }
-    match (own(), reasons) {
+    match (own_rules(), reasons) {
         (OwnRules::Delete, _) => Fate::Deleted,
         (OwnRules::KeepAll, _) => Fate::SetAside,
-        // Such a leader's DeleteRecords looks like any other start.
+        // If the leader gives no reasons, its DeleteRecords looks like any other start.
         (_, None) => Fate::Deleted,
         (OwnRules::Keep, Some(reasons)) if end <= reasons.explained_start => Fate::Delayed,
         _ => Fate::SetAside,
     }
 }
 
-/// How far a follower's start at `own` is explained, if it was up to `explained` before its leader answered. A replica
-/// that has copied a log with missing records lacks them too.
+/// Returns how far there is a reason for a follower's start after its leader has answered.
+/// `explained` is that offset before the answer. A replica that has copied a log with missing
+/// records lacks them too, so it takes over no more than the leader can explain.
 pub(crate) fn explained_start(
-    own: Offset,
+    follower_start: Offset,
     explained: Offset,
     leader_start: Offset,
     reasons: Option<Removals>,
 ) -> Offset {
-    explained.max(adopted_start(leader_start, reasons)).min(own)
+    explained.max(adopted_start(leader_start, reasons)).min(follower_start)
 }
 
 #[cfg(test)]

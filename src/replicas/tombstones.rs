@@ -1,15 +1,18 @@
 //! Decides whether a copy of a compacted log may have missed a tombstone, or the marker of a transaction. Pure.
 //!
-//! Compaction leaves a gap in the offsets when it removes one. After a missed tombstone its key would stay for ever;
-//! after a missed abort marker, the producer's next marker would commit the aborted records.
+//! Compaction leaves a gap in the offsets when it removes a tombstone or a marker. After a missed
+//! tombstone its key would stay for ever. After a missed abort marker, the producer's next marker
+//! would commit the aborted records.
 //!
-//! Our brokers remove neither while a replica is out of sync (`partition::compaction`). That leaves a first copy whose
-//! leader changes, and a copy that has gone back: to an old disk, or before damage. For those, two stored offsets
-//! decide ([`vltava_log::removals`]): how far the leader has removed tombstones, and how far the copy is free of the
-//! records that they would delete. A follower that may have missed one copies the log anew.
+//! Our brokers remove neither while a replica is out of sync (`partition::compaction`). Two cases
+//! remain: a new replica whose leader changes during its first copy, and a replica that has gone
+//! back, to an old disk or to an offset before damage. For those, two stored offsets decide
+//! ([`vltava_log::removals`]): how far the leader has removed tombstones, and how far the follower
+//! is free of the records that they would delete. A follower that may have missed a tombstone or a
+//! marker copies the log anew.
 //!
-//! Kafka, releases up to 0.3.0 and the sources of mirrors tell no stored offset. There, time decides: tombstones and
-//! markers stay for at least `delete.retention.ms`.
+//! Kafka, releases up to 0.3.0 and the sources of mirrors report no such offset. There, time
+//! decides: tombstones and markers stay for at least `delete.retention.ms`.
 
 use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::records::split;
@@ -17,18 +20,28 @@ use vltava_protocol::wire::records::split;
 /// The time that a first copy may always take. No reader could meet a `delete.retention.ms` near zero.
 const FIRST_COPY_MS: Millis = 10_000;
 
-/// The offset after the last gap within or before the batches that were fetched from the offset `end`.
-pub fn end_of_gaps(records: &[u8], mut end: Offset) -> Option<Offset> {
-    split(records).map_while(Result::ok).fold(None, |found, batch| {
+/// Returns the offset after the last gap within or before the batches of `records`, which were
+/// fetched from `fetch_offset`. A gap within a batch counts to the end of that batch. Returns
+/// `None` if no offset is missing.
+pub fn end_of_gaps(records: &[u8], fetch_offset: Offset) -> Option<Offset> {
+    let mut expected = fetch_offset;
+    let mut gaps_end = None;
+    for batch in split(records).map_while(Result::ok) {
         let header = batch.header();
         let next = header.base_offset.saturating_add(Offset::from(header.last_offset_delta) + 1);
-        let expected = std::mem::replace(&mut end, next);
-        let within = (header.records_count <= header.last_offset_delta).then_some(next);
-        within.or((header.base_offset > expected).then_some(header.base_offset)).or(found)
-    })
+        let has_gap_within = header.records_count <= header.last_offset_delta;
+        if has_gap_within {
+            gaps_end = Some(next);
+        } else if header.base_offset > expected {
+            gaps_end = Some(header.base_offset);
+        }
+        expected = next;
+    }
+    gaps_end
 }
 
-/// Whether a copy that has been behind for `behind_ms` may have missed what stays for `delete_retention_ms`.
+/// Whether a replica that has been behind for `behind_ms` may have missed a tombstone, which stays
+/// for `delete_retention_ms`.
 pub fn outlasts(behind_ms: Millis, delete_retention_ms: Millis, is_first_copy: bool) -> bool {
     behind_ms > delete_retention_ms.max(if is_first_copy { FIRST_COPY_MS } else { 0 })
 }
@@ -44,7 +57,7 @@ pub(crate) struct Gap {
     pub(crate) compacted_to: Offset,
     /// The first offset of a transaction that is open in the follower's log, with records from an earlier leader.
     pub(crate) open_before_leader: Option<Offset>,
-    /// The offset from which on the leader has all tombstones and markers, if it tells.
+    /// The offset from which the leader has all tombstones and markers, if it reports that.
     pub(crate) complete_from: Option<Offset>,
     /// Whether the leader keeps that offset across restarts.
     pub(crate) is_stored: bool,
@@ -69,12 +82,14 @@ impl Gap {
         self.leader_complete_from().min(self.gaps_end)
     }
 
-    /// The offset from which on the follower has all tombstones and markers after this response; `own` before it.
-    pub(crate) fn inherited(&self, own: Offset) -> Offset {
-        if self.doubtful_to() > own.max(self.end) { self.leader_complete_from() } else { own }
+    /// Returns the offset from which the follower has all tombstones and markers once it has stored
+    /// this response. `before` is that offset without the response.
+    pub(crate) fn inherited(&self, before: Offset) -> Offset {
+        if self.doubtful_to() > before.max(self.end) { self.leader_complete_from() } else { before }
     }
 
-    /// The offset from which on the follower may have records that a gap had a tombstone or a marker for.
+    /// Returns the offset from which the follower must fetch again, because it may hold records
+    /// whose tombstone or marker was in a gap. Returns `None` if it can go on.
     pub(crate) fn fetch_again_from(&self) -> Option<Offset> {
         // A leader removes a tombstone only with the values of its key, and none while this follower copies.
         let is_too_slow = |copied_ms| {
@@ -84,12 +99,15 @@ impl Gap {
             && self.copied_ms.is_none_or(is_too_slow)
             && (self.is_stored || outlasts(self.age_ms, self.delete_retention_ms, false))
             && !vltava_runtime::faults::is_planted("tombstones-go-by-time");
-        match may_miss {
-            true if self.doubtful_to() > self.compacted_to => Some(0),
-            // This leader may have removed a commit marker with records that the earlier one still had.
-            true => self.open_before_leader,
-            false => None,
+        if !may_miss {
+            return None;
         }
+        if self.doubtful_to() > self.compacted_to {
+            return Some(0);
+        }
+
+        // This leader may have removed a commit marker with records that the earlier one still had.
+        self.open_before_leader
     }
 }
 

@@ -15,21 +15,26 @@ use vltava_protocol::error::{Error, ErrorCode};
 const PAUSE_FACTOR: u32 = 250;
 /// The longest such pause: a step may have waited for a disk that hung.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// How long a follower may take to learn the high watermark, and how often it looks.
+/// How long a follower may take to learn the high watermark, and how often that is checked.
 const COMMITTED_WITHIN: Duration = Duration::from_secs(5);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Comparer {
+    /// Answers with the offsets and the size of this broker's replica.
     pub(super) async fn extent(&self, replica: &Replica) -> Result<Answer, Error> {
         let view = replica.device().unless_stuck(replica.view()).await??;
         if replica.leads() && !replica.knows_committed() {
             return Ok(Answer::Unknown("it has only just begun to lead".into()));
         }
+
         let removals = view.removals();
-        // The second rule finds a loss that Kafka or an earlier release has opened the log with.
-        let explained = match replica.settings().log.only_compacts() {
-            false => removals.explained_start,
-            true => removals.ordered_start,
+        // Only a command can move the start of a log that is only compacted. This stricter rule
+        // also finds records that were already lost when Kafka or an earlier release opened the
+        // log.
+        let explained = if replica.settings().log.only_compacts() {
+            removals.ordered_start
+        } else {
+            removals.explained_start
         };
         Ok(Answer::Extent(Extent {
             start: view.local_start_offset(),
@@ -41,6 +46,9 @@ impl Comparer {
         }))
     }
 
+    /// Computes the digest of the replica's records in `scope`, in small steps on the disk's
+    /// threads. Waits a while for the replica to commit that far, and reports a damaged batch for
+    /// repair.
     pub(super) async fn digest(
         &self,
         replica: &Arc<Replica>,
@@ -49,24 +57,28 @@ impl Comparer {
         if !(0 <= scope.from && scope.from <= scope.to && scope.to <= scope.stable) {
             return Err(ErrorCode::InvalidRequest.into());
         }
+
         let permits = if scope.is_urgent { &self.urgent } else { &self.background };
         let _permit = permits.acquire().await;
         let device = replica.device();
         let state = replica.with_log(|log| (log.view().clone(), log.truncations()));
         let (view, truncations) = device.unless_stuck(state).await??;
+
         let deadline = Instant::now() + COMMITTED_WITHIN;
         while view.high_watermark() < scope.committed {
             if Instant::now() >= deadline {
                 return Ok(Answer::Unknown("its replica lags".into()));
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
-        // In the actor, which moves the high watermark and the last stable offset one after the other.
+        // Ask in the actor, which moves the high watermark and the last stable offset one after
+        // the other.
         let stable =
             device.unless_stuck(replica.with_log(|log| log.view().last_stable_offset())).await??;
         if stable < scope.stable {
             return Ok(Answer::OpenTransaction(stable));
         }
+
         let cleaned = self.logs.cleaned(replica.log_dir(), &replica.name).unwrap_or(0);
         let mut digest = device.run(move || Digest::begin(view, scope, cleaned)).await??;
         let mut answer = Answer::Pending;
@@ -79,12 +91,13 @@ impl Comparer {
                 sleep((began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX)).await;
             }
         }
-        // A truncation meanwhile looks like damage, or like other records.
+
+        // If the log was truncated meanwhile, that looks like damage or like different records.
         if device.unless_stuck(replica.with_log(|log| log.truncations())).await?? != truncations {
             return Ok(Answer::Unknown("its log was cut meanwhile".into()));
         }
         if let Answer::Damaged(offset) = answer
-            && replica.is_curable()
+            && replica.can_be_repaired()
         {
             let error = Error::Corrupt(format!("the batch at offset {offset} is damaged"));
             replica.report_damage(offset, &error);

@@ -34,10 +34,13 @@ struct Comparison<'a> {
     is_urgent: bool,
     /// The offsets before this one are compared.
     next: Offset,
-    /// The number of shares of the keys, and how many of them are compared.
-    shares: (u64, u64),
+    /// The number of shares into which the keys are divided, each with a digest of its own.
+    shares: u64,
+    /// How many of these shares have been compared.
+    shares_done: u64,
     /// The end of the records when the comparison began.
     end: Option<Offset>,
+    /// The difference that has been confirmed so far.
     found: Option<Difference>,
 }
 
@@ -55,12 +58,13 @@ impl Comparer {
                 break;
             }
         }
-        let result = match &answer {
+
+        let result_index = match &answer {
             Answer::Equal(_) => 0,
             Answer::Different(_) => 1,
             _ => 2,
         };
-        self.counts.lock()[result] += 1;
+        self.counts.lock()[result_index] += 1;
         answer
     }
 
@@ -68,25 +72,27 @@ impl Comparer {
         self.peers.image.load().topics.partition_by_id(id.topic_id, id.partition).cloned()
     }
 
-    /// Clears a finding, unless it names a replica that is not among the `equal` ones.
+    /// Clears the partition's finding after the replicas `equal` were found equal. The finding
+    /// stays if it names a current replica that is not among them.
     pub(super) async fn note_equal(
         &self,
         id: TopicIdPartition,
         partition: &PartitionRegistration,
         equal: &[NodeId],
     ) {
-        let known = self.findings.lock().get(&id).map(|(difference, _)| difference.clone());
-        let open = known.filter(|known| {
-            known
+        let finding = self.findings.lock().get(&id).map(|(difference, _)| difference.clone());
+        let unresolved = finding.filter(|difference| {
+            difference
                 .groups
                 .iter()
                 .flatten()
                 .any(|node| partition.is_replica(*node) && !equal.contains(node))
         });
-        self.set_finding(id, open.map(|difference| (difference, partition.partition_epoch))).await;
+        self.set_finding(id, unresolved.map(|difference| (difference, partition.partition_epoch)))
+            .await;
     }
 
-    /// Repeats a question until `node` has an answer.
+    /// Repeats a question to `node`, which may be this broker, until its answer is not pending.
     pub(super) async fn ask(
         self: &Arc<Self>,
         node: NodeId,
@@ -97,13 +103,11 @@ impl Comparer {
             let answer = if node == self.node_id {
                 self.answer(question).await
             } else {
-                self.peers.ask(node, &question.request()).await.map_or_else(
-                    |code| Answer::Unknown(format!("it does not answer ({code})")),
-                    |response| {
-                        Answer::of(&response)
-                            .unwrap_or_else(|why| Answer::Unknown(format!("it {why}")))
-                    },
-                )
+                match self.peers.ask(node, &question.request()).await {
+                    Ok(response) => Answer::of(&response)
+                        .unwrap_or_else(|why| Answer::Unknown(format!("it {why}"))),
+                    Err(code) => Answer::Unknown(format!("it does not answer ({code})")),
+                }
             };
             if answer != Answer::Pending {
                 return answer;
@@ -134,13 +138,17 @@ impl<'a> Comparison<'a> {
             is_compacted: replica.settings().log.compact,
             is_urgent,
             next: 0,
-            shares: (1, 0),
+            shares: 1,
+            shares_done: 0,
             end: None,
             found: None,
         }
     }
 
-    /// The result; none if a difference has shown only after the partition had changed.
+    /// Compares the replicas step by step, and records or clears the partition's finding.
+    ///
+    /// Returns `None` if the first difference showed only after the partition had changed. The
+    /// comparison must then be repeated.
     async fn run(mut self) -> Option<Answer> {
         let id = self.replica.id;
         let mut failures = 0;
@@ -148,6 +156,7 @@ impl<'a> Comparison<'a> {
         while !is_done {
             let before = self.found.clone();
             let stepped = self.step().await;
+
             // The rest may take hours, or be given up, so a difference is kept at once.
             if let Some(difference) = self.found.clone()
                 && self.found != before
@@ -161,6 +170,7 @@ impl<'a> Comparison<'a> {
                     .set_finding(id, Some((difference, self.partition.partition_epoch)))
                     .await;
             }
+
             failures = if stepped.is_ok() { 0 } else { failures + 1 };
             match stepped {
                 Ok(was_last) => is_done = was_last,
@@ -170,42 +180,51 @@ impl<'a> Comparison<'a> {
                 Err(_) => tokio::time::sleep(PAUSE).await,
             }
         }
+
         if self.found.is_none() {
             self.comparer.note_equal(id, &self.partition, &self.nodes).await;
         }
         Some(self.found.map_or(Answer::Equal(self.nodes), Answer::Different))
     }
 
+    /// Whether the partition's epoch or its cleanup policy has changed since the comparison began.
     fn has_changed(&self) -> bool {
-        let now = self.comparer.registration(self.replica.id);
-        now.is_none_or(|now| now.partition_epoch != self.partition.partition_epoch)
+        let current = self.comparer.registration(self.replica.id);
+        current.is_none_or(|current| current.partition_epoch != self.partition.partition_epoch)
             || self.replica.settings().log.compact != self.is_compacted
     }
 
-    /// Compares the next range of offsets, or the next share of keys. True if nothing is left.
+    /// Compares the next range of offsets, or the next share of keys. Returns `true` if nothing is
+    /// left to compare. A difference goes into `self.found` only after a second look confirms it.
     async fn step(&mut self) -> Result<bool, String> {
         let extents = self.extents().await?;
         if let Some(missing) = machine::missing_start(&self.nodes, &extents) {
-            // A follower adopts its leader's start with its next fetch.
+            // Look again after a pause, since a follower adopts its leader's start only with its
+            // next fetch.
             tokio::time::sleep(PAUSE).await;
-            if machine::missing_start(&self.nodes, &self.extents().await?).as_ref()
-                != Some(&missing)
-            {
+            let still_missing = machine::missing_start(&self.nodes, &self.extents().await?);
+            if still_missing.as_ref() != Some(&missing) {
                 return Err(CHANGED.into());
             }
             self.found.get_or_insert(missing);
             return Ok(true);
         }
+
         let common = machine::common(&extents, self.is_compacted, self.is_urgent);
-        // New records may come faster than they are compared.
+        // The end is fixed at the first step: new records may come faster than they are compared.
         let end = *self.end.get_or_insert(common.to);
         let mut scope = machine::window(common, &extents, self.next);
-        let (shares, share) = self.shares;
+        let shares = self.shares;
+        let share = self.shares_done;
         scope.keys = scope.keys.map(|keys| Keys { shares, share, ..keys });
+
         match self.judge(scope, common.from).await? {
             Outcome::Unequal(rough) => {
-                let first = self.narrow(scope, common.from, rough.first, |it| it.first).await;
-                let last = self.narrow(scope, common.from, rough.last, |it| it.last).await;
+                let first = self
+                    .narrow(scope, common.from, rough.first, |difference| difference.first)
+                    .await;
+                let last =
+                    self.narrow(scope, common.from, rough.last, |difference| difference.last).await;
                 let is_confirmed = first.or(last).is_some()
                     || matches!(self.judge(scope, common.from).await?, Outcome::Unequal(_));
                 if !is_confirmed {
@@ -225,7 +244,8 @@ impl<'a> Comparison<'a> {
                 return Ok(true);
             }
             Outcome::TooManyKeys if shares < SHARES_MAX => {
-                self.shares = (shares * 4, 0);
+                self.shares = shares * 4;
+                self.shares_done = 0;
                 return Ok(false);
             }
             Outcome::TooManyKeys => {
@@ -233,12 +253,19 @@ impl<'a> Comparison<'a> {
             }
             Outcome::Equal | Outcome::Unknown(_) => {}
         }
+
         self.next = scope.to;
-        self.shares.1 += u64::from(scope.keys.is_some());
-        Ok(if scope.keys.is_some() { share + 1 == shares } else { self.next >= end.min(common.to) })
+        if scope.keys.is_some() {
+            self.shares_done += 1;
+            return Ok(share + 1 == shares);
+        }
+        Ok(self.next >= end.min(common.to))
     }
 
-    /// The first or the last offset that differs, as `side` chooses. `near` is in the part of `scope` that has it.
+    /// Finds the first or the last offset that differs, as `side` chooses, by asking for digests of
+    /// ever smaller ranges. `near` is an offset in the part of `scope` that contains it, and
+    /// `start` is where the replicas' common offsets begin. Returns `None` if the difference
+    /// disappears.
     async fn narrow(
         &self,
         mut scope: Scope,
@@ -258,14 +285,19 @@ impl<'a> Comparison<'a> {
         }
     }
 
+    /// Asks all replicas for their offsets. The result is in the order of `self.nodes`.
     async fn extents(&self) -> Result<Vec<Extent>, String> {
-        let extent = |(node, answer)| match answer {
-            Answer::Extent(it) if it.start >= 0 => Ok(it),
-            other => Err(machine::unknown(node, &other)),
-        };
-        self.ask_all(Subject::Extent).await.into_iter().map(extent).collect()
+        self.ask_all(Subject::Extent)
+            .await
+            .into_iter()
+            .map(|(node, answer)| match answer {
+                Answer::Extent(extent) if extent.start >= 0 => Ok(extent),
+                other => Err(machine::unknown(node, &other)),
+            })
+            .collect()
     }
 
+    /// Asks all replicas for their digests of `scope`, and compares them.
     async fn judge(&self, scope: Scope, start: Offset) -> Result<Outcome, String> {
         match machine::judge(&scope, start, &self.ask_all(Subject::Digest(scope)).await) {
             Outcome::Unknown(why) => Err(why),

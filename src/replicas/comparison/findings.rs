@@ -22,30 +22,35 @@ pub struct Finding {
     pub difference: Difference,
 }
 
-/// A difference, and the partition's epoch at the last comparison. A repair changes that.
-pub(super) type Known = (Difference, i32);
+/// A difference, and the partition's epoch at the last comparison. A repair changes the epoch.
+pub(super) type StoredFinding = (Difference, i32);
 
 impl Comparer {
     /// The differences that this broker has found, and that no later comparison has cleared.
     pub fn findings(&self) -> Vec<Finding> {
         let image = self.peers.image.load();
-        let finding = |(id, (difference, _)): (&TopicIdPartition, &Known)| {
-            let name = TopicPartition::new(&*image.topics.by_id(id.topic_id)?.name, id.partition);
-            Some(Finding { name, difference: difference.clone() })
-        };
-        self.findings.lock().iter().filter_map(finding).collect()
+        self.findings
+            .lock()
+            .iter()
+            .filter_map(|(id, (difference, _))| {
+                let name =
+                    TopicPartition::new(&*image.topics.by_id(id.topic_id)?.name, id.partition);
+                Some(Finding { name, difference: difference.clone() })
+            })
+            .collect()
     }
 
     /// Sets or clears the finding of a partition, also on the disks.
-    pub(super) async fn set_finding(&self, id: TopicIdPartition, known: Option<Known>) {
-        let difference = known.as_ref().map(|(difference, _)| difference.clone());
-        let before = match known {
-            Some(known) => self.findings.lock().insert(id, known),
+    pub(super) async fn set_finding(&self, id: TopicIdPartition, finding: Option<StoredFinding>) {
+        let difference = finding.as_ref().map(|(difference, _)| difference.clone());
+        let before = match finding {
+            Some(finding) => self.findings.lock().insert(id, finding),
             None => self.findings.lock().remove(&id),
         };
         if before.map(|(difference, _)| difference) == difference {
             return;
         }
+
         let name = format!("{PREFIX}{}.{}", id.partition, id.topic_id);
         let json = difference.map(|difference| encode(&Answer::Different(difference)));
         let store = move |files: &dyn Files, dir: &Path| match json {
@@ -62,6 +67,8 @@ impl Comparer {
         }
     }
 
+    /// Runs `work` in each working log directory, and returns the results of those where it
+    /// succeeded.
     async fn in_each_directory<T: Send + 'static>(
         &self,
         work: impl FnOnce(&dyn Files, &Path) -> io::Result<T> + Clone + Send + 'static,
@@ -85,23 +92,23 @@ impl Comparer {
     }
 }
 
+/// Returns the partition that the file `name` holds a finding for, if it is such a file.
+fn parse_file_name(name: &str) -> Option<TopicIdPartition> {
+    let (partition, topic_id) = name.strip_prefix(PREFIX)?.split_once('.')?;
+    Some(TopicIdPartition { topic_id: topic_id.parse().ok()?, partition: partition.parse().ok()? })
+}
+
+/// Reads the findings that are stored in the log directory `dir`.
 fn read(files: &dyn Files, dir: &Path) -> io::Result<Vec<(TopicIdPartition, Difference)>> {
-    let id_in = |name: &str| {
-        let (partition, topic_id) = name.strip_prefix(PREFIX)?.split_once('.')?;
-        Some(TopicIdPartition {
-            topic_id: topic_id.parse().ok()?,
-            partition: partition.parse().ok()?,
-        })
-    };
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     for entry in files.list(dir)? {
-        let Some(id) = id_in(&entry.name) else { continue };
+        let Some(id) = parse_file_name(&entry.name) else { continue };
         let path = dir.join(&entry.name);
         match decode(files.read(&path)?) {
-            Ok(Answer::Different(difference)) => found.push((id, difference)),
+            Ok(Answer::Different(difference)) => findings.push((id, difference)),
             _ => tracing::error!(path = %path.display(),
                 "a stored difference between replicas cannot be read: run `vltava replica-verification --compare`, and remove the file"),
         }
     }
-    Ok(found)
+    Ok(findings)
 }

@@ -8,44 +8,50 @@ use vltava_protocol::types::{NodeId, Offset};
 /// About this many bytes of a log that is not compacted are in one digest.
 const WINDOW_BYTES: u64 = 128 << 20;
 
-/// All that the replicas can compare: the committed records that each has on its disk.
+/// Returns the scope that all replicas can compare: the committed records that each has on its
+/// disk. If any log may be compacted, the replicas are compared by key, not by offset.
 pub(super) fn common(extents: &[Extent], is_compacted: bool, is_urgent: bool) -> Scope {
     let highest = |offset: fn(&Extent) -> Offset| extents.iter().map(offset).max().unwrap_or(0);
-    let from = highest(|it| it.start);
-    let stable = highest(|it| it.stable).max(from);
+    let from = highest(|extent| extent.start);
+    let stable = highest(|extent| extent.stable).max(from);
+    let by_key = is_compacted || extents.iter().any(|extent| extent.was_compacted);
     let keys = Keys { shares: 1, share: 0, with_keyless: !is_compacted };
     Scope {
         from,
         to: stable,
         stable,
-        committed: highest(|it| it.committed),
-        keys: (is_compacted || extents.iter().any(|it| it.was_compacted)).then_some(keys),
+        committed: highest(|extent| extent.committed),
+        keys: by_key.then_some(keys),
         is_urgent,
     }
 }
 
-/// The offsets that some of `nodes` have, and that others lack before their start without a reason.
+/// Returns the offsets that some of `nodes` have, and that others lack because their log starts
+/// later without a reason. `extents` is in the order of `nodes`.
 pub(super) fn missing_start(nodes: &[NodeId], extents: &[Extent]) -> Option<Difference> {
-    let first = extents.iter().map(|it| it.start).min()?;
+    let first = extents.iter().map(|extent| extent.start).min()?;
     let lacks = |extent: &Extent| extent.has_unexplained_start && extent.start > first;
-    let last = extents.iter().filter(|it| lacks(it)).map(|it| it.start - 1).max()?;
+    let last =
+        extents.iter().filter(|extent| lacks(extent)).map(|extent| extent.start - 1).max()?;
     let group = |lacking| {
         nodes
             .iter()
             .zip(extents)
-            .filter(|(_, it)| lacks(it) == lacking)
+            .filter(|(_, extent)| lacks(extent) == lacking)
             .map(|(node, _)| *node)
             .collect()
     };
     Some(Difference { kind: Kind::Records, first, last, groups: vec![group(true), group(false)] })
 }
 
-/// The part of `common` for the next digest, which begins at `next` unless retention has passed that.
+/// Returns the part of `common` for the next digest, which begins at `next` unless retention has
+/// passed that offset. A comparison by key always covers the whole scope.
 pub(super) fn window(common: Scope, extents: &[Extent], next: Offset) -> Scope {
     if common.keys.is_some() {
         return common;
     }
-    let bytes = extents.iter().map(|it| it.bytes).max().unwrap_or(0);
+
+    let bytes = extents.iter().map(|extent| extent.bytes).max().unwrap_or(0);
     let len = (common.to - common.from) / (bytes / WINDOW_BYTES + 1) as Offset + 1;
     let from = next.clamp(common.from, common.to);
     Scope { from, to: from.saturating_add(len).min(common.to), ..common }
@@ -57,7 +63,7 @@ pub(super) enum Outcome {
     Equal,
     /// The digests differ. The offsets are the bounds of the parts that do.
     Unequal(Difference),
-    /// One kind of replica is at fault, at a known offset.
+    /// Some replicas have a damaged batch or lack a marker, at a known offset.
     Faulty(Difference),
     TooManyKeys,
     Unknown(String),
@@ -65,43 +71,62 @@ pub(super) enum Outcome {
 
 /// Compares the brokers' answers for `scope`. `start` is the first offset that all replicas have.
 pub(super) fn judge(scope: &Scope, start: Offset, answers: &[(NodeId, Answer)]) -> Outcome {
-    let mut alike: BTreeMap<&[u64], Vec<NodeId>> = BTreeMap::new();
-    let mut useless = None;
+    let mut nodes_by_digest: BTreeMap<&[u64], Vec<NodeId>> = BTreeMap::new();
+    // Why one of the answers cannot be compared.
+    let mut why_unknown = None;
     for (node, answer) in answers {
-        let faulty = |kind, offset| {
-            let (same, others): (Vec<_>, Vec<_>) = answers.iter().partition(|it| it.1 == *answer);
-            let ids = |group: Vec<&(NodeId, Answer)>| Vec::from_iter(group.iter().map(|it| it.0));
-            let groups = [same, others].map(ids).into_iter().filter(|it| !it.is_empty()).collect();
-            Outcome::Faulty(Difference { kind, first: offset, last: offset, groups })
-        };
         match answer {
             Answer::Digest(sums) if sums.len() == PARTS => {
-                alike.entry(sums).or_default().push(*node)
+                nodes_by_digest.entry(sums).or_default().push(*node)
             }
-            Answer::Damaged(offset) => return faulty(Kind::Damage, *offset),
-            // A replica that has begun after the first records of a transaction does not know that it is open.
+            Answer::Damaged(offset) => return blame(answers, answer, Kind::Damage, *offset),
+            // A replica whose log starts after the first records of a transaction does not know
+            // that the transaction is open. So only one that began in the common offsets shows a
+            // fault.
             Answer::OpenTransaction(offset) if *offset > start || start == 0 => {
-                return faulty(Kind::Marker, *offset);
+                return blame(answers, answer, Kind::Marker, *offset);
             }
             Answer::OpenTransaction(_) => {
-                useless =
+                why_unknown =
                     Some(format!("broker {node} has a transaction open before its log's start"));
             }
             Answer::TooManyKeys => return Outcome::TooManyKeys,
-            other => useless = Some(unknown(*node, other)),
+            other => why_unknown = Some(unknown(*node, other)),
         }
     }
-    let differs =
-        |part: &usize| alike.keys().zip(alike.keys().skip(1)).any(|(a, b)| a[*part] != b[*part]);
-    let (Some(first), Some(last)) = ((0..PARTS).find(differs), (0..PARTS).rfind(differs)) else {
-        return useless.map_or(Outcome::Equal, Outcome::Unknown);
+
+    // A digest has a checksum for each part of the scope. Find the parts that differ.
+    let differs = |part: &usize| {
+        let digests = || nodes_by_digest.keys();
+        digests().zip(digests().skip(1)).any(|(a, b)| a[*part] != b[*part])
     };
-    let begin =
+    let (Some(first), Some(last)) = ((0..PARTS).find(differs), (0..PARTS).rfind(differs)) else {
+        return why_unknown.map_or(Outcome::Equal, Outcome::Unknown);
+    };
+
+    let part_start =
         |part: usize| scope.from.saturating_add(scope.part_len().saturating_mul(part as Offset));
-    let mut groups = Vec::from_iter(alike.into_values());
+    let mut groups = Vec::from_iter(nodes_by_digest.into_values());
     groups.sort_by_key(|group| (group.len(), group.first().copied()));
-    let last = begin(last + 1).min(scope.to) - 1;
-    Outcome::Unequal(Difference { kind: Kind::Records, first: begin(first), last, groups })
+    let last = part_start(last + 1).min(scope.to) - 1;
+    Outcome::Unequal(Difference { kind: Kind::Records, first: part_start(first), last, groups })
+}
+
+/// Reports a fault at `offset`. The nodes that gave `faulty_answer` form the first group, and the
+/// other nodes, if any, the second.
+fn blame(
+    answers: &[(NodeId, Answer)],
+    faulty_answer: &Answer,
+    kind: Kind,
+    offset: Offset,
+) -> Outcome {
+    let mut groups = vec![Vec::new(), Vec::new()];
+    for (node, answer) in answers {
+        let group = if answer == faulty_answer { 0 } else { 1 };
+        groups[group].push(*node);
+    }
+    groups.retain(|group| !group.is_empty());
+    Outcome::Faulty(Difference { kind, first: offset, last: offset, groups })
 }
 
 /// The reason why the answer of `node` is of no use.

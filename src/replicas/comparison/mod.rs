@@ -38,7 +38,7 @@ use vltava_protocol::comparison::{Answer, Question, Subject};
 use vltava_protocol::types::{NodeId, TopicIdPartition};
 use vltava_runtime::task;
 
-/// The most questions that a broker works on, of tools and of brokers each.
+/// The most questions that a broker works on. Those of tools and of brokers count separately.
 const JOBS_MAX: usize = 16;
 /// How many urgent digests are computed at a time.
 const URGENT_MAX: usize = 2;
@@ -60,10 +60,10 @@ pub struct Comparer {
     logs: Arc<LogManager>,
     peers: Peers,
     jobs: Mutex<HashMap<Question, Job>>,
-    /// The permit for a digest in the background. There is one, so that their pace limits the whole node.
+    /// A single permit for digests in the background, so that their pace limits the whole node.
     background: Semaphore,
     urgent: Semaphore,
-    findings: Mutex<BTreeMap<TopicIdPartition, findings::Known>>,
+    findings: Mutex<BTreeMap<TopicIdPartition, findings::StoredFinding>>,
     /// The number of comparisons that have ended as equal, different and unknown.
     counts: Mutex<[u64; 3]>,
 }
@@ -95,7 +95,8 @@ impl Comparer {
         [("equal", equal), ("different", different), ("unknown", unknown)]
     }
 
-    /// Answers a question, or begins the work for it.
+    /// Answers a question, and starts the work for it if it is new. Returns [`Answer::Pending`] if
+    /// the work takes longer than `ANSWER_WITHIN`; the caller then repeats the question.
     pub async fn answer(self: &Arc<Self>, question: Question) -> Answer {
         let Some(mut answer) = self.job_for(question) else {
             return Answer::Unknown("it has too many comparisons under way".into());
@@ -109,6 +110,8 @@ impl Comparer {
         }
     }
 
+    /// Returns the receiver of the answer to `question`, and starts a job for it unless one is
+    /// running. Returns `None` if there are too many jobs.
     fn job_for(self: &Arc<Self>, question: Question) -> Option<watch::Receiver<Answer>> {
         let mut jobs = self.jobs.lock();
         jobs.retain(|_, job| job.asked_at.elapsed() < FORGOTTEN_AFTER);
@@ -116,23 +119,28 @@ impl Comparer {
             job.asked_at = Instant::now();
             return Some(job.answer.clone());
         }
-        let is_of_tool = |one: &Question| one.subject == Subject::Verdict;
-        if jobs.keys().filter(|one| is_of_tool(one) == is_of_tool(&question)).count() >= JOBS_MAX {
+
+        let is_from_tool = |question: &Question| question.subject == Subject::Verdict;
+        let similar_jobs =
+            jobs.keys().filter(|other| is_from_tool(other) == is_from_tool(&question)).count();
+        if similar_jobs >= JOBS_MAX {
             return None;
         }
+
         let (sender, answer) = watch::channel(Answer::Pending);
         jobs.insert(question, Job { answer: answer.clone(), asked_at: Instant::now() });
         let comparer = self.clone();
         task::spawn(async move {
             tokio::select! {
                 biased;
-                found = comparer.work(question) => drop(sender.send(found)),
+                result = comparer.work(question) => drop(sender.send(result)),
                 () = comparer.until_forgotten(question) => {}
             }
         });
         Some(answer)
     }
 
+    /// Completes when nobody has repeated `question` for [`FORGOTTEN_AFTER`].
     async fn until_forgotten(&self, question: Question) {
         let is_asked = |job: &Job| job.asked_at.elapsed() < FORGOTTEN_AFTER;
         while self.jobs.lock().get(&question).is_some_and(is_asked) {
@@ -140,6 +148,7 @@ impl Comparer {
         }
     }
 
+    /// Computes the answer to `question`, however long that takes.
     async fn work(self: &Arc<Self>, question: Question) -> Answer {
         let id = TopicIdPartition { topic_id: question.topic_id, partition: question.partition };
         let Some(replica) = self.table.get(&id) else {

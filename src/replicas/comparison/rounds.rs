@@ -12,31 +12,40 @@ use vltava_protocol::types::TopicIdPartition;
 
 /// The first round begins this long after the start, when the node has caught up.
 const FIRST_AFTER: Duration = Duration::from_secs(10 * 60);
-/// How often the setting and the known differences are looked at between two rounds.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// How often the setting and the known differences are checked between two rounds.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause before each partition, which limits the questions about small ones.
 const PAUSE: Duration = Duration::from_millis(250);
 
 impl Comparer {
-    /// The work of the actor. Never returns.
+    /// Compares all partitions that this broker leads, in one round after another, with
+    /// `replica.comparison.interval.ms` between the rounds. Never returns.
     pub async fn run_rounds(self: Arc<Self>) {
-        let mut since = Instant::now();
+        let mut last_round_end = Instant::now();
         let mut wait_max = FIRST_AFTER;
         self.load_findings().await;
+
         loop {
-            sleep(LOOK_EVERY).await;
-            self.look_again().await;
-            if self.interval().is_none_or(|interval| since.elapsed() < interval.min(wait_max)) {
+            sleep(CHECK_INTERVAL).await;
+            self.recheck_findings().await;
+            if self
+                .interval()
+                .is_none_or(|interval| last_round_end.elapsed() < interval.min(wait_max))
+            {
                 continue;
             }
+
             let mut led = self.table.filtered(|replica| replica.leads() && !replica.is_alone());
             led.sort_unstable_by_key(|replica| replica.id);
-            // A node that restarts more often than a round takes still gets to all partitions.
+            // Begin at a random partition, so that a node that restarts more often than a round
+            // takes still gets to all of them.
             let first =
                 usize::from(u16::from_be_bytes([entropy()[0], entropy()[1]])) % led.len().max(1);
-            // Only the ids, or a deleted replica would keep its files open for the whole round.
+            // Keep only the ids, or a deleted replica would hold its files open for the whole
+            // round.
             let mut led = Vec::from_iter(led.into_iter().map(|replica| replica.id));
             led.rotate_left(first);
+
             for id in led {
                 sleep(PAUSE).await;
                 if let Some(replica) = self.table.get(&id)
@@ -50,9 +59,9 @@ impl Comparer {
                         () = self.until_unwanted(id) => {}
                     }
                 }
-                self.look_again().await;
+                self.recheck_findings().await;
             }
-            since = Instant::now();
+            last_round_end = Instant::now();
             wait_max = Duration::MAX;
         }
     }
@@ -60,31 +69,35 @@ impl Comparer {
     /// Waits until the rounds are switched off, or the replica has left this broker: one comparison may take hours.
     async fn until_unwanted(&self, id: TopicIdPartition) {
         while self.interval().is_some() && self.table.get(&id).is_some() {
-            sleep(LOOK_EVERY).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 
-    /// `replica.comparison.interval.ms`; none if there are no rounds.
+    /// `replica.comparison.interval.ms`, or `None` if the rounds are switched off.
     fn interval(&self) -> Option<Duration> {
         let interval_ms = self.peers.config.load().replica_comparison_interval_ms();
         u64::try_from(interval_ms).ok().map(Duration::from_millis)
     }
 
-    /// Compares the partitions with a known difference again whose replicas have changed, and are all in sync. This
-    /// broker may not lead them any more.
-    async fn look_again(self: &Arc<Self>) {
+    /// Repeats the comparison of each partition with a known difference, if the partition has
+    /// changed since and all its replicas are in sync: it may have been repaired. This broker need
+    /// not lead the partition any more.
+    async fn recheck_findings(self: &Arc<Self>) {
         let findings = self.findings.lock().clone();
-        for (id, (_, compared_in)) in findings {
-            let Some(now) = self.registration(id) else {
+        for (id, (_, compared_epoch)) in findings {
+            let Some(current) = self.registration(id) else {
                 // Before the broker has replicas, its metadata may not be loaded yet.
                 if !self.table.all().is_empty() {
                     self.set_finding(id, None).await;
                 }
                 continue;
             };
-            if now.partition_epoch == compared_in || now.isr.len() != now.replicas.len() {
+            if current.partition_epoch == compared_epoch
+                || current.isr.len() != current.replicas.len()
+            {
                 continue;
             }
+
             if let Some(replica) = self.table.get(&id) {
                 self.compare(&replica, false).await;
                 continue;
@@ -95,8 +108,8 @@ impl Comparer {
                 partition: id.partition,
                 subject: Subject::Verdict,
             };
-            match self.ask(now.leader, question, false).await {
-                Answer::Equal(equal) => self.note_equal(id, &now, &equal).await,
+            match self.ask(current.leader, question, false).await {
+                Answer::Equal(equal) => self.note_equal(id, &current, &equal).await,
                 Answer::Different(_) => self.set_finding(id, None).await,
                 _ => {}
             }

@@ -37,13 +37,14 @@ use vltava_runtime::turns::Stopwatch;
 /// minute.
 const STORAGE_PAUSE: Duration = Duration::from_secs(7);
 
-/// A shard without a request loads after this time, so that its timers run: sessions of dead members, and transactions.
-/// Until then the node's start and the shards with requests have the disk.
+/// A shard that gets no request loads after this time, so that its timers run and expire dead
+/// members and transactions. The delay leaves the disk to the node's start and to busy shards.
 const LOAD_AFTER: Duration = Duration::from_secs(2);
 
+/// The most messages in a shard's mailbox, and the most requests that wait while it loads.
 pub(super) const MAILBOX: usize = 4096;
 
-/// How often an expiry that must wait asks again.
+/// How often an expiry timer is retried while deletions are paused.
 const PAUSED_CHECK_MS: Millis = 1_000;
 
 /// A request for the state machine of a coordinator shard.
@@ -60,8 +61,8 @@ impl<M: Machine> Message for Ask<M> {
     type Result = ();
 }
 
-/// The cluster's metadata has changed. It brings no image: the shard may have loaded with a newer one, and would take
-/// the topics that were created in between for deleted.
+/// The cluster's metadata has changed. The message carries no image: the shard may have loaded
+/// with a newer one, and would take the topics that were created in between for deleted.
 pub struct ImageChanged;
 
 vltava_runtime::without_reply!(ImageChanged);
@@ -85,7 +86,7 @@ pub struct ShardSpec<M: Machine> {
 }
 
 impl<M: Machine> ShardSpec<M> {
-    /// The time of the machine and of its records.
+    /// The wall-clock time that the machine sees, and that its records are stamped with.
     pub(super) fn now(&self) -> Millis {
         self.deletions.stamp(&self.clock)
     }
@@ -152,12 +153,13 @@ pub struct Shard<M: Machine> {
     pub(super) spec: ShardSpec<M>,
     pub(super) phase: ShardPhase<M>,
     /// Counts the shard in the metric for its current state.
-    pub(super) standing: Option<Counted>,
+    pub(super) state_gauge: Option<Counted>,
     /// The reason why the last load has failed.
     pub(super) load_error: Option<ErrorCode>,
     /// Work that waits for the partition to accept or refuse a transactional append. The mailbox waits too.
     pub(super) backlog: VecDeque<Work<M>>,
-    pub(super) is_waiting: bool,
+    /// Whether the partition has yet to accept or refuse a transactional append.
+    pub(super) awaits_append: bool,
     /// The offset of the next record.
     pub(super) next_offset: Offset,
     /// All records before this offset are committed.
@@ -168,7 +170,7 @@ pub struct Shard<M: Machine> {
     waiting: HashMap<Ticket, oneshot::Sender<M::Reply>>,
     /// The next request id of this incarnation; no id is used twice.
     next_ticket: u64,
-    /// The offset of the last image that the machine has taken.
+    /// The offset of the last image that was passed to the machine.
     image_offset: Offset,
     timers: Timers<M::Timer>,
     /// The single actix timer, set for the state machine's earliest timer.
@@ -182,10 +184,10 @@ impl<M: Machine> Shard<M> {
         Self {
             phase: ShardPhase::AtRest(spec.image.load_full()),
             spec,
-            standing: None,
+            state_gauge: None,
             load_error: None,
             backlog: VecDeque::new(),
-            is_waiting: false,
+            awaits_append: false,
             next_offset: 0,
             committed: 0,
             parked: VecDeque::new(),
@@ -198,6 +200,8 @@ impl<M: Machine> Shard<M> {
         }
     }
 
+    /// Stops the shard as failed, so that the supervisor starts a successor that replays the log.
+    /// If the leadership has moved, the shard resigns instead.
     pub(super) fn fail(&mut self, ctx: &mut Context<Self>, why: &str) {
         if !self.spec.leads() {
             return self.resign();
@@ -213,14 +217,18 @@ impl<M: Machine> Shard<M> {
     /// again.
     fn resign(&mut self) {
         tracing::info!(partition = %self.spec.replica.name, leader_epoch = self.spec.leader_epoch, "coordinator shard resigns");
-        let refuse = |work: Work<M>| work.refuse(ErrorCode::NotCoordinator);
         if let ShardPhase::Loading { waiting, .. } =
             std::mem::replace(&mut self.phase, ShardPhase::Over)
         {
-            waiting.into_iter().for_each(refuse);
+            for work in waiting {
+                work.refuse(ErrorCode::NotCoordinator);
+            }
         }
-        self.backlog.drain(..).for_each(refuse);
-        self.standing = None;
+        for work in self.backlog.drain(..) {
+            work.refuse(ErrorCode::NotCoordinator);
+        }
+
+        self.state_gauge = None;
         self.timers.clear();
         self.parked.clear();
         // Callers treat a dropped sender as NOT_COORDINATOR.
@@ -252,7 +260,8 @@ impl<M: Machine> Shard<M> {
         }
     }
 
-    pub(super) fn take_image(&mut self, image: &Arc<Image>, ctx: &mut Context<Self>) {
+    /// Passes new metadata to the machine, if the shard is loaded.
+    pub(super) fn apply_image(&mut self, image: &Arc<Image>, ctx: &mut Context<Self>) {
         let now = self.spec.now();
         if let ShardPhase::Ready(machine) = &mut self.phase {
             self.image_offset = image.provenance.offset;
@@ -262,8 +271,8 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Processes the backlog of requests, up to the next transactional append.
-    pub(super) fn go_on(&mut self, ctx: &mut Context<Self>) {
-        while !self.is_waiting
+    pub(super) fn process_backlog(&mut self, ctx: &mut Context<Self>) {
+        while !self.awaits_append
             && matches!(self.phase, ShardPhase::Ready(_))
             && let Some(work) = self.backlog.pop_front()
         {
@@ -282,14 +291,17 @@ impl<M: Machine> Shard<M> {
         }
     }
 
+    /// Has the machine decide a request, and carries the decision out.
     fn decide(&mut self, ask: Ask<M>, ctx: &mut Context<Self>) {
-        // The sender may act on a deletion whose `ImageChanged` is still in the mailbox.
+        // Catch up with the metadata first: the sender may act on a deletion whose `ImageChanged`
+        // is still in the mailbox.
         if self.spec.image.load().provenance.offset != self.image_offset {
-            self.take_image(&self.spec.image.load_full(), ctx);
+            self.apply_image(&self.spec.image.load_full(), ctx);
         }
         if M::writes(&ask.request) && !self.spec.replica.has_enough_in_sync() {
             return Work::Ask(ask).refuse(ErrorCode::CoordinatorNotAvailable);
         }
+
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
         self.waiting.insert(ticket, ask.reply);
@@ -305,7 +317,8 @@ impl<M: Machine> Shard<M> {
         self.carry_out(decision, now, ctx);
     }
 
-    /// Carries out a decision that the machine has made at the time `now`.
+    /// Carries out a decision that the machine has made at the time `now`: sets its timers, appends
+    /// its records, and holds its replies until the records are committed.
     pub(super) fn carry_out(
         &mut self,
         decision: Decision<M>,
@@ -318,14 +331,16 @@ impl<M: Machine> Shard<M> {
             "{}: a request would get a second reply",
             self.spec.replica.name
         );
+
         // Convert timers from wall-clock time to monotonic time: the wall clock may have jumped since, or may yet.
         let ahead_ms = now - self.spec.clock.monotonic();
-        for (timer, at) in timers {
-            self.timers.set(timer, at.map(|at| at.saturating_sub(ahead_ms)));
+        for (timer, deadline) in timers {
+            self.timers.set(timer, deadline.map(|deadline| deadline.saturating_sub(ahead_ms)));
         }
         if let Some(offset) = redundant_before {
             self.hold(Deferred::Prune(offset));
         }
+
         if let Some(transaction) = transaction
             && !records.is_empty()
         {
@@ -354,6 +369,7 @@ impl<M: Machine> Shard<M> {
         self.parked.push_back(Parked { after: self.next_offset, held });
     }
 
+    /// Sends the replies, or starts the deletion, that had to wait for a commit.
     pub(super) fn release(&mut self, held: Deferred<M>) {
         match held {
             Deferred::Replies(replies) => self.answer(replies),
@@ -371,7 +387,8 @@ impl<M: Machine> Shard<M> {
         self.spec.replica.append(Append { leader_epoch, acks, ..append })
     }
 
-    /// Applies the records at once and sends them to the partition. Replies wait until they are committed.
+    /// Applies the records at once and sends them to the partition. Returns `false` if the shard is
+    /// not ready, or has failed because the partition refused them.
     fn append(&mut self, records: &[StoredRecord], ctx: &mut Context<Self>) -> bool {
         let now = self.spec.now();
         let ShardPhase::Ready(machine) = &self.phase else { return false };
@@ -382,6 +399,7 @@ impl<M: Machine> Shard<M> {
             self.fail(ctx, "the partition does not accept appends");
             return false;
         }
+
         let ShardPhase::Ready(machine) = &mut self.phase else { return false };
         for (record, offset) in records.iter().zip(base..) {
             machine.apply(offset, now, record);
@@ -400,12 +418,15 @@ impl<M: Machine> Shard<M> {
         ctx: &mut Context<Self>,
     ) {
         ctx.spawn(wrap_future::<_, Self>(answer).map(move |answer, shard, ctx| match answer {
-            Ok(Ok(Appended { base_offset, .. })) if base_offset == base => shard.committed(end),
+            Ok(Ok(Appended { base_offset, .. })) if base_offset == base => {
+                shard.mark_committed(end)
+            }
             failed => shard.append_failed(&failed, ctx),
         }));
     }
 
-    fn committed(&mut self, end: Offset) {
+    /// Notes that the records before `end` are committed, and releases what has waited for them.
+    fn mark_committed(&mut self, end: Offset) {
         debug_assert!(
             end <= self.next_offset,
             "offset {end} is committed, but the next offset is only {}",
@@ -430,27 +451,27 @@ impl<M: Machine> Shard<M> {
 
     /// Sets the actix timer for the earliest timer of the state machine.
     fn set_alarm(&mut self, ctx: &mut Context<Self>) {
-        match (self.timers.earliest(), &self.alarm) {
-            (None, _) => {}
-            (Some(at), Some((set, _))) if *set <= at => {}
-            (Some(at), _) => {
-                if let Some((_, alarm)) = self.alarm.take() {
-                    ctx.cancel_future(alarm);
-                }
-                let delay_ms = (at - self.spec.clock.monotonic()).max(0);
-                let delay = Duration::from_millis(delay_ms.unsigned_abs());
-                let alarm = ctx.run_later(delay, move |shard, ctx| {
-                    // Actix may still run a cancelled timer. Ignore it, or it would start a second timer loop.
-                    if shard.alarm.as_ref().is_some_and(|(set, _)| *set == at) {
-                        shard.ring(ctx);
-                    }
-                });
-                self.alarm = Some((at, alarm));
-            }
+        let Some(deadline) = self.timers.earliest() else { return };
+        if self.alarm.as_ref().is_some_and(|(set_for, _)| *set_for <= deadline) {
+            return;
         }
+        if let Some((_, later_alarm)) = self.alarm.take() {
+            ctx.cancel_future(later_alarm);
+        }
+
+        let delay_ms = (deadline - self.spec.clock.monotonic()).max(0);
+        let delay = Duration::from_millis(delay_ms.unsigned_abs());
+        let alarm = ctx.run_later(delay, move |shard, ctx| {
+            // Actix may still run a cancelled timer. Ignore it, or it would start a second timer
+            // loop.
+            if shard.alarm.as_ref().is_some_and(|(set_for, _)| *set_for == deadline) {
+                shard.on_alarm(ctx);
+            }
+        });
+        self.alarm = Some((deadline, alarm));
     }
 
-    fn ring(&mut self, ctx: &mut Context<Self>) {
+    fn on_alarm(&mut self, ctx: &mut Context<Self>) {
         self.alarm = None;
         self.fire_due(ctx);
     }
@@ -460,10 +481,13 @@ impl<M: Machine> Shard<M> {
     pub(super) fn fire_due(&mut self, ctx: &mut Context<Self>) {
         let now = self.spec.now();
         let due = self.spec.clock.monotonic();
-        while !self.is_waiting
+        while !self.awaits_append
             && let Some(timer) = self.timers.take_due(due)
         {
             let ShardPhase::Ready(machine) = &mut self.phase else { return };
+
+            // A timer that expires state goes by the time that the other nodes confirm, and is put
+            // off while deletions are paused.
             let time = if M::expires(&timer) {
                 self.spec.deletions.expiry_time(&self.spec.clock)
             } else {
@@ -473,13 +497,17 @@ impl<M: Machine> Shard<M> {
                 self.timers.set(timer, Some(due + PAUSED_CHECK_MS));
                 continue;
             };
+
             let mut decision = machine.fire(timer, time);
-            for at in decision.timers.iter_mut().filter_map(|(_, at)| at.as_mut()) {
-                *at = at.saturating_add(now - time);
+            // The new deadlines are relative to `time`, but `carry_out` takes them relative to
+            // `now`.
+            for deadline in decision.timers.iter_mut().filter_map(|(_, deadline)| deadline.as_mut())
+            {
+                *deadline = deadline.saturating_add(now - time);
             }
             self.carry_out(decision, now, ctx);
         }
-        if !self.is_waiting {
+        if !self.awaits_append {
             self.set_alarm(ctx);
         }
     }
@@ -490,7 +518,8 @@ impl<M: Machine> Actor for Shard<M> {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.run_later(LOAD_AFTER, |shard, ctx| {
-            if let (ShardPhase::AtRest(since), true) = (&shard.phase, shard.spec.leads()) {
+            let leads = shard.spec.leads();
+            if leads && let ShardPhase::AtRest(since) = &shard.phase {
                 shard.load(None, since.clone(), ctx);
             }
         });
@@ -498,6 +527,7 @@ impl<M: Machine> Actor for Shard<M> {
 }
 
 impl<M: Machine> Work<M> {
+    /// Answers the request with the error `code`.
     pub(super) fn refuse(self, code: ErrorCode) {
         // The caller may have given up; that is no error.
         match self {
@@ -508,7 +538,9 @@ impl<M: Machine> Work<M> {
 }
 
 impl<M: Machine> Shard<M> {
-    pub(super) fn take_on(&mut self, work: Work<M>, ctx: &mut Context<Self>) {
+    /// Runs, queues or refuses `work`, depending on the shard's phase. An idle shard starts to
+    /// load.
+    pub(super) fn accept_work(&mut self, work: Work<M>, ctx: &mut Context<Self>) {
         if !self.spec.leads() && !matches!(self.phase, ShardPhase::Over) {
             self.resign();
         }
@@ -524,7 +556,7 @@ impl<M: Machine> Shard<M> {
             ShardPhase::Over => work.refuse(ErrorCode::NotCoordinator),
             ShardPhase::Ready(_) => {
                 self.backlog.push_back(work);
-                self.go_on(ctx);
+                self.process_backlog(ctx);
             }
         }
     }
@@ -534,9 +566,10 @@ impl<M: Machine> Handler<Ask<M>> for Shard<M> {
     type Result = ();
 
     fn handle(&mut self, ask: Ask<M>, ctx: &mut Context<Self>) {
-        let watch = Stopwatch::start(tokio::time::Instant::now());
-        self.take_on(Work::Ask(ask), ctx);
-        if let ((took, true), Some((held, name))) = (watch.stop(), self.spec.metrics.held.get()) {
+        let stopwatch = Stopwatch::start(tokio::time::Instant::now());
+        self.accept_work(Work::Ask(ask), ctx);
+        let (took, is_long) = stopwatch.stop();
+        if is_long && let Some((held, name)) = self.spec.metrics.held.get() {
             held.add(name, self.spec.clock.monotonic(), took);
         }
     }
@@ -546,7 +579,7 @@ impl<M: Machine> Handler<ImageChanged> for Shard<M> {
     type Result = ();
 
     fn handle(&mut self, _: ImageChanged, ctx: &mut Context<Self>) {
-        self.take_image(&self.spec.image.load_full(), ctx);
+        self.apply_image(&self.spec.image.load_full(), ctx);
     }
 }
 

@@ -60,7 +60,7 @@ fn a_shard_that_has_failed_does_nothing_more() {
             let mut shard = Shard::new(spec, DeathWatch::nobody());
             shard.phase = ShardPhase::Ready(machine);
             shard.timers.set((), Some(0));
-            shard.ring(ctx);
+            shard.on_alarm(ctx);
             shard
         });
     });
@@ -114,7 +114,7 @@ fn a_jump_of_the_clock_during_a_decision_moves_no_timer() {
             let mut shard = Shard::new(spec, DeathWatch::nobody());
             shard.phase = ShardPhase::Ready(SetBack(clock));
             shard.timers.set((), Some(0));
-            shard.ring(ctx);
+            shard.on_alarm(ctx);
             assert_eq!(shard.timers.earliest(), Some(50));
             shard
         });

@@ -88,7 +88,8 @@ impl<T: BatchItem> BrokerBatches<T> {
         Ok(!std::mem::replace(&mut queue.is_served, true))
     }
 
-    /// Takes the items of the next request; none ends the task that serves the queue.
+    /// Takes the items of the next request to `node`. Returns `None` if no item waits, and marks
+    /// the queue as no longer served.
     fn next(&self, node: NodeId) -> Option<Vec<Waiting<T>>> {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(&node)?;
@@ -99,7 +100,7 @@ impl<T: BatchItem> BrokerBatches<T> {
             if next.reply.is_closed() {
                 continue;
             }
-            if batch.iter().any(|one| one.item.conflicts(&next.item)) {
+            if batch.iter().any(|taken| taken.item.conflicts(&next.item)) {
                 queue.waiting.push_front(next);
                 break;
             }
@@ -114,13 +115,14 @@ impl<T: BatchItem> BrokerBatches<T> {
 struct Service<T: BatchItem> {
     batches: Arc<BrokerBatches<T>>,
     node: NodeId,
+    /// Whether the task has ended because the queue was empty.
     is_over: bool,
 }
 
 impl<T: BatchItem> Service<T> {
     async fn run(mut self) {
         while let Some(batch) = self.batches.next(self.node) {
-            let items: Vec<&T> = batch.iter().map(|one| &one.item).collect();
+            let items: Vec<&T> = batch.iter().map(|waiting| &waiting.item).collect();
             let response = self.batches.peers.ask(self.node, &T::request(&items)).await;
             for Waiting { item, reply } in batch {
                 // The caller may have given up.

@@ -37,8 +37,11 @@ const LOAD_WAIT: Duration = Duration::from_secs(1);
 pub(super) const DAMAGE_PAUSE: Duration = Duration::from_millis(500);
 
 impl<M: Machine> Shard<M> {
-    /// Replays the partition into a fresh machine. This runs as a task of its own, so that other actors of the thread
-    /// can work meanwhile.
+    /// Replays the partition into a fresh machine. This runs as a task of its own, so that other
+    /// actors of the thread can work meanwhile.
+    ///
+    /// `first` is the request that has caused the load, if any. `since` is the last metadata that
+    /// the shard saw before it went idle.
     pub(super) fn load(
         &mut self,
         first: Option<Work<M>>,
@@ -48,7 +51,8 @@ impl<M: Machine> Shard<M> {
         let limit = ctx.run_later(LOAD_WAIT, |shard, _| shard.end_load_wait());
         self.phase = ShardPhase::Loading { waiting: Vec::from_iter(first), limit: Some(limit) };
         // After a failed load the shard stays counted as failed in the metrics until a load succeeds.
-        self.standing.get_or_insert_with(|| self.spec.metrics.count_shard(ShardState::Loading));
+        self.state_gauge.get_or_insert_with(|| self.spec.metrics.count_shard(ShardState::Loading));
+
         let spec = self.spec.clone();
         let began = spec.clock.monotonic();
         let loading = async move {
@@ -65,9 +69,9 @@ impl<M: Machine> Shard<M> {
             Ok((machine, end, image)) => {
                 let ended = shard.spec.clock.monotonic();
                 shard.spec.metrics.loaded(ended, ended - began);
-                shard.loaded(machine, end, (&since, &image), ctx);
+                shard.on_loaded(machine, end, &since, &image, ctx);
             }
-            Err(code) => shard.not_loaded(code, since, ctx),
+            Err(code) => shard.on_load_failed(code, since, ctx),
         }));
     }
 
@@ -75,12 +79,14 @@ impl<M: Machine> Shard<M> {
     fn end_load_wait(&mut self) {
         if let ShardPhase::Loading { waiting, limit } = &mut self.phase {
             *limit = None;
-            let all = std::mem::take(waiting);
-            all.into_iter().for_each(|work| work.refuse(ErrorCode::CoordinatorLoadInProgress));
+            for work in std::mem::take(waiting) {
+                work.refuse(ErrorCode::CoordinatorLoadInProgress);
+            }
         }
     }
 
-    /// Ends the load. Gives the waiting requests; none if the shard has resigned meanwhile.
+    /// Moves from loading to the phase `next`, and returns the requests that have waited. Returns
+    /// `None` if the shard has resigned meanwhile.
     fn end_load(&mut self, next: ShardPhase<M>, ctx: &mut Context<Self>) -> Option<Vec<Work<M>>> {
         let ShardPhase::Loading { waiting, limit } = &mut self.phase else { return None };
         let waiting = std::mem::take(waiting);
@@ -91,33 +97,38 @@ impl<M: Machine> Shard<M> {
         Some(waiting)
     }
 
-    fn loaded(
+    /// Starts to serve with a `machine` that has replayed the log up to `end`. `since` is as for
+    /// [`Shard::load`], and `seen` is the metadata that the machine was created with.
+    fn on_loaded(
         &mut self,
         mut machine: M,
         end: Offset,
-        (since, seen): (&Arc<Image>, &Arc<Image>),
+        since: &Arc<Image>,
+        seen: &Arc<Image>,
         ctx: &mut Context<Self>,
     ) {
         let now = self.spec.now();
         let decision = machine.loaded(since, now);
         let Some(waiting) = self.end_load(ShardPhase::Ready(machine), ctx) else { return };
         tracing::info!(partition = %self.spec.replica.name, end, "coordinator shard loaded");
-        self.standing = Some(self.spec.metrics.count_shard(ShardState::Active));
+        self.state_gauge = Some(self.spec.metrics.count_shard(ShardState::Active));
         self.next_offset = end;
         self.committed = end;
         self.carry_out(decision, now, ctx);
+
         // The shard ignored new metadata while it loaded.
         let image = self.spec.image.load_full();
         if !Arc::ptr_eq(&image, seen) {
-            self.take_image(&image, ctx);
+            self.apply_image(&image, ctx);
         }
         self.backlog.extend(waiting);
-        self.go_on(ctx);
+        self.process_backlog(ctx);
     }
 
-    fn not_loaded(&mut self, code: ErrorCode, since: Arc<Image>, ctx: &mut Context<Self>) {
-        let Some(all) = self.end_load(ShardPhase::AtRest(since), ctx) else { return };
-        self.standing = Some(self.spec.metrics.count_shard(ShardState::Failed));
+    /// Goes back to idle after a failed load, and refuses the requests that have waited.
+    fn on_load_failed(&mut self, code: ErrorCode, since: Arc<Image>, ctx: &mut Context<Self>) {
+        let Some(waiting) = self.end_load(ShardPhase::AtRest(since), ctx) else { return };
+        self.state_gauge = Some(self.spec.metrics.count_shard(ShardState::Failed));
         let partition = &self.spec.replica.name;
         // Each request retries the load, so warn only when the error changes.
         if self.load_error.replace(code) != Some(code) && self.spec.leads() {
@@ -126,11 +137,14 @@ impl<M: Machine> Shard<M> {
             tracing::debug!(%partition, %code, "coordinator shard not loaded");
         }
         // As in Kafka. Clients of a coordinator do not expect log errors, and would treat them as fatal.
-        all.into_iter().for_each(|work| work.refuse(ErrorCode::NotCoordinator));
+        for work in waiting {
+            work.refuse(ErrorCode::NotCoordinator);
+        }
     }
 }
 
-/// Applies every record of the partition, and returns the offset after the last one.
+/// Applies every record of the partition, waits until they are committed, and returns the offset
+/// after the last one.
 ///
 /// # Errors
 /// `NOT_COORDINATOR` once the leadership has moved; those of the log.
@@ -140,7 +154,7 @@ async fn replay<M: Machine>(spec: &ShardSpec<M>, machine: &mut M) -> Result<Offs
     let (mut next, end) =
         replica.with_log(|log| (log.log_start_offset(), log.log_end_offset())).await?;
     while next < end {
-        check(spec)?;
+        check_leadership(spec)?;
         let chunk = replica.read_bytes(next, CHUNK_BYTES).await?;
         if chunk.is_empty() {
             // The remaining offsets of the log have no records.
@@ -153,21 +167,25 @@ async fn replay<M: Machine>(spec: &ShardSpec<M>, machine: &mut M) -> Result<Offs
         }
         tokio::task::yield_now().await;
     }
+
     let view = replica.view().await?;
     let mut backoff = COMMIT_CHECK;
     while view.high_watermark() < next.min(end) {
-        check(spec)?;
+        check_leadership(spec)?;
         tokio::time::sleep(backoff.next_delay()).await;
     }
+
     // Check the leadership again: the log may have been truncated and refilled under another leader.
-    check(spec)?;
+    check_leadership(spec)?;
     Ok(end)
 }
 
-fn check<M: Machine>(spec: &ShardSpec<M>) -> Result<(), ErrorCode> {
+fn check_leadership<M: Machine>(spec: &ShardSpec<M>) -> Result<(), ErrorCode> {
     if spec.leads() { Ok(()) } else { Err(ErrorCode::NotCoordinator) }
 }
 
+/// Passes the records of one batch to the machine. A marker ends its producer's transaction, and
+/// records without a key are skipped.
 fn apply<M: Machine>(batch: &Batch<'_>, machine: &mut M) -> Result<(), RecordsError> {
     let header = batch.header();
     for record in batch.payload(UNPACKED_BYTES_MAX)?.records() {
@@ -180,6 +198,7 @@ fn apply<M: Machine>(batch: &Batch<'_>, machine: &mut M) -> Result<(), RecordsEr
             }
             continue;
         }
+
         let Some(key) = record.key else { continue };
         let value = record.value.map(Bytes::copy_from_slice);
         let stored = StoredRecord { key: Bytes::copy_from_slice(key), value };

@@ -20,7 +20,7 @@ use crate::partition::replica::Replica;
 use crate::partition::table::PartitionTable;
 use vltava_coordinator::{Machine, MakeMachine};
 use vltava_metadata::Image;
-use vltava_metadata::topics::{PartitionRegistration, TopicImage};
+use vltava_metadata::topics::TopicImage;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::{LeaderEpoch, NodeId, PartitionId, TopicIdPartition, Uuid};
 use vltava_runtime::supervision::{
@@ -77,13 +77,13 @@ impl<M: Machine> Clone for ManagerSpec<M> {
 }
 
 /// A shard with its replica. A topic that is deleted and created again has other replicas under the same names.
-struct Led<M: Machine> {
+struct RunningShard<M: Machine> {
     replica: Arc<Replica>,
     shard: LedShard<M>,
 }
 
-impl<M: Machine> Led<M> {
-    fn is(&self, replica: &Arc<Replica>, leader_epoch: LeaderEpoch) -> bool {
+impl<M: Machine> RunningShard<M> {
+    fn serves(&self, replica: &Arc<Replica>, leader_epoch: LeaderEpoch) -> bool {
         Arc::ptr_eq(&self.replica, replica) && self.shard.leader_epoch == leader_epoch
     }
 }
@@ -91,7 +91,7 @@ impl<M: Machine> Led<M> {
 /// The actor that starts and stops the shards of one coordinator.
 pub struct ShardManager<M: Machine> {
     spec: ManagerSpec<M>,
-    led: BTreeMap<PartitionId, Led<M>>,
+    led: BTreeMap<PartitionId, RunningShard<M>>,
     /// Shards that are stopping. A new shard of the same partition must wait for that.
     leaving: BTreeSet<PartitionId>,
     watch: DeathWatch,
@@ -103,19 +103,24 @@ impl<M: Machine> ShardManager<M> {
         Self { spec, led: BTreeMap::new(), leaving: BTreeSet::new(), watch }
     }
 
+    /// Starts and stops shards until they match the partitions that this node leads in `image`, and
+    /// publishes the result to the registry.
     fn follow(&mut self, image: &Arc<Image>, ctx: &mut Context<Self>) {
         let topic = image.topics.by_name(self.spec.topic);
         #[cfg(debug_assertions)]
         if let Some(topic) = topic {
             vltava_runtime::faults::pass("shards", &topic.id.to_string());
         }
+
         let mut gone: Vec<PartitionId> = self.led.keys().copied().collect();
-        let topic_led = topic.filter(|_| self.is_registered(image));
-        let led = topic_led.map(|topic| self.led_replicas(topic)).unwrap_or_default();
+        let led = match topic {
+            Some(topic) if self.is_registered(image) => self.led_replicas(topic),
+            _ => Vec::new(),
+        };
         for (replica, leader_epoch) in led {
             let partition = replica.name.partition;
             match self.led.get(&partition) {
-                Some(known) if known.is(&replica, leader_epoch) => {
+                Some(running) if running.serves(&replica, leader_epoch) => {
                     gone.retain(|gone| *gone != partition);
                 }
                 None if !self.leaving.contains(&partition) => self.add(&replica, leader_epoch, ctx),
@@ -123,7 +128,10 @@ impl<M: Machine> ShardManager<M> {
                 _ => {}
             }
         }
-        gone.into_iter().for_each(|partition| self.remove(partition, ctx));
+        for partition in gone {
+            self.remove(partition, ctx);
+        }
+
         let handles = self.led.iter().map(|(partition, led)| (*partition, led.shard.clone()));
         let partitions = topic.map_or(0, |topic| topic.partitions.len());
         self.spec.shards.lead(partitions, handles.collect());
@@ -137,12 +145,13 @@ impl<M: Machine> ShardManager<M> {
         me.is_some_and(|me| me.incarnation_id == self.spec.incarnation_id)
     }
 
+    /// Has the supervisor start a shard for `replica`.
     fn add(&mut self, replica: &Arc<Replica>, leader_epoch: LeaderEpoch, ctx: &mut Context<Self>) {
         let Some(supervisor) = self.watch.supervisor() else { return };
         let partition = replica.name.partition;
         let shard = LedShard { leader_epoch, handle: Handle::default() };
         let adding = supervisor.send(AddChild(self.child(replica, &shard, ctx.address())));
-        self.led.insert(partition, Led { replica: replica.clone(), shard });
+        self.led.insert(partition, RunningShard { replica: replica.clone(), shard });
         ctx.spawn(wrap_future::<_, Self>(adding).map(move |added, manager, ctx| {
             // A crashed manager left this shard behind, and no request would find it through the new handle.
             if matches!(added, Ok(Err(NotAdded::Exists))) {
@@ -158,32 +167,34 @@ impl<M: Machine> ShardManager<M> {
         self.leaving.insert(partition);
         let removal = supervisor.send(RemoveChild(self.name(partition).into()));
         let gone = wrap_future::<_, Self>(removal);
-        ctx.spawn(gone.map(move |_, manager, ctx| manager.left(partition, ctx)));
+        ctx.spawn(gone.map(move |_, manager, ctx| manager.on_stopped(partition, ctx)));
     }
 
     /// Handles a shard that has stopped. By now the metadata may require a new one.
-    fn left(&mut self, partition: PartitionId, ctx: &mut Context<Self>) {
+    fn on_stopped(&mut self, partition: PartitionId, ctx: &mut Context<Self>) {
         self.leaving.remove(&partition);
         let image = self.spec.image.load_full();
         self.follow(&image, ctx);
     }
 
+    /// The replicas of `topic` that this node leads, with their leader epochs.
     fn led_replicas(&self, topic: &TopicImage) -> Vec<(Arc<Replica>, LeaderEpoch)> {
-        let here = topic
+        topic
             .partitions
             .iter()
-            .filter(|(_, registration)| registration.leader == self.spec.node_id);
-        let replica = |(partition, registration): (PartitionId, &PartitionRegistration)| {
-            let id = TopicIdPartition { topic_id: topic.id, partition };
-            Some((self.spec.table.get(&id)?, registration.leader_epoch))
-        };
-        here.filter_map(replica).collect()
+            .filter(|(_, registration)| registration.leader == self.spec.node_id)
+            .filter_map(|(partition, registration)| {
+                let id = TopicIdPartition { topic_id: topic.id, partition };
+                Some((self.spec.table.get(&id)?, registration.leader_epoch))
+            })
+            .collect()
     }
 
     fn name(&self, partition: PartitionId) -> String {
         format!("{}-{partition}", self.spec.topic)
     }
 
+    /// Describes a shard to the supervisor. `manager` is told if the supervisor gives the shard up.
     fn child(&self, replica: &Arc<Replica>, shard: &LedShard<M>, manager: Addr<Self>) -> Child {
         let spec = ShardSpec {
             replica: replica.clone(),
@@ -197,6 +208,7 @@ impl<M: Machine> ShardManager<M> {
         let thread = replica.thread(self.spec.threads.len());
         let arbiter = self.spec.threads[thread].clone();
         let partition = replica.name.partition;
+
         Child::on_arbiter(self.name(partition), arbiter, MAILBOX, &shard.handle, move |watch| {
             Shard::new(spec.clone(), watch)
         })

@@ -42,6 +42,7 @@ impl Peers {
         self.ask_up_to(node, request, i16::MAX).await
     }
 
+    /// As [`Peers::ask`], with at most the version `version_max` of the request.
     async fn ask_up_to<R: Request>(
         &self,
         node: NodeId,
@@ -52,6 +53,7 @@ impl Peers {
         let mut response = pin!(async {
             self.connections.connection(&address).await?.ask_up_to(request, version_max).await
         });
+
         let response = loop {
             match tokio::time::timeout(ALIVE_CHECK, &mut response).await {
                 Ok(response) => break response,
@@ -64,6 +66,7 @@ impl Peers {
                 }
             }
         };
+
         response.map_err(|error| {
             tracing::debug!(api = R::NAME, node, %error, "no response from a broker");
             error.into()
@@ -83,11 +86,14 @@ impl Peers {
         asking.await.map_err(Into::into)
     }
 
+    /// The address of the inter-broker listener of `node`, if the broker is alive.
     fn address(&self, node: NodeId) -> Option<String> {
         let image = self.image.load();
         let listener = self.config.load().inter_broker_listener_name();
-        let endpoint =
-            image.cluster.endpoint(node, &listener).filter(|_| image.cluster.is_alive(node))?;
+        let endpoint = image.cluster.endpoint(node, &listener)?;
+        if !image.cluster.is_alive(node) {
+            return None;
+        }
         Some(host_port(&endpoint.host, endpoint.port))
     }
 }
@@ -107,7 +113,7 @@ impl Broker for Peer<'_> {
 }
 
 impl Peers {
-    /// A cluster with the broker 2 at `address`, whose listener is the default one.
+    /// For tests: a cluster with the broker 2 at `address`, whose listener is the default one.
     pub fn with_second(address: &str) -> Self {
         use vltava_metadata::cluster::{BrokerRegistration, Endpoint};
         let config = Config::combined([("log.dirs", "/data")]);

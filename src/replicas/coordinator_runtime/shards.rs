@@ -150,14 +150,16 @@ impl<M: Machine> Shards<M> {
         (partition, leader_epoch): (PartitionId, LeaderEpoch),
         request: M::Request,
     ) -> Result<M::Reply, ErrorCode> {
-        let found = self.state.load().led.get(&partition).cloned();
-        let shard = found.filter(|led| led.leader_epoch == leader_epoch);
-        ask(&shard.ok_or(ErrorCode::NotCoordinator)?.handle, request, &self.metrics).await
+        let shard = self.state.load().led.get(&partition).cloned();
+        let Some(shard) = shard.filter(|led| led.leader_epoch == leader_epoch) else {
+            return Err(ErrorCode::NotCoordinator);
+        };
+        ask(&shard.handle, request, &self.metrics).await
     }
 
     fn shard(&self, partition: PartitionId) -> Result<Handle<Shard<M>>, ErrorCode> {
-        let found = self.state.load().led.get(&partition).map(|led| led.handle.clone());
-        found.ok_or(ErrorCode::NotCoordinator)
+        let handle = self.state.load().led.get(&partition).map(|led| led.handle.clone());
+        handle.ok_or(ErrorCode::NotCoordinator)
     }
 
     /// Has the shard of a partition write the marker that ends a transaction, and apply its effect. The result comes

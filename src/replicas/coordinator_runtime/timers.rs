@@ -15,14 +15,14 @@ impl<K: Ord + Clone> Timers<K> {
         Self { by_time: BTreeSet::new(), by_key: BTreeMap::new() }
     }
 
-    /// Sets the timer of `key`, in place of an earlier one; none cancels it.
-    pub(super) fn set(&mut self, key: K, at: Option<Millis>) {
+    /// Sets the timer of `key`, in place of an earlier one. `None` cancels it.
+    pub(super) fn set(&mut self, key: K, deadline: Option<Millis>) {
         if let Some(earlier) = self.by_key.remove(&key) {
             self.by_time.remove(&(earlier, key.clone()));
         }
-        if let Some(at) = at {
-            self.by_key.insert(key.clone(), at);
-            self.by_time.insert((at, key));
+        if let Some(deadline) = deadline {
+            self.by_key.insert(key.clone(), deadline);
+            self.by_time.insert((deadline, key));
         }
         debug_assert_eq!(
             self.by_time.len(),
@@ -32,12 +32,14 @@ impl<K: Ord + Clone> Timers<K> {
     }
 
     pub(super) fn earliest(&self) -> Option<Millis> {
-        self.by_time.first().map(|(at, _)| *at)
+        self.by_time.first().map(|(deadline, _)| *deadline)
     }
 
     /// Removes the earliest timer if it is due at `now`.
     pub(super) fn take_due(&mut self, now: Millis) -> Option<K> {
-        self.earliest().filter(|at| *at <= now)?;
+        if self.earliest()? > now {
+            return None;
+        }
         let (_, key) = self.by_time.pop_first()?;
         self.by_key.remove(&key);
         Some(key)

@@ -40,6 +40,7 @@ pub struct End {
 }
 
 impl End {
+    /// Builds the control batch that holds the marker.
     fn batch(&self, replica: &Replica, now: Millis) -> Bytes {
         let kind = if self.is_committed { ControlType::Commit } else { ControlType::Abort };
         let value = EndTxnMarker { coordinator_epoch: self.coordinator_epoch }.encode();
@@ -83,7 +84,7 @@ impl<M: Machine> Handler<EndTransaction> for Shard<M> {
     type Result = ();
 
     fn handle(&mut self, end: EndTransaction, ctx: &mut Context<Self>) {
-        self.take_on(Work::End(end), ctx);
+        self.accept_work(Work::End(end), ctx);
     }
 }
 
@@ -100,8 +101,8 @@ const fn is_refusal(code: ErrorCode) -> bool {
     )
 }
 
-/// Waits until an append is in the log or refused. The receiver gets the partition's answer when the records are
-/// committed; none if there is an answer already.
+/// Waits until an append is in the log or refused, and returns that outcome. If the append was
+/// written, `answer` is returned too: it completes when the records are committed.
 async fn until_written(
     written: oneshot::Receiver<Appended>,
     answer: oneshot::Receiver<AppendResult>,
@@ -129,19 +130,23 @@ impl<M: Machine> Shard<M> {
         for record in &records {
             batch.append(now, Some(&record.key), record.value.as_deref());
         }
+
         let (reply, answer) = oneshot::channel();
         let append =
             Append { verification_guard, ..Append::from_coordinator(batch.build(), reply) };
         self.send_alone(append, answer, ctx, move |shard, outcome| {
-            match (outcome, shard.machine()) {
-                (Ok(base), Some(machine)) => {
-                    for (record, offset) in records.iter().zip(base..) {
-                        machine.apply_transactional(offset, now, producer_id, record);
+            match outcome {
+                Ok(base) => {
+                    if let Some(machine) = shard.machine() {
+                        for (record, offset) in records.iter().zip(base..) {
+                            machine.apply_transactional(offset, now, producer_id, record);
+                        }
                     }
                 }
-                (Ok(_), None) => {}
-                (Err(code), _) => {
-                    replies.iter_mut().for_each(|(_, reply)| M::append_refused(reply, code));
+                Err(code) => {
+                    for (_, reply) in &mut replies {
+                        M::append_refused(reply, code);
+                    }
                 }
             }
             Deferred::Replies(replies)
@@ -157,50 +162,56 @@ impl<M: Machine> Shard<M> {
         let (append, answer) = end.append(&self.spec.replica, self.spec.now());
         let append = Append { verification_guard: VerificationGuard::Waived, ..append };
         self.send_alone(append, answer, ctx, move |shard, outcome| {
-            if let (Ok(_), Some(machine)) = (outcome, shard.machine()) {
+            if outcome.is_ok()
+                && let Some(machine) = shard.machine()
+            {
                 machine.end_transaction(end.producer_id, end.is_committed);
             }
             Deferred::End(reply, outcome.map(drop))
         });
     }
 
-    /// Sends an append that the partition may refuse. The shard does nothing else until the records are in the log or
-    /// refused. `then` gets their first offset or the error, and gives the replies to hold back until the records are
-    /// committed.
+    /// Sends an append that the partition may refuse. The shard does nothing else until the records
+    /// are in the log or refused.
+    ///
+    /// `on_outcome` gets their first offset or the error, and returns the replies. These are held
+    /// back until the records are committed, or sent at once after a refusal.
     fn send_alone(
         &mut self,
         append: Append,
         answer: oneshot::Receiver<AppendResult>,
         ctx: &mut Context<Self>,
-        then: impl FnOnce(&mut Self, Result<Offset, ErrorCode>) -> Deferred<M> + 'static,
+        on_outcome: impl FnOnce(&mut Self, Result<Offset, ErrorCode>) -> Deferred<M> + 'static,
     ) {
-        let (written, place) = oneshot::channel();
+        let (written, written_receiver) = oneshot::channel();
         if self.send(Append { written: Some(written), ..append }).is_err() {
             return self.fail(ctx, "the partition does not accept appends");
         }
-        self.is_waiting = true;
-        let writing = wrap_future::<_, Self>(until_written(place, answer));
+
+        self.awaits_append = true;
+        let writing = wrap_future::<_, Self>(until_written(written_receiver, answer));
         ctx.wait(writing.map(|(written, answer), shard, ctx| {
-            shard.is_waiting = false;
+            shard.awaits_append = false;
             match written {
                 Ok(Ok(Appended { base_offset, last_offset, .. }))
                     if base_offset == shard.next_offset =>
                 {
                     shard.next_offset = last_offset + 1;
-                    let held = then(shard, Ok(base_offset));
+                    let held = on_outcome(shard, Ok(base_offset));
                     shard.hold(held);
                     if let Some(answer) = answer {
                         shard.await_commit(base_offset, last_offset + 1, answer, ctx);
                     }
                 }
                 Ok(Err(error)) if is_refusal(error.code) => {
-                    let held = then(shard, Err(error.code));
+                    let held = on_outcome(shard, Err(error.code));
                     shard.release(held);
                 }
                 failed => return shard.append_failed(&failed, ctx),
             }
+
             shard.fire_due(ctx);
-            shard.go_on(ctx);
+            shard.process_backlog(ctx);
         }));
     }
 }

@@ -1,8 +1,9 @@
 //! Whole shared objects in memory, and the downloads that bring them. The oldest entry leaves first. Time is passed in.
 //!
-//! A downloaded object stays for a minimum time, even under memory pressure. Otherwise many readers could evict each
-//! other's objects before any has taken its records. A needed object that finds no room is downloaded next:
-//! otherwise smaller ones, such as those that its own reader wants ahead, could take each bit of room that gets free.
+//! A downloaded object stays for a minimum time, even under memory pressure. Otherwise many readers
+//! could evict each other's objects before any has taken its records. An object that a reader needs
+//! and that finds no room gets priority over all other downloads. Otherwise smaller objects, such
+//! as those that the same reader prefetches, could take each bit of room that becomes free.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -16,17 +17,17 @@ use vltava_objects::archive::Error;
 /// The most downloads at a time.
 const DOWNLOADS_MAX: usize = 32;
 /// The least time in the cache for a downloaded object.
-const KEPT: Duration = Duration::from_millis(250);
-/// How long an object stays next after its reader has last looked for it.
-const NEXT: Duration = Duration::from_millis(500);
+const KEEP_MIN: Duration = Duration::from_millis(250);
+/// How long an object keeps its priority after its reader has last asked for it.
+const PRIORITY_LASTS: Duration = Duration::from_millis(500);
 /// How long readers get the error of a download, before it is tried again.
-const FAILED: Duration = Duration::from_secs(1);
+const FAILURE_LASTS: Duration = Duration::from_secs(1);
 /// The memory of an entry besides its bytes, roughly.
 const ENTRY_COST: usize = 256;
 
 /// The result of looking up an object in the cache.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Looked {
+pub(super) enum Lookup {
     Here(Bytes),
     /// The object is not cached: the caller must download it, and call [`Cache::downloaded`].
     Download,
@@ -46,7 +47,8 @@ pub(super) struct Cache {
     /// The memory reserved for each object that is being downloaded.
     loading: BTreeMap<ObjectId, usize>,
     /// The object that waits for room, and until when no other download begins.
-    next: Option<(ObjectId, Instant)>,
+    priority: Option<(ObjectId, Instant)>,
+    /// The error of each failed object, and until when its readers get it.
     failed: BTreeMap<ObjectId, (Error, Instant)>,
 }
 
@@ -64,47 +66,55 @@ impl Cache {
         self.objects.get(&object).cloned()
     }
 
-    /// Looks for an object of `size` bytes. `is_needed`: its reader gets nothing without it, and is not reading ahead.
-    pub(super) fn look(
+    /// Looks up an object of `size` bytes, and reserves room for its download if it is not cached.
+    /// `is_needed` means that the reader gets nothing without this object, as opposed to
+    /// prefetching.
+    pub(super) fn look_up(
         &mut self,
-        (object, size): (ObjectId, usize),
+        object: ObjectId,
+        size: usize,
         is_needed: bool,
         now: Instant,
-    ) -> Looked {
+    ) -> Lookup {
         if let Some(bytes) = self.peek(object) {
-            return Looked::Here(bytes);
+            return Lookup::Here(bytes);
         }
         if let Some((error, _)) = self.failed.get(&object).filter(|(_, until)| now < *until) {
-            return Looked::Failed(error.clone());
+            return Lookup::Failed(error.clone());
         }
-        let is_free = self.loading.len() < DOWNLOADS_MAX && !self.loading.contains_key(&object);
-        if !is_free || self.next.is_some_and(|(next, until)| next != object && now < until) {
-            return Looked::Later;
+
+        let can_download =
+            self.loading.len() < DOWNLOADS_MAX && !self.loading.contains_key(&object);
+        let other_has_priority =
+            self.priority.is_some_and(|(waiting, until)| waiting != object && now < until);
+        if !can_download || other_has_priority {
+            return Lookup::Later;
         }
         if !self.reserve(size + ENTRY_COST, now) {
             if is_needed {
-                self.next = Some((object, now + NEXT));
+                self.priority = Some((object, now + PRIORITY_LASTS));
             }
-            return Looked::Later;
+            return Lookup::Later;
         }
-        self.next = None;
+
+        self.priority = None;
         self.loading.insert(object, size + ENTRY_COST);
-        Looked::Download
+        Lookup::Download
     }
 
     /// Handles the result of a download.
     pub(super) fn downloaded(
         &mut self,
         object: ObjectId,
-        found: Result<Bytes, Error>,
+        result: Result<Bytes, Error>,
         now: Instant,
     ) {
         self.cost -= self.loading.remove(&object).unwrap_or(0);
-        match found {
+        match result {
             Ok(bytes) => {
                 self.cost += bytes.len() + ENTRY_COST;
                 self.objects.insert(object, bytes);
-                self.order.push_back((object, now + KEPT));
+                self.order.push_back((object, now + KEEP_MIN));
             }
             Err(error) => self.fail(object, error, now),
         }
@@ -122,16 +132,18 @@ impl Cache {
     pub(super) fn fail(&mut self, object: ObjectId, error: Error, now: Instant) {
         if let Some(bytes) = self.objects.remove(&object) {
             self.cost -= bytes.len() + ENTRY_COST;
-            self.order.retain(|(one, _)| *one != object);
+            self.order.retain(|(cached, _)| *cached != object);
         }
         self.failed.retain(|_, (_, until)| now < *until);
-        self.failed.insert(object, (error, now + FAILED));
+        self.failed.insert(object, (error, now + FAILURE_LASTS));
     }
 
-    /// Evicts objects until `cost` fits, and reserves it. An object that is larger than the cache gets the whole cache.
+    /// Evicts objects until `cost` fits, and reserves it. An object that is larger than the cache
+    /// gets the whole cache. Returns `false` if not enough can be evicted yet.
     fn reserve(&mut self, cost: usize, now: Instant) -> bool {
         while self.cost > 0 && self.cost + cost > self.capacity {
-            let oldest = self.order.front().copied().filter(|(_, from)| *from <= now);
+            let oldest =
+                self.order.front().copied().filter(|(_, evictable_from)| *evictable_from <= now);
             let Some((object, _)) = oldest else { return false };
             self.order.pop_front();
             self.cost -= self.objects.remove(&object).map_or(0, |bytes| bytes.len() + ENTRY_COST);

@@ -4,6 +4,9 @@
 //! open ── time or size ──▶ uploading ──▶ waits for the earlier objects ──▶ landing ──▶ settled
 //! ```
 //!
+//! A reference is *landing* from when it is handed to its partition until the log has written or
+//! refused it. An object is *settled* when none of its references is landing any more.
+//!
 //! A batch gets its position in an object when its request starts, and objects pass their batches to the partitions
 //! strictly in object order. So each partition keeps the order of arrival.
 
@@ -38,7 +41,8 @@ pub(crate) trait PendingBatch: Send {
     fn records(&mut self) -> &mut Bytes;
     /// Tells the producer to try again.
     fn refuse(self: Box<Self>);
-    /// Hands the batch's reference to the partition's log; none if the partition does not take it.
+    /// Hands the batch's reference to the partition's log. Returns `None` if the partition refuses
+    /// it.
     fn append(self: Box<Self>) -> Option<IsLanding>;
 }
 
@@ -50,19 +54,21 @@ struct Waiting {
 
 /// The batches of one object.
 #[derive(Default)]
-struct Load {
+struct ObjectBatches {
     batches: Vec<Waiting>,
     /// The memory that the batches take.
     cost: usize,
 }
 
+/// All batches between their arrival and their logs.
 #[derive(Default)]
 pub(super) struct Collected {
     /// The object that is being filled with new batches.
-    open: Load,
+    open: ObjectBatches,
+    /// The number of the open object.
     number: u64,
     /// The objects whose uploads have ended, and whether the store has them.
-    ended: BTreeMap<u64, (Load, bool)>,
+    ended: BTreeMap<u64, (ObjectBatches, bool)>,
     /// The number of the next object whose batches go to their logs.
     next_out: u64,
     /// For each reference that its log has neither written nor refused yet, the number of its object.
@@ -79,7 +85,8 @@ impl Collected {
         self.cost
     }
 
-    fn close(&mut self) -> (u64, Load) {
+    /// Takes the open object, with its number, and opens the next.
+    fn close(&mut self) -> (u64, ObjectBatches) {
         self.number += 1;
         (self.number - 1, std::mem::take(&mut self.open))
     }
@@ -89,28 +96,30 @@ impl Collected {
     }
 
     /// Handles the result of an upload, and hands over the batches of all objects that are next in order.
-    fn end(&mut self, number: u64, load: Load, is_stored: bool) {
+    fn end(&mut self, number: u64, contents: ObjectBatches, is_stored: bool) {
         self.forget_landed();
-        self.ended.insert(number, (load, is_stored));
-        while let Some((load, is_stored)) = self.ended.remove(&self.next_out) {
-            for waiting in load.batches {
+        self.ended.insert(number, (contents, is_stored));
+        while let Some((contents, is_stored)) = self.ended.remove(&self.next_out) {
+            for waiting in contents.batches {
                 self.hand_over(waiting, is_stored);
             }
-            self.cost -= load.cost;
+            self.cost -= contents.cost;
             self.next_out += 1;
         }
     }
 
+    /// Passes the reference of a batch to its partition. Refuses the batch instead if its upload
+    /// has failed, or if an earlier batch of its producer was lost.
     fn hand_over(&mut self, Waiting { header, batch }: Waiting, is_stored: bool) {
-        let led = batch.partition();
+        let partition = batch.partition();
         let now = Instant::now();
-        if !is_stored || !self.gaps.admit(led, &header, now) {
-            self.gaps.lose(led, &header, now);
+        if !is_stored || !self.gaps.admit(partition, &header, now) {
+            self.gaps.lose(partition, &header, now);
             return batch.refuse();
         }
         match batch.append() {
             Some(is_landing) => self.landing.push((self.next_out, is_landing)),
-            None => self.gaps.lose(led, &header, now),
+            None => self.gaps.lose(partition, &header, now),
         }
     }
 }
@@ -129,6 +138,7 @@ impl Diskless {
         if self.storage.is_encrypted() {
             return Err(ErrorCode::PolicyViolation);
         }
+
         let cost = batch.records().len() + BATCH_COST;
         let mut state = self.collected.lock();
         if state.cost > 0 && state.cost + cost > self.limits.buffer_bytes {
@@ -136,9 +146,13 @@ impl Diskless {
             count(&self.counts.refused, 1);
             return Err(ErrorCode::RequestTimedOut);
         }
+
         state.cost += cost;
         state.open.cost += cost;
         state.open.batches.push(Waiting { header, batch });
+
+        // Upload the object once it is full. Its first batch starts the timer that closes it
+        // earlier.
         if state.open.cost >= self.limits.object_bytes {
             let (number, load) = state.close();
             drop(state);
@@ -161,25 +175,28 @@ impl Diskless {
     /// A description of the problem, if the last upload failed recently.
     pub(crate) fn problem(&self) -> Option<String> {
         let state = self.collected.lock();
-        let (_, why) = state.failure.as_ref().filter(|(at, _)| at.elapsed() < PROBLEM_LASTS)?;
+        let (_, why) =
+            state.failure.as_ref().filter(|(failed_at, _)| failed_at.elapsed() < PROBLEM_LASTS)?;
         Some(format!("diskless topics cannot accept records: {}", why.replace('\n', " ")))
     }
 
+    /// Uploads the object `number` after `diskless.linger.ms`, unless it has filled up before.
     async fn linger(self: Arc<Self>, number: u64) {
         sleep(self.limits.linger).await;
         let closed = {
             let mut state = self.collected.lock();
-            (state.number == number).then(|| state.close())
+            if state.number == number { Some(state.close()) } else { None }
         };
         if let Some((number, load)) = closed {
             self.upload(number, load).await;
         }
     }
 
-    async fn upload(self: Arc<Self>, number: u64, mut load: Load) {
+    /// Uploads one object, and then lets its batches go on to their logs, or refuses them.
+    async fn upload(self: Arc<Self>, number: u64, mut contents: ObjectBatches) {
         let object = self.own_object(number);
         let begun = Instant::now();
-        let bytes = pack(object, &mut load.batches);
+        let bytes = pack(object, &mut contents.batches);
         let path = self.path_of(object);
         let putting = self.storage.put_shared(&path, bytes.clone());
         let failure = match timeout(self.limits.upload, putting).await {
@@ -188,6 +205,7 @@ impl Diskless {
                 Some(format!("{path}: the upload did not finish within {:?}", self.limits.upload))
             }
         };
+
         if failure.is_none() {
             count(&self.counts.uploads, 1);
             count(&self.counts.upload_bytes, bytes.len());
@@ -196,12 +214,14 @@ impl Diskless {
         } else {
             count(&self.counts.upload_errors, 1);
         }
+
         let is_stored = failure.is_none() || faults::is_planted("reference-without-object");
         let mut state = self.collected.lock();
         let noted = failure.clone().map(|why| (Instant::now(), why));
         let was_failing = std::mem::replace(&mut state.failure, noted).is_some();
-        state.end(number, load, is_stored);
+        state.end(number, contents, is_stored);
         drop(state);
+
         if let Some(why) = failure
             && !was_failing
         {

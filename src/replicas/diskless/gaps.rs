@@ -18,13 +18,15 @@ const GAP_MAX: Duration = Duration::from_secs(30);
 
 /// A partition, with the leader epoch in which this node took over the leadership from another node. A gap outlasts a
 /// new epoch of the same leader, but not a change of leader: the other one may have accepted the lost batch.
-pub(super) type Led = (TopicIdPartition, LeaderEpoch);
-type Key = (Led, i64, i16);
+pub(super) type LedPartition = (TopicIdPartition, LeaderEpoch);
+/// A partition, a producer id and a producer epoch.
+type Key = (LedPartition, i64, i16);
 
 #[derive(Debug, Default)]
 pub(super) struct Gaps {
     /// The first lost sequence number of each producer, when it was last lost, and its place in `order`.
     lost: BTreeMap<Key, (i32, Instant, u64)>,
+    /// The keys of `lost` in the order of their insertion, so that the oldest can be forgotten.
     order: BTreeMap<u64, Key>,
 }
 
@@ -36,19 +38,21 @@ const fn is_after(sequence: i32, other: i32) -> bool {
 
 impl Gaps {
     /// Records that a batch has not reached its log.
-    pub(super) fn lose(&mut self, led: Led, header: &BatchHeader, now: Instant) {
+    pub(super) fn lose(&mut self, partition: LedPartition, header: &BatchHeader, now: Instant) {
         if !header.has_producer_id() {
             return;
         }
-        let key = (led, header.producer_id, header.producer_epoch);
+        let key = (partition, header.producer_id, header.producer_epoch);
         let sequence = header.base_sequence;
         if let Some((first, since, _)) = self.lost.get_mut(&key) {
+            // Keep the earliest lost sequence number, unless that gap has expired.
             if !is_after(sequence, *first) || now >= *since + GAP_MAX {
                 *first = sequence;
                 *since = now;
             }
             return;
         }
+
         let place = self.order.last_key_value().map_or(0, |(last, _)| last + 1);
         self.lost.insert(key, (sequence, now, place));
         self.order.insert(place, key);
@@ -60,8 +64,13 @@ impl Gaps {
     }
 
     /// Whether a batch may go to its log. Once one has, the log knows the producer, and checks the sequence itself.
-    pub(super) fn admit(&mut self, led: Led, header: &BatchHeader, now: Instant) -> bool {
-        let key = (led, header.producer_id, header.producer_epoch);
+    pub(super) fn admit(
+        &mut self,
+        partition: LedPartition,
+        header: &BatchHeader,
+        now: Instant,
+    ) -> bool {
+        let key = (partition, header.producer_id, header.producer_epoch);
         let Some((first, since, place)) = self.lost.get(&key).copied() else { return true };
         if is_after(header.base_sequence, first) && now < since + GAP_MAX {
             return false;

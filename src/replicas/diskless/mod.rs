@@ -45,6 +45,7 @@ pub struct Diskless {
     storage: Archive,
     cluster_id: String,
     node: NodeId,
+    /// A random id for this run of the broker, so that no object name is used twice.
     run: Uuid,
     limits: Limits,
     collected: Mutex<collector::Collected>,
@@ -107,6 +108,7 @@ impl Diskless {
         })
     }
 
+    /// The id of the object with this number among those that this run of the broker writes.
     const fn own_object(&self, number: u64) -> ObjectId {
         ObjectId { node: self.node, run: self.run, number }
     }
@@ -120,10 +122,10 @@ impl Diskless {
     pub(crate) async fn has_objects(&self) -> Result<bool, archive::Error> {
         let writers = self.storage.list_shared(&self.cluster_id).await?.folders;
         for node in writers.iter().filter(|name| name.parse::<NodeId>().is_ok()) {
-            let above = format!("{}/{node}", self.cluster_id);
-            for folder in self.storage.list_shared(&above).await?.folders {
-                if !self.storage.list_shared(&format!("{above}/{folder}")).await?.objects.is_empty()
-                {
+            let node_path = format!("{}/{node}", self.cluster_id);
+            for folder in self.storage.list_shared(&node_path).await?.folders {
+                let listing = self.storage.list_shared(&format!("{node_path}/{folder}")).await?;
+                if !listing.objects.is_empty() {
                     return Ok(true);
                 }
             }
@@ -183,6 +185,7 @@ impl Diskless {
                 &counts.deleted,
             ),
         ];
+
         let value = |counter: &AtomicU64| counter.load(Ordering::Relaxed) as f64;
         let seconds = value(&counts.upload_ms) / 1_000.0;
         let cached = self.cache.lock().bytes();
@@ -208,6 +211,7 @@ impl Diskless {
                 value(&counts.unknown),
             ),
         ];
+
         let counters =
             counters.map(|(name, help, counter)| Family::counter(name, help, value(counter)));
         counters.into_iter().chain(others).collect()

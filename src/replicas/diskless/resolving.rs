@@ -10,7 +10,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::cache::Looked;
+use super::cache::Lookup;
 use super::collector::PROBLEM_LASTS;
 use super::{Diskless, count};
 use vltava_log::copy::first_since_in;
@@ -50,6 +50,7 @@ pub struct Resolved {
 /// A batch from the log and, if it is a reference, the real batch's location in a shared object.
 type Stored<'a> = (Batch<'a>, Option<Reference>);
 
+/// Splits bytes of a log into batches, each with its reference.
 fn parse(stored: &[u8]) -> impl Iterator<Item = Result<Stored<'_>, Error>> {
     split(stored).map(|batch| {
         let batch = batch.map_err(|error| Error::Corrupt(error.to_string()))?;
@@ -71,7 +72,7 @@ fn unreadable(error: Error) -> archive::Error {
     archive::Error::Damaged(error.to_string())
 }
 
-/// The bytes from `position` on; none if there are fewer.
+/// The bytes from `position` on. Empty if there are fewer.
 fn from_position(bytes: &[u8], position: u64) -> &[u8] {
     bytes.get(position as usize..).unwrap_or_default()
 }
@@ -91,15 +92,19 @@ impl Diskless {
     ) -> Result<Resolved, archive::Error> {
         let mut resolved = Resolved::default();
         let mut bytes = 0;
+        // The objects that are not cached. From the first of them on, the loop only prefetches.
         let mut awaited = Vec::new();
         for next in parse(stored) {
+            // `Ok(false)` means that a limit is reached.
             let added = next.map_err(unreadable).and_then(|next| {
                 let is_first = bytes == 0;
                 bytes += real_size(&next);
-                if (bytes > max_bytes && !(is_first && min_one)) || awaited.len() >= AHEAD_MAX {
+                let is_over_limit = bytes > max_bytes && !(is_first && min_one);
+                if is_over_limit || awaited.len() >= AHEAD_MAX {
                     return Ok(false);
                 }
-                self.add_cached(next, &mut resolved.batches, &mut awaited).map(|()| true)
+                self.add_cached(next, &mut resolved.batches, &mut awaited)?;
+                Ok(true)
             });
             match added {
                 Ok(true) => {}
@@ -112,12 +117,14 @@ impl Diskless {
                 }
             }
         }
+
         resolved.is_loading = !awaited.is_empty();
         resolved.is_cut |= resolved.is_loading;
         Ok(resolved)
     }
 
-    /// Appends the real batch to `out`, unless its object or that of an earlier batch is still `awaited`.
+    /// Appends the real batch to `out`, unless its object or that of an earlier batch is still
+    /// `awaited`. If its object is not cached, adds that to `awaited` and starts the download.
     fn add_cached(
         self: &Arc<Self>,
         (batch, reference): Stored<'_>,
@@ -135,13 +142,14 @@ impl Diskless {
         if awaited.contains(&object) {
             return Ok(());
         }
+
         let is_needed = out.is_empty() && awaited.is_empty();
-        let looked = self.cache.lock().look((object, size as usize), is_needed, Instant::now());
-        match looked {
-            Looked::Here(_) if !awaited.is_empty() => {}
-            Looked::Here(bytes) => {
-                let found = from_position(&bytes, reference.position.into());
-                if !reference.restore(batch.header(), found, out) {
+        let lookup = self.cache.lock().look_up(object, size as usize, is_needed, Instant::now());
+        match lookup {
+            Lookup::Here(_) if !awaited.is_empty() => {}
+            Lookup::Here(bytes) => {
+                let real = from_position(&bytes, reference.position.into());
+                if !reference.restore(batch.header(), real, out) {
                     let error = not_the_batch(&reference);
                     tracing::error!(%error, "a shared object is damaged");
                     // The object is read again after a backoff. Its other batches may be intact, so their readers only
@@ -151,37 +159,39 @@ impl Diskless {
                     return Err(error);
                 }
             }
-            Looked::Download => {
+            Lookup::Download => {
                 self.storage.spawn(self.clone().download(object, size));
                 awaited.push(object);
             }
-            Looked::Later => awaited.push(object),
-            Looked::Failed(error) => return Err(error),
+            Lookup::Later => awaited.push(object),
+            Lookup::Failed(error) => return Err(error),
         }
         Ok(())
     }
 
+    /// Downloads a whole object into the cache, and wakes the readers that wait.
     async fn download(self: Arc<Self>, object: ObjectId, size: u32) {
-        let found = self.read_range(object, 0..u64::from(size)).await;
-        if let Err(error) = &found {
+        let result = self.read_range(object, 0..u64::from(size)).await;
+        if let Err(error) = &result {
             tracing::warn!(%error, "a shared object cannot be read");
         }
-        self.cache.lock().downloaded(object, found, Instant::now());
+        self.cache.lock().downloaded(object, result, Instant::now());
         self.downloaded.send_replace(());
     }
 
+    /// Reads a part of an object from the store. A missing object is noted for [`Diskless::loss`].
     async fn read_range(
         &self,
         object: ObjectId,
         range: Range<u64>,
     ) -> Result<Bytes, archive::Error> {
-        let found = self.storage.get_shared_range(&self.path_of(object), range).await;
+        let result = self.storage.get_shared_range(&self.path_of(object), range).await;
         count(&self.counts.downloads, 1);
-        match &found {
+        match &result {
             Ok(bytes) => count(&self.counts.download_bytes, bytes.len()),
             Err(_) => count(&self.counts.download_errors, 1),
         }
-        let Err(archive::Error::NotFound(why)) = found else { return found };
+        let Err(archive::Error::NotFound(why)) = result else { return result };
         *self.missing.lock() = Some((Instant::now(), object.path()));
         Err(archive::Error::NotFound(format!("{why}. {WHY_MISSING}")))
     }
@@ -189,7 +199,8 @@ impl Diskless {
     /// A description of the problem, if a read recently found an object missing.
     pub(crate) fn loss(&self) -> Option<String> {
         let missing = self.missing.lock();
-        let (_, path) = missing.as_ref().filter(|(at, _)| at.elapsed() < PROBLEM_LASTS)?;
+        let (_, path) =
+            missing.as_ref().filter(|(noticed_at, _)| noticed_at.elapsed() < PROBLEM_LASTS)?;
         Some(format!("records of diskless topics cannot be read: {path} is missing. {WHY_MISSING}"))
     }
 
@@ -197,9 +208,9 @@ impl Diskless {
     async fn resolve(&self, batches: &[Stored<'_>]) -> Result<Vec<u8>, archive::Error> {
         let runs: Vec<&[Stored<'_>]> = batches.chunk_by(are_neighbours).collect();
         let mut out = Vec::new();
-        for some in runs.chunks(RANGES_MAX) {
-            let mut reads = Vec::with_capacity(some.len());
-            for run in some {
+        for concurrent_runs in runs.chunks(RANGES_MAX) {
+            let mut reads = Vec::with_capacity(concurrent_runs.len());
+            for run in concurrent_runs {
                 reads.push(self.resolve_run(run));
             }
             for real in together(reads).await {
@@ -216,17 +227,19 @@ impl Diskless {
             (Some((batch, _)), _) => return Ok(batch.bytes().to_vec()),
             (None, _) => return Ok(Vec::new()),
         };
+
         let range = first.place().start..last.place().end;
         let cached = self.cache.lock().peek(first.object);
         let (bytes, start) = match cached {
             Some(whole) => (whole, 0),
             None => (self.read_range(first.object, range.clone()).await?, range.start),
         };
+
         let mut out = Vec::new();
         for (batch, reference) in run {
             let Some(reference) = reference else { continue };
-            let found = from_position(&bytes, reference.place().start - start);
-            if !reference.restore(batch.header(), found, &mut out) {
+            let real = from_position(&bytes, reference.place().start - start);
+            if !reference.restore(batch.header(), real, &mut out) {
                 return Err(not_the_batch(reference));
             }
         }
@@ -246,6 +259,7 @@ impl Diskless {
             Ok(view.read(from, max_bytes.min(STORED_BYTES_MAX), true, up_to)?.to_vec()?)
         });
         let stored = reading.await.map_err(|_| Error::from(ErrorCode::UnknownServerError))??;
+
         let mut batches = Vec::new();
         let mut bytes = 0;
         for next in parse(&stored) {
@@ -256,6 +270,7 @@ impl Diskless {
             }
             batches.push(next);
         }
+
         match self.resolve(&batches).await {
             Ok(real) => Ok(real.into()),
             Err(error) => {
@@ -264,32 +279,34 @@ impl Diskless {
         }
     }
 
-    /// The first record that is not older than `timestamp`, starting at the batch that a search of the log has `found`
-    /// by its header.
+    /// Returns the first record that is not older than `timestamp`. The search starts at
+    /// `candidate`, the batch that a search of the log has found by its header.
     pub async fn find_record(
         &self,
         view: &Arc<PartitionView>,
-        found: TimedOffset,
+        candidate: TimedOffset,
         timestamp: Millis,
     ) -> Result<Option<TimedOffset>, ErrorCode> {
         let failed = |error: Error| {
             tracing::warn!(partition = %view.topic_partition(), %error, "an offset lookup by timestamp failed");
             ErrorCode::KafkaStorageError
         };
+
         // More than one batch is read only if the matching records of the first batch precede the log start.
-        let mut from = found.offset.max(view.log_start_offset());
+        let mut from = candidate.offset.max(view.log_start_offset());
         let end = view.log_end_offset();
         let mut max_bytes = 1;
         while from < end {
             let real = self.read_real(view, (from, end), max_bytes).await.map_err(failed)?;
-            let behind = split(&real).flatten().last().map(|last| last.header().next_offset());
-            let Some(behind) = behind else { break };
+            let next_offset = split(&real).flatten().last().map(|last| last.header().next_offset());
+            let Some(next_offset) = next_offset else { break };
+
             let search = spawn_blocking(move || first_since_in(&real, timestamp, from));
             let searched = search.await.map_err(|_| ErrorCode::UnknownServerError)?;
             if let Some(record) = searched.map_err(failed)? {
                 return Ok(Some(record));
             }
-            from = behind;
+            from = next_offset;
             max_bytes = 1 << 20;
         }
         Ok(None)
@@ -302,6 +319,8 @@ impl Diskless {
         Arc::new(move |range| Box::pin(diskless.clone().real_range(references.clone(), range)))
     }
 
+    /// Returns the bytes in `range` of a segment as it would be with real batches in place of its
+    /// references.
     async fn real_range(
         self: Arc<Self>,
         references: Arc<References>,
@@ -312,6 +331,7 @@ impl Diskless {
             .await
             .map_err(|error| archive::Error::Unavailable(error.to_string()))?;
         let (stored, skipped) = read.map_err(unreadable)?;
+
         let mut batches = Vec::new();
         for next in parse(&stored) {
             batches.push(next.map_err(unreadable)?);
@@ -323,8 +343,7 @@ impl Diskless {
 }
 
 /// Whether the second batch follows the first in one object.
-fn are_neighbours(one: &Stored<'_>, next: &Stored<'_>) -> bool {
-    one.1.zip(next.1).is_some_and(|(one, next)| {
-        one.object == next.object && one.place().end == next.place().start
-    })
+fn are_neighbours((_, first): &Stored<'_>, (_, second): &Stored<'_>) -> bool {
+    let (Some(first), Some(second)) = (first, second) else { return false };
+    first.object == second.object && first.place().end == second.place().start
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::cache::{Cache, Looked};
+use super::cache::{Cache, Lookup};
 use super::gaps::Gaps;
 use vltava_log::reference::ObjectId;
 use vltava_objects::archive;
@@ -41,19 +41,19 @@ fn the_cache_downloads_once_and_keeps_a_download_for_its_reader() {
     let mut cache = Cache::new(2_000);
     let now = Instant::now();
     let bytes = Bytes::from(vec![0; 1_000]);
-    assert_eq!(cache.look((object(0), 1_000), true, now), Looked::Download);
-    assert_eq!(cache.look((object(0), 1_000), true, now), Looked::Later);
+    assert_eq!(cache.look_up(object(0), 1_000, true, now), Lookup::Download);
+    assert_eq!(cache.look_up(object(0), 1_000, true, now), Lookup::Later);
     cache.downloaded(object(0), Ok(bytes.clone()), now);
-    assert_eq!(cache.look((object(1), 1_000), true, now), Looked::Later);
-    assert_eq!(cache.look((object(0), 1_000), true, now), Looked::Here(bytes));
+    assert_eq!(cache.look_up(object(1), 1_000, true, now), Lookup::Later);
+    assert_eq!(cache.look_up(object(0), 1_000, true, now), Lookup::Here(bytes));
 
     let later = now + Duration::from_secs(1);
     let away = archive::Error::Unavailable("away".into());
-    assert_eq!(cache.look((object(1), 1_000), true, later), Looked::Download);
+    assert_eq!(cache.look_up(object(1), 1_000, true, later), Lookup::Download);
     cache.downloaded(object(1), Err(away.clone()), later);
     assert_eq!(
-        (cache.look((object(1), 1_000), true, later), cache.bytes()),
-        (Looked::Failed(away), 0)
+        (cache.look_up(object(1), 1_000, true, later), cache.bytes()),
+        (Lookup::Failed(away), 0)
     );
 }
 
@@ -63,26 +63,26 @@ fn small_downloads_do_not_keep_a_large_object_out_for_ever() {
     let start = Instant::now();
     let mut look = |number, size, is_needed, ms| {
         let now = start + Duration::from_millis(ms);
-        let looked = cache.look((object(number), size), is_needed, now);
-        if looked == Looked::Download {
+        let looked = cache.look_up(object(number), size, is_needed, now);
+        if looked == Lookup::Download {
             cache.downloaded(object(number), Ok(vec![0; size].into()), now);
         }
         assert!(cache.bytes() <= 2_000);
         looked
     };
     // Whenever one of these may be evicted, the other is too new.
-    assert_eq!([look(1, 500, true, 0), look(2, 500, true, 100)], [const { Looked::Download }; 2]);
+    assert_eq!([look(1, 500, true, 0), look(2, 500, true, 100)], [const { Lookup::Download }; 2]);
     let served = (100..2_000).step_by(50).find(|&ms| {
         let large = look(0, 1_700, true, ms);
         let _ahead = [look(1, 500, false, ms), look(2, 500, false, ms)];
-        matches!(large, Looked::Here(_))
+        matches!(large, Lookup::Here(_))
     });
     assert_eq!(served, Some(400));
 
     // Reading ahead holds nobody up. A reader that has left does so only for a while.
-    assert_eq!(look(1, 500, false, 450), Looked::Later);
-    assert_eq!(look(2, 500, true, 600), Looked::Download);
-    assert_eq!(look(3, 1_700, true, 650), Looked::Later);
-    assert_eq!(look(1, 500, true, 700), Looked::Later);
-    assert_eq!(look(1, 500, true, 1_150), Looked::Download);
+    assert_eq!(look(1, 500, false, 450), Lookup::Later);
+    assert_eq!(look(2, 500, true, 600), Lookup::Download);
+    assert_eq!(look(3, 1_700, true, 650), Lookup::Later);
+    assert_eq!(look(1, 500, true, 700), Lookup::Later);
+    assert_eq!(look(1, 500, true, 1_150), Lookup::Download);
 }

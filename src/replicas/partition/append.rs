@@ -102,18 +102,18 @@ impl Append {
         Self { origin: Origin::Coordinator, ..Self::from_client(records, reply) }
     }
 
-    /// Rejects an append to a mirrored partition, whose log runs from `log_start_offset` to `end`. A marker is reported
-    /// as written: the source decides this log's transactions, and a coordinator would retry it for ever.
-    pub(super) fn turn_away(self, end: Offset, log_start_offset: Offset) {
+    /// Rejects an append to a mirrored partition, whose log runs from `log_start_offset` to `end`.
+    /// A marker is reported as written: the source decides this log's transactions, and a
+    /// coordinator would retry it for ever.
+    pub(super) fn refuse_as_mirrored(self, end: Offset, log_start_offset: Offset) {
         let first = split(&self.records).next().and_then(Result::ok);
         if !first.is_some_and(|batch| batch.header().is_control()) {
             return self.refuse(ApiError::new(ErrorCode::PolicyViolation, MIRRORED));
         }
-        let base_offset = end - 1;
-        let last_offset = end - 1;
+
         let appended = Appended {
-            base_offset,
-            last_offset,
+            base_offset: end - 1,
+            last_offset: end - 1,
             append_time: -1,
             log_start_offset,
             duplicate: true,

@@ -86,10 +86,10 @@ impl Registry {
     }
 }
 
-/// The logs that should be compacted, the dirtiest first.
-pub(super) fn in_order<T>(mut found: Vec<(T, Candidate)>) -> Vec<(T, Candidate)> {
-    found.sort_by(|one, other| other.1.ratio().total_cmp(&one.1.ratio()));
-    found
+/// Sorts the logs that should be compacted, the dirtiest first.
+pub(super) fn dirtiest_first<T>(mut candidates: Vec<(T, Candidate)>) -> Vec<(T, Candidate)> {
+    candidates.sort_by(|(_, a), (_, b)| b.ratio().total_cmp(&a.ratio()));
+    candidates
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! others.
 //!
 //! ```text
-//! look (aside) ──▶ in order of dirt ──▶ job ──▶ map, then per group: write, .swap, sync, exchange, sync ──▶ checkpoint
+//! scan (aside) ──▶ in order of dirt ──▶ job ──▶ map, then per group: write, .swap, sync, exchange, sync ──▶ checkpoint
 //!   ▲  every log.cleaner.backoff.ms      ╰── as many as log.cleaner.threads ──╯                                  │
 //!   ╰────────────────────────────────────────────────────────────────────────────────────────────────────────────╯
 //! ```
@@ -25,7 +25,7 @@ use actix::{Actor, ActorContext, AsyncContext, Context, Handler, SpawnHandle};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-use super::cleaner::{Registry, in_order};
+use super::cleaner::{Registry, dirtiest_first};
 use super::compaction::Compaction;
 use super::purge::purge;
 use super::replica::Replica;
@@ -73,10 +73,11 @@ pub struct CleanerState {
 pub struct Cleaner {
     spec: CleanerSpec,
     /// Partitions whose log is not open and has nothing to compact.
-    rested: HashSet<TopicIdPartition>,
+    clean_at_rest: HashSet<TopicIdPartition>,
     /// Whether the logs are being examined.
-    looking: bool,
+    is_scanning: bool,
     timer: Option<SpawnHandle>,
+    /// Cleared when the actor ends, which makes its compactions stop.
     wanted: Arc<AtomicBool>,
     /// Tells the supervisor when the actor ends.
     _watch: DeathWatch,
@@ -87,8 +88,8 @@ impl Cleaner {
     pub fn new(spec: CleanerSpec, watch: DeathWatch) -> Self {
         Self {
             spec,
-            rested: HashSet::new(),
-            looking: false,
+            clean_at_rest: HashSet::new(),
+            is_scanning: false,
             timer: None,
             wanted: Arc::new(AtomicBool::new(true)),
             _watch: watch,
@@ -96,62 +97,70 @@ impl Cleaner {
     }
 
     /// Examines all logs, unless that is under way or all threads are busy.
-    fn look(&mut self, ctx: &mut Context<Self>) {
+    fn scan(&mut self, ctx: &mut Context<Self>) {
         let config = self.spec.config.load();
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
         let threads = usize::try_from(config.log_cleaner_threads()).unwrap_or(0);
-        if self.looking || !config.log_cleaner_enable() {
+        if self.is_scanning || !config.log_cleaner_enable() {
             return;
         }
-        if self.spec.state.registry.lock().running_if(|id| self.advances(id)) >= threads {
-            return self.later(ctx);
+        if self.spec.state.registry.lock().running_if(|id| self.is_advancing(id)) >= threads {
+            return self.schedule_scan(ctx);
         }
-        self.looking = true;
-        let look = Look { spec: self.spec.clone(), rested: std::mem::take(&mut self.rested) };
-        ctx.spawn(wrap_future::<_, Self>(look.run()).map(|(found, rested), cleaner, ctx| {
-            cleaner.looking = false;
-            cleaner.rested = rested;
-            cleaner.begin(found, ctx);
-        }));
+
+        self.is_scanning = true;
+        let scan = CompactionScan {
+            spec: self.spec.clone(),
+            clean_at_rest: std::mem::take(&mut self.clean_at_rest),
+        };
+        ctx.spawn(wrap_future::<_, Self>(scan.run()).map(
+            |(candidates, clean_at_rest), cleaner, ctx| {
+                cleaner.is_scanning = false;
+                cleaner.clean_at_rest = clean_at_rest;
+                cleaner.begin(candidates, ctx);
+            },
+        ));
     }
 
     /// Whether the compaction of this partition counts for `log.cleaner.threads`: not while its disk is stuck.
-    fn advances(&self, id: &TopicIdPartition) -> bool {
+    fn is_advancing(&self, id: &TopicIdPartition) -> bool {
         self.spec.table.get(id).is_none_or(|replica| !replica.device().is_stuck())
     }
 
-    fn later(&mut self, ctx: &mut Context<Self>) {
+    /// Starts the next scan after `log.cleaner.backoff.ms`.
+    fn schedule_scan(&mut self, ctx: &mut Context<Self>) {
         let wait_ms = self.spec.config.load().log_cleaner_backoff_ms().clamp(1, BACKOFF_MAX_MS);
         let wait = Duration::from_millis(wait_ms.unsigned_abs());
         self.timer = Some(ctx.run_later(wait, |cleaner, ctx| {
             cleaner.timer = None;
-            cleaner.look(ctx);
+            cleaner.scan(ctx);
         }));
     }
 
     /// Starts compactions on all free threads.
-    fn begin(&mut self, found: Vec<(Arc<Replica>, Candidate)>, ctx: &mut Context<Self>) {
+    fn begin(&mut self, candidates: Vec<(Arc<Replica>, Candidate)>, ctx: &mut Context<Self>) {
         let threads = usize::try_from(self.spec.config.load().log_cleaner_threads()).unwrap_or(0);
-        for (replica, candidate) in in_order(found) {
+        for (replica, candidate) in dirtiest_first(candidates) {
             let state = self.spec.state.clone();
             let mut registry = state.registry.lock();
-            if registry.running_if(|id| self.advances(id)) >= threads {
+            if registry.running_if(|id| self.is_advancing(id)) >= threads {
                 break;
             }
             if !registry.begin(replica.id) {
                 continue;
             }
-            let taken = Taken { state: state.clone(), id: replica.id };
+
+            let guard = CompactionGuard { state: state.clone(), id: replica.id };
             let wanted = self.wanted.clone();
             let spec = self.spec.clone();
-            let compaction = Compaction { spec, replica, candidate, wanted, taken };
+            let compaction = Compaction { spec, replica, candidate, wanted, guard };
             ctx.spawn(
-                wrap_future::<_, Self>(compaction.run()).map(|(), cleaner, ctx| cleaner.look(ctx)),
+                wrap_future::<_, Self>(compaction.run()).map(|(), cleaner, ctx| cleaner.scan(ctx)),
             );
         }
-        self.later(ctx);
+        self.schedule_scan(ctx);
     }
 }
 
@@ -162,37 +171,42 @@ impl Drop for Cleaner {
 }
 
 /// Marks a partition as being compacted until it is dropped.
-pub(super) struct Taken {
+pub(super) struct CompactionGuard {
     state: Arc<CleanerState>,
     pub(super) id: TopicIdPartition,
 }
 
-impl Taken {
-    /// Marks a partition as being compacted; none if it is already.
+impl CompactionGuard {
+    /// Marks a partition as being compacted. Returns `None` if it is already.
     pub(super) fn if_free(state: &Arc<CleanerState>, id: TopicIdPartition) -> Option<Self> {
         let is_free = state.registry.lock().begin(id);
-        is_free.then(|| Self { state: state.clone(), id })
+        if !is_free {
+            return None;
+        }
+        Some(Self { state: state.clone(), id })
     }
 }
 
-impl Drop for Taken {
+impl Drop for CompactionGuard {
     fn drop(&mut self) {
         self.state.registry.lock().end(&self.id);
     }
 }
 
 /// One scan of all logs for compaction candidates.
-struct Look {
+struct CompactionScan {
     spec: CleanerSpec,
-    rested: HashSet<TopicIdPartition>,
+    clean_at_rest: HashSet<TopicIdPartition>,
 }
 
-impl Look {
-    /// The logs that should be compacted, and the partitions that need not be examined again until their log is opened.
+impl CompactionScan {
+    /// Returns the logs that should be compacted, and the partitions that need not be examined
+    /// again until their log is opened. Finds nothing while deletions are paused.
     async fn run(mut self) -> (Vec<(Arc<Replica>, Candidate)>, HashSet<TopicIdPartition>) {
         let Some(as_of) = self.spec.table.deletions().expiry_time(&self.spec.clock) else {
-            return (Vec::new(), self.rested);
+            return (Vec::new(), self.clean_at_rest);
         };
+
         let now = self.spec.clock.now();
         let mut open = Vec::new();
         for replica in self.spec.table.all() {
@@ -202,48 +216,54 @@ impl Look {
                 && !replica.device().is_stuck()
                 && self.spec.table.moving(&replica.id).is_none()
                 && is_free
-                && self.is_open(&replica).await
+                && self.open_if_dirty(&replica).await
             {
                 open.push(replica);
             }
         }
+
         let spec = self.spec.clone();
-        let found =
-            vltava_runtime::blocking::spawn_blocking(move || find(&spec, open, as_of)).await;
-        (found.unwrap_or_default(), self.rested)
+        let candidates =
+            vltava_runtime::blocking::spawn_blocking(move || find_candidates(&spec, open, as_of))
+                .await;
+        (candidates.unwrap_or_default(), self.clean_at_rest)
     }
 
-    /// Whether the log is open. Opens it if it has closed segments that are not compacted.
-    async fn is_open(&mut self, replica: &Arc<Replica>) -> bool {
+    /// Opens the log if it may have closed segments that are not compacted. Returns whether the log
+    /// is open.
+    async fn open_if_dirty(&mut self, replica: &Arc<Replica>) -> bool {
         if replica.open_view().is_some() {
-            self.rested.remove(&replica.id);
+            self.clean_at_rest.remove(&replica.id);
             return true;
         }
-        if self.rested.contains(&replica.id) {
+        if self.clean_at_rest.contains(&replica.id) {
             return false;
         }
+
         let logs = self.spec.logs.clone();
-        let at = replica.clone();
+        let checked = replica.clone();
         let device = replica.device();
-        let Ok(is_dirty) = device.run(move || logs.may_be_dirty(at.log_dir(), &at.name)).await
+        let Ok(is_dirty) =
+            device.run(move || logs.may_be_dirty(checked.log_dir(), &checked.name)).await
         else {
             return false;
         };
         if is_dirty {
             return matches!(device.unless_stuck(replica.view()).await, Ok(Ok(_)));
         }
-        self.rested.insert(replica.id);
+        self.clean_at_rest.insert(replica.id);
         false
     }
 }
 
-/// The compaction candidates among the given replicas' logs. Reads the disk.
-fn find(
+/// Returns the logs of `replicas` that are due for compaction, and updates the cleaner's metrics.
+/// Reads the disk.
+fn find_candidates(
     spec: &CleanerSpec,
     replicas: Vec<Arc<Replica>>,
     now: Millis,
 ) -> Vec<(Arc<Replica>, Candidate)> {
-    let mut found = Vec::new();
+    let mut candidates = Vec::new();
     let mut max_ratio = 0.0f64;
     let mut max_delay_ms = 0;
     for replica in replicas {
@@ -259,15 +279,16 @@ fn find(
                 max_ratio = max_ratio.max(candidate.ratio());
                 max_delay_ms = max_delay_ms.max(candidate.overdue_ms);
                 if candidate.is_due(&settings) {
-                    found.push((replica, candidate));
+                    candidates.push((replica, candidate));
                 }
             }
             Err(error) => give_up(spec, &replica, view.size(), &error.to_string()),
         }
     }
+
     spec.metrics.cleaner.looked(spec.clock.now(), max_ratio, max_delay_ms);
-    tell_uncleanable(spec);
-    found
+    report_uncleanable(spec);
+    candidates
 }
 
 /// Skips a partition for a while after a failure.
@@ -276,17 +297,18 @@ pub(super) fn give_up(spec: &CleanerSpec, replica: &Replica, bytes: u64, error: 
     let retry_ms = registry.failed(replica.id, replica.log_dir(), bytes, spec.clock.now());
     drop(registry);
     tracing::error!(partition = %replica.name, error, retry_ms, "cannot compact the log; will retry");
-    tell_uncleanable(spec);
+    report_uncleanable(spec);
 }
 
-fn tell_uncleanable(spec: &CleanerSpec) {
+/// Updates the metrics of the partitions and bytes that cannot be compacted, per log directory.
+fn report_uncleanable(spec: &CleanerSpec) {
     let mut by_dir: Vec<_> =
         spec.logs.dirs().iter().map(|dir| (dir.path().display().to_string(), 0, 0)).collect();
     let mut registry = spec.state.registry.lock();
-    for one in registry.uncleanable(|id| spec.table.get(id).is_some()) {
-        if let Some((_, partitions, bytes)) = by_dir.get_mut(one.log_dir) {
+    for failed in registry.uncleanable(|id| spec.table.get(id).is_some()) {
+        if let Some((_, partitions, bytes)) = by_dir.get_mut(failed.log_dir) {
             *partitions += 1;
-            *bytes += one.bytes;
+            *bytes += failed.bytes;
         }
     }
     drop(registry);
@@ -297,7 +319,7 @@ impl Actor for Cleaner {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        self.later(ctx);
+        self.schedule_scan(ctx);
         let spec = self.spec.clone();
         ctx.spawn(wrap_future(async move {
             loop {

@@ -12,6 +12,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, TopicIdPartition};
 use vltava_protocol::wire::records::BatchHeader;
 
+/// An append that waits in the collector until its shared object is uploaded.
 struct Pending {
     replica: Arc<Replica>,
     append: Append,

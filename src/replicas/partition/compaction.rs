@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::cleaner_actor::{CleanerSpec, Taken, give_up};
+use super::cleaner_actor::{CleanerSpec, CompactionGuard, give_up};
 use super::replica::Replica;
 use vltava_log::Log;
 use vltava_log::checkpoint::{CLEANER_OFFSETS, RECOVERY_POINTS};
@@ -21,6 +21,7 @@ use vltava_metrics::Cleaned;
 use vltava_protocol::bucket::Fill;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{Millis, TopicIdPartition};
+use vltava_runtime::blocking::spawn_blocking;
 
 /// The number of bytes between two checks of the rate.
 const STRIDE: u64 = 256 << 10;
@@ -31,23 +32,27 @@ const NAP_MAX_MS: Millis = 300;
 /// The bytes of real batches that are read from shared objects at once.
 const INLINING_BYTES: usize = 8 << 20;
 
+/// One compaction of one log.
 pub(super) struct Compaction {
     pub(super) spec: CleanerSpec,
     pub(super) replica: Arc<Replica>,
     pub(super) candidate: Candidate,
     /// Whether the compaction should go on. Cleared when the cleaner ends.
     pub(super) wanted: Arc<AtomicBool>,
-    pub(super) taken: Taken,
+    /// Keeps other compactions away from the log.
+    pub(super) guard: CompactionGuard,
 }
 
 /// The reason why a compaction ended early.
-enum Early {
-    /// The compaction was cancelled, or the partition is gone.
+enum EarlyEnd {
+    /// The partition is not available, with this error. `ErrorCode::None` means that the compaction
+    /// was cancelled.
     Moot(ErrorCode),
+    /// The log could not be read or written. The partition is skipped for a while.
     Failed(Error),
 }
 
-impl Early {
+impl EarlyEnd {
     fn into_error(self) -> Error {
         match self {
             Self::Moot(ErrorCode::None) => ErrorCode::ReplicaNotAvailable.into(),
@@ -57,19 +62,19 @@ impl Early {
     }
 }
 
-impl From<Error> for Early {
+impl From<Error> for EarlyEnd {
     fn from(error: Error) -> Self {
         if is_stopped(&error) { Self::Moot(ErrorCode::None) } else { Self::Failed(error) }
     }
 }
 
-impl From<ErrorCode> for Early {
+impl From<ErrorCode> for EarlyEnd {
     fn from(code: ErrorCode) -> Self {
         Self::Moot(code)
     }
 }
 
-impl From<tokio::task::JoinError> for Early {
+impl From<tokio::task::JoinError> for EarlyEnd {
     fn from(error: tokio::task::JoinError) -> Self {
         Self::Failed(Error::Corrupt(format!("compacting panicked: {error}")))
     }
@@ -82,9 +87,10 @@ impl Compaction {
         let name = &self.replica.name;
         let deletions = self.spec.table.deletions();
         let clock = &self.spec.clock;
+
         match self.clean(deletions.confirmed_time(clock), deletions.stamp(clock)).await {
             Ok(stats) => {
-                self.spec.state.registry.lock().succeeded(&self.taken.id);
+                self.spec.state.registry.lock().succeeded(&self.guard.id);
                 let took_ms = self.spec.clock.now().saturating_sub(begun);
                 self.spec.metrics.cleaner.cleaned(Cleaned {
                     took_ms,
@@ -96,13 +102,13 @@ impl Compaction {
                 tracing::info!(partition = %name, took_ms, from_bytes = stats.read_bytes,
                     to_bytes = stats.written_bytes, segments = stats.segments, "compacted a log");
             }
-            Err(Early::Moot(code)) if code != ErrorCode::None && self.pace().is_wanted() => {
+            Err(EarlyEnd::Moot(code)) if code != ErrorCode::None && self.pacer().is_wanted() => {
                 tracing::warn!(partition = %name, %code, "compaction ended early: the log is not available");
             }
-            Err(Early::Moot(code)) => {
+            Err(EarlyEnd::Moot(code)) => {
                 tracing::debug!(partition = %name, %code, "compaction ended early");
             }
-            Err(Early::Failed(error)) => {
+            Err(EarlyEnd::Failed(error)) => {
                 let bytes = self.candidate.cleanable_bytes;
                 give_up(&self.spec, &self.replica, bytes, &error.to_string());
             }
@@ -111,56 +117,61 @@ impl Compaction {
 
     /// Compacts the log as at the time `now`, and leaves the outcome to the caller.
     pub(super) async fn run_at(self, now: Millis) -> Result<(), Error> {
-        self.clean(now, now).await.map(drop).map_err(Early::into_error)
+        self.clean(now, now).await.map(drop).map_err(EarlyEnd::into_error)
     }
 
     /// Rewrites the first segment without the records before the log start offset.
     pub(super) async fn erase_deleted(self) -> Result<(), Error> {
         let erase = async {
             let basis = self.replica.with_log(Log::prepare_cleaning).await??;
-            self.note_synced().await?;
-            match vltava_runtime::blocking::spawn_blocking(move || erase_deleted(&basis)).await?? {
+            self.checkpoint_recovery_point().await?;
+            match spawn_blocking(move || erase_deleted(&basis)).await?? {
                 Some(replacement) => self.replace(Arc::new(replacement), false).await,
                 None => Ok(()),
             }
         };
-        erase.await.map_err(Early::into_error)
+        erase.await.map_err(EarlyEnd::into_error)
     }
 
-    /// Tombstones expire by the time `now`, and the retention of new ones begins at `stamp`.
-    async fn clean(&self, now: Millis, stamp: Millis) -> Result<Stats, Early> {
-        let prepare = |log: &mut Log| Ok::<_, Error>((log.prepare_cleaning()?, log.truncations()));
-        let (basis, truncations) = self.replica.with_log(prepare).await??;
+    /// Compacts the log, and reports damage that is found on the way. Tombstones expire by the time
+    /// `now`, and the retention of new ones begins at `stamp`.
+    async fn clean(&self, now: Millis, stamp: Millis) -> Result<Stats, EarlyEnd> {
+        let (basis, truncations) = self
+            .replica
+            .with_log(|log| Ok::<_, Error>((log.prepare_cleaning()?, log.truncations())))
+            .await??;
         if self.replica.is_diskless() {
-            self.inline().await?;
+            self.inline_references().await?;
         }
+
         let damaged_at = basis.damaged_at();
-        let done = self.compact(basis, truncations, now, stamp).await;
+        let result = self.compact(basis, truncations, now, stamp).await;
+
         // Report damage, because no consumer may ever read it and the log would grow for ever. But only if another
         // replica can supply the records: otherwise the leader would resign after each compaction attempt.
-        if let (Err(Early::Failed(error)), Some(offset)) = (&done, damaged_at.get())
-            && self.replica.standing().may_recopy
+        if let (Err(EarlyEnd::Failed(error)), Some(offset)) = (&result, damaged_at.get())
+            && self.replica.redundancy().may_recopy
             // A truncation during the compaction looks like damage.
             && self.replica.with_log(|log| log.truncations()).await == Ok(truncations)
         {
             self.replica.report_damage(*offset, error);
         }
-        done
+        result
     }
 
     /// Replaces diskless references with the real batches, in all segments that may be compacted.
-    async fn inline(&self) -> Result<(), Early> {
+    async fn inline_references(&self) -> Result<(), EarlyEnd> {
         let diskless = self.spec.table.diskless().ok_or(ErrorCode::KafkaStorageError)?;
         let view = self.replica.view().await?;
         let below = self.candidate.first_uncleanable;
-        self.note_synced().await?;
+        self.checkpoint_recovery_point().await?;
+
         loop {
             let log = view.clone();
             let settings = self.replica.settings().log.clone();
-            let begun = vltava_runtime::blocking::spawn_blocking(move || {
-                Inlining::begin(&log, &settings, below)
-            });
+            let begun = spawn_blocking(move || Inlining::begin(&log, &settings, below));
             let Some(mut inlining) = begun.await?? else { return Ok(()) };
+
             while let Some(offsets) = inlining.rest() {
                 let real = match diskless.read_real(&view, offsets, INLINING_BYTES).await {
                     Ok(real) => real,
@@ -168,26 +179,31 @@ impl Compaction {
                     Err(Error::Api(refusal)) => return Err(refusal.code.into()),
                     Err(error) => return Err(error.into()),
                 };
-                let mut pace = self.pace();
-                let pushing = vltava_runtime::blocking::spawn_blocking(move || {
-                    inlining.push(&real).map(|()| pace.take(real.len() as u64).then_some(inlining))
+                let mut pacer = self.pacer();
+                let pushing = spawn_blocking(move || {
+                    inlining.push(&real)?;
+                    let is_wanted = pacer.take(real.len() as u64);
+                    Ok::<_, Error>(is_wanted.then_some(inlining))
                 });
                 inlining = pushing.await??.ok_or(ErrorCode::None)?;
             }
-            let replacement =
-                vltava_runtime::blocking::spawn_blocking(move || inlining.finish()).await??;
+
+            let replacement = spawn_blocking(move || inlining.finish()).await??;
             self.replace(Arc::new(replacement), false).await?;
         }
     }
 
+    /// Maps the keys, rewrites the segments group by group, and stores the cleaner's checkpoint.
+    /// `truncations` is the log's count of truncations when `basis` was taken.
     async fn compact(
         &self,
         basis: Basis,
         truncations: u64,
         now: Millis,
         stamp: Millis,
-    ) -> Result<Stats, Early> {
-        self.note_synced().await?;
+    ) -> Result<Stats, EarlyEnd> {
+        self.checkpoint_recovery_point().await?;
+
         let config = self.spec.config.load();
         let threads = u64::try_from(config.log_cleaner_threads()).unwrap_or(1).max(1);
         let limits = Limits {
@@ -196,33 +212,38 @@ impl Compaction {
             load_factor: config.log_cleaner_io_buffer_load_factor(),
         };
         drop(config);
+
         let candidate = self.candidate;
-        let mut pace = self.pace();
-        let mut work = vltava_runtime::blocking::spawn_blocking(move || {
-            Work::begin(basis, &candidate, limits, now, &mut |bytes| pace.take(bytes))
+        let mut pacer = self.pacer();
+        let mut work = spawn_blocking(move || {
+            Work::begin(basis, &candidate, limits, now, &mut |bytes| pacer.take(bytes))
         })
         .await??;
         work.keep_tombstones_from(stamp);
+
         loop {
-            let holds = must_hold(&self.replica);
-            if holds {
+            // Checked for each group of segments, since a replica may fall behind meanwhile.
+            let holds_tombstones = must_hold_tombstones(&self.replica);
+            if holds_tombstones {
                 work.hold_tombstones();
             }
-            let mut pace = self.pace();
-            let expired = work.stats().expired_batches;
-            let (back, made) = vltava_runtime::blocking::spawn_blocking(move || {
-                let made = work.next(&mut |bytes| pace.take(bytes));
-                (work, made)
+            let mut pacer = self.pacer();
+            let expired_before = work.stats().expired_batches;
+            let (returned_work, next) = spawn_blocking(move || {
+                let next = work.next(&mut |bytes| pacer.take(bytes));
+                (work, next)
             })
             .await?;
-            work = back;
-            let Some(replacement) = made? else { break };
-            let has_expired = work.stats().expired_batches > expired;
-            if has_expired && holds {
+            work = returned_work;
+            let Some(replacement) = next? else { break };
+
+            let has_expired = work.stats().expired_batches > expired_before;
+            if has_expired && holds_tombstones {
                 self.spec.table.note_held_tombstones(self.replica.id);
             }
-            self.replace(Arc::new(replacement), has_expired && !holds).await?;
+            self.replace(Arc::new(replacement), has_expired && !holds_tombstones).await?;
         }
+
         let logs = self.spec.logs.clone();
         let replica = self.replica.clone();
         let end = work.end();
@@ -241,7 +262,7 @@ impl Compaction {
 
     /// Writes the recovery point. Otherwise a check after a crash could begin in the middle of a segment that was
     /// merged, with an old producers' snapshot, and would miss markers that are compacted away.
-    async fn note_synced(&self) -> Result<(), Early> {
+    async fn checkpoint_recovery_point(&self) -> Result<(), EarlyEnd> {
         let logs = self.spec.logs.clone();
         let replica = self.replica.clone();
         let note = move |log: &mut Log| {
@@ -251,19 +272,23 @@ impl Compaction {
         self.write_checkpoint(RECOVERY_POINTS).await
     }
 
-    async fn write_checkpoint(&self, name: &'static str) -> Result<(), Early> {
+    async fn write_checkpoint(&self, name: &'static str) -> Result<(), EarlyEnd> {
         let logs = self.spec.logs.clone();
         let log_dir = self.replica.log_dir();
-        Ok(vltava_runtime::blocking::spawn_blocking(move || logs.write_checkpoint(log_dir, name))
-            .await?)
+        Ok(spawn_blocking(move || logs.write_checkpoint(log_dir, name)).await?)
     }
 
-    /// Puts a finished segment in place of the old ones. The names are synced on the blocking pool. `has_removed`:
-    /// whether it lacks tombstones or markers.
-    async fn replace(&self, replacement: Arc<Replacement>, has_removed: bool) -> Result<(), Early> {
+    /// Puts a finished segment in place of the old ones, in two steps in the partition's actor. The
+    /// file names are synced after each. `removes_tombstones` tells whether the new segment lacks
+    /// tombstones or markers that the old ones have.
+    async fn replace(
+        &self,
+        replacement: Arc<Replacement>,
+        removes_tombstones: bool,
+    ) -> Result<(), EarlyEnd> {
         let new = replacement.clone();
         let begin = move |log: &mut Log| log.begin_replacing(&new);
-        let marked = if has_removed {
+        let marked = if removes_tombstones {
             self.replica.with_log_blocking(begin).await
         } else {
             self.replica.with_log(begin).await
@@ -271,14 +296,16 @@ impl Compaction {
         if !matches!(marked, Ok(Ok(true))) {
             discard(replacement).await;
             marked??;
-            return Err(Early::Moot(ErrorCode::None));
+            return Err(EarlyEnd::Moot(ErrorCode::None));
         }
+
         // Sync the new file names outside the partition's actor, so that the actor does not wait for the disk.
         if let Err(error) = sync_names(replacement.clone()).await {
             let new = replacement.clone();
             self.replica.with_log(move |log| log.abandon_replacing(&new)).await?;
             return Err(error);
         }
+
         let new = replacement.clone();
         let now = self.spec.clock.now();
         let table = self.spec.table.clone();
@@ -287,7 +314,9 @@ impl Compaction {
             // Check for a move to another log directory inside the log's actor. The mover also messages that actor
             // before it copies, so either the move or the compaction sees the other.
             // And a new replica may have begun to copy the old segments meanwhile.
-            if table.moving(&replica.id).is_some() || (has_removed && must_hold(&replica)) {
+            if table.moving(&replica.id).is_some()
+                || (removes_tombstones && must_hold_tombstones(&replica))
+            {
                 log.abandon_replacing(&new);
                 return Ok(false);
             }
@@ -297,11 +326,11 @@ impl Compaction {
         if self.replica.with_log(finish).await?? {
             sync_names(replacement).await
         } else {
-            Err(Early::Moot(ErrorCode::None))
+            Err(EarlyEnd::Moot(ErrorCode::None))
         }
     }
 
-    fn pace(&self) -> Pacer {
+    fn pacer(&self) -> Pacer {
         Pacer {
             spec: self.spec.clone(),
             id: self.replica.id,
@@ -312,17 +341,17 @@ impl Compaction {
 }
 
 /// Whether the log must keep its tombstones and markers for another replica.
-fn must_hold(replica: &Replica) -> bool {
-    replica.standing().has_lagging && !vltava_runtime::faults::is_planted("tombstones-go-by-time")
+fn must_hold_tombstones(replica: &Replica) -> bool {
+    replica.redundancy().has_lagging && !vltava_runtime::faults::is_planted("tombstones-go-by-time")
 }
 
-async fn sync_names(replacement: Arc<Replacement>) -> Result<(), Early> {
-    Ok(vltava_runtime::blocking::spawn_blocking(move || replacement.sync_names()).await??)
+async fn sync_names(replacement: Arc<Replacement>) -> Result<(), EarlyEnd> {
+    Ok(spawn_blocking(move || replacement.sync_names()).await??)
 }
 
 async fn discard(replacement: Arc<Replacement>) {
     // Files that cannot be removed are removed by the next compaction or the next start.
-    let _ = vltava_runtime::blocking::spawn_blocking(move || replacement.discard()).await;
+    let _ = spawn_blocking(move || replacement.discard()).await;
 }
 
 /// Throttles a compaction thread, and aborts its work when the compaction is cancelled.
@@ -330,6 +359,7 @@ struct Pacer {
     spec: CleanerSpec,
     id: TopicIdPartition,
     wanted: Arc<AtomicBool>,
+    /// The bytes since the rate was last checked.
     passed: u64,
 }
 
@@ -341,11 +371,14 @@ impl Pacer {
             && self.spec.table.moving(&self.id).is_none()
     }
 
+    /// Accounts for `bytes` that were read or written, and sleeps as long as the rate limit asks.
+    /// Returns whether the compaction should go on.
     fn take(&mut self, bytes: u64) -> bool {
         self.passed += bytes;
         if self.passed < STRIDE {
             return true;
         }
+
         let rate = self.spec.config.load().log_cleaner_io_max_bytes_per_second();
         let fill = Fill::new(if rate > 0.0 { rate } else { f64::MAX }, BURST_MS);
         let bytes = std::mem::take(&mut self.passed) as f64;

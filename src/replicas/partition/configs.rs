@@ -15,9 +15,10 @@ use vltava_protocol::extensions::setting::{TABLE, UNDO};
 use vltava_runtime::task;
 
 impl PartitionManager {
-    pub(super) fn settings_of(&mut self, image: &Image, topic: &str) -> ReplicaSettings {
+    /// Computes the settings of a topic's replicas from the broker's configuration and `image`.
+    pub(super) fn topic_settings(&mut self, image: &Image, topic: &str) -> ReplicaSettings {
         let overrides = image.configs.topic(topic).map(|overrides| &**overrides);
-        let settings = self.settings.of(&self.spec.config.load(), overrides);
+        let settings = self.settings.for_overrides(&self.spec.config.load(), overrides);
         let settings = settings
             .or_encrypted_with(own_settings::former_master_key(image, topic))
             .for_topic(topic);
@@ -26,13 +27,16 @@ impl PartitionManager {
         {
             self.settings.warn_of_missing_tier(topic);
         }
+
         let is_mirrored = mirrors::is_mirrored(image, topic);
         let tier =
             settings.log.tier.map(|tier| TierSettings { keeps_last_batch: is_mirrored, ..tier });
+        // Topics share their log settings, unless undo or mirroring makes them differ.
         let log = match self.undo_settings(image, topic) {
             None if tier == settings.log.tier => settings.log.clone(),
             undo => Arc::new(LogSettings { undo, tier, ..(*settings.log).clone() }),
         };
+
         let mirrored_ends = mirrors::mirrored_ends(image, topic).map(Arc::new);
         ReplicaSettings {
             is_mirrored,
@@ -44,18 +48,21 @@ impl PartitionManager {
         }
     }
 
-    /// Gives the replicas their new settings. Only a change of the broker's, or of a mirror, visits all replicas.
+    /// Gives the replicas their new settings after the metadata has changed from `before` to
+    /// `image`. Only a change of the broker's settings, or of a mirror, visits all replicas.
     pub(super) fn apply_configs(&mut self, before: &Image, image: &Image) {
         let config = self.spec.config.load_full();
         // The healer writes its journal every few seconds while it works, and no log depends on that.
         let broker_changed = !Arc::ptr_eq(&config, &self.config)
             && !healer_journal::is_only_change(&self.config, &config);
+
         self.reused_names.update(before, image);
+        // The changes of retentions and policies that `vltava undo` can take back.
         let limits = self.update_limits(before, image);
         let broker_changed = broker_changed
-            || limits.iter().any(|it| ResourceType(it.resource_type) != ResourceType::TOPIC);
+            || limits.iter().any(|limit| ResourceType(limit.resource_type) != ResourceType::TOPIC);
         let limited =
-            HashSet::<Arc<str>>::from_iter(limits.into_iter().map(|it| it.resource.into()));
+            HashSet::<Arc<str>>::from_iter(limits.into_iter().map(|limit| limit.resource.into()));
         let same_mirrors = image
             .configs
             .copies_unlike(&before.configs)
@@ -67,56 +74,59 @@ impl PartitionManager {
         {
             return;
         }
+
         self.config = config;
         self.opening.set(opening_max(&self.config));
         self.closing.set(opening_max(&self.config));
-        let mut settings = HashMap::new();
-        let same = |topic: &str| match (before.configs.topic(topic), image.configs.topic(topic)) {
-            (Some(old), Some(new)) => Arc::ptr_eq(old, new) || old == new,
-            (None, None) => true,
-            _ => false,
-        };
-        // Compare former master keys too: a key may have been set and removed between the two images.
-        let same_former_key = |topic: &str| {
-            own_settings::former_master_key(before, topic)
-                == own_settings::former_master_key(image, topic)
-        };
-        // Replicas of deleted topics keep their settings until they are removed.
-        let stays = |replica: &Arc<Replica>| image.topics.by_id(replica.id.topic_id).is_some();
+
         let replicas = if broker_changed || !same_mirrors {
             self.spec.table.all()
         } else {
             let changed = image.configs.topics_unlike(&before.configs);
-            let changed = BTreeSet::from_iter(changed.iter().chain(&limited));
-            let topics = changed.into_iter().filter_map(|name| image.topics.by_name(name));
-            let ids = topics.flat_map(|topic| topic.registrations().map(|(id, _)| id));
-            ids.filter_map(|id| self.spec.table.get(&id)).collect()
+            BTreeSet::from_iter(changed.iter().chain(&limited))
+                .into_iter()
+                .filter_map(|name| image.topics.by_name(name))
+                .flat_map(|topic| topic.registrations().map(|(id, _)| id))
+                .filter_map(|id| self.spec.table.get(&id))
+                .collect()
         };
-        for replica in replicas.into_iter().filter(stays) {
+
+        let mut settings_by_topic = HashMap::new();
+        for replica in replicas {
+            // Replicas of deleted topics keep their settings until they are removed.
+            if image.topics.by_id(replica.id.topic_id).is_none() {
+                continue;
+            }
+
             let topic = &replica.name.topic;
             let same_mirror = same_mirrors
                 || (replica.settings().is_mirrored == mirrors::is_mirrored(image, topic)
                     && replica.settings().is_fenced == switches::is_fenced(image, topic));
-            let is_same = same(topic) && same_former_key(topic) && same_mirror;
-            if broker_changed || limited.contains(topic.as_str()) || !is_same {
-                let settings =
-                    settings.entry(topic.clone()).or_insert_with(|| self.settings_of(image, topic));
-                self.configure(&replica, settings.clone());
-                let id = &replica.id;
-                if let Some(partition) = image.topics.partition_by_id(id.topic_id, id.partition) {
-                    // `min.insync.replicas` decides whether a damaged replica may fetch its records again.
-                    replica.update_standing(self.spec.node_id, partition);
-                }
+            let is_same = has_same_config(before, image, topic) && same_mirror;
+            if !broker_changed && !limited.contains(topic.as_str()) && is_same {
+                continue;
+            }
+
+            let settings = settings_by_topic
+                .entry(topic.clone())
+                .or_insert_with(|| self.topic_settings(image, topic));
+            self.configure(&replica, settings.clone());
+            let id = &replica.id;
+            if let Some(partition) = image.topics.partition_by_id(id.topic_id, id.partition) {
+                // `min.insync.replicas` decides whether a damaged replica may fetch its records
+                // again.
+                replica.update_redundancy(self.spec.node_id, partition);
             }
         }
     }
 
+    /// Gives a replica new settings, and passes them on to its log if that is open.
     fn configure(&self, replica: &Arc<Replica>, settings: ReplicaSettings) {
         let log = settings.log.clone();
         replica.set_settings(settings);
         if !replica.is_alone() {
             // A changed `min.insync.replicas` may let the high watermark advance now.
-            replica.tell_commit();
+            replica.request_commit();
         }
         if replica.open_view().is_some() {
             let replica = replica.clone();
@@ -126,6 +136,19 @@ impl PartitionManager {
             });
         }
     }
+}
+
+/// Whether `topic` has the same settings of its own in both images.
+fn has_same_config(before: &Image, image: &Image, topic: &str) -> bool {
+    let same_overrides = match (before.configs.topic(topic), image.configs.topic(topic)) {
+        (Some(old), Some(new)) => Arc::ptr_eq(old, new) || old == new,
+        (None, None) => true,
+        _ => false,
+    };
+    // Compare former master keys too: a key may have been set and removed between the two images.
+    same_overrides
+        && own_settings::former_master_key(before, topic)
+            == own_settings::former_master_key(image, topic)
 }
 
 /// The number of logs that are opened at a time in one log directory.

@@ -1,14 +1,16 @@
 //! Repairs a replica with damaged records from other replicas, which have them intact.
 //!
-//! No reader gets a batch that does not match its checksum. The first reader that meets one makes the replica resign:
-//! the controller takes it out of the in-sync set, and lets another one lead. As a follower, it looks for more damage
-//! for a while, and rewrites the damaged segments, with the leader's batches in place of the damaged ones
-//! ([`Cure::Repair`]). It keeps the old files until then, so one other replica is enough: the leader.
+//! No reader gets a batch that does not match its checksum. The first reader that meets one makes
+//! the replica resign: the controller takes it out of the in-sync set, and lets another one lead.
+//! As a follower, it looks for more damage for a while, and rewrites the damaged segments, with the
+//! leader's batches in place of the damaged ones ([`RepairMethod::Repair`]). It keeps the old files
+//! until then, so one other replica is enough: the leader.
 //!
-//! Where that is impossible, because the topic is compacted or the leader's records do not fit, it deletes the damaged
-//! segment and all later ones, and fetches them again ([`Cure::Recopy`]). That deletes intact records too, so
-//! two others must be in sync meanwhile: one of them may be damaged at another place, where this log has the
-//! last intact copy of a batch.
+//! Where that is impossible, because the topic is compacted or the leader's records do not fit, it
+//! deletes the damaged segment and all later ones, and fetches them again
+//! ([`RepairMethod::Recopy`]). That deletes intact records too, so two others must be in sync
+//! meanwhile: one of them may be damaged at another place, where this log has the last intact copy
+//! of a batch.
 //!
 //! Both repair methods need `min.insync.replicas` other replicas in sync, or writers would stall. With fewer, a repair
 //! ends, a leader only lets another one lead, and the log stays as it is. The log of a replica that is in sync or an
@@ -42,7 +44,7 @@ const RESIGNING_PAUSE_MS: Millis = 60_000;
 
 /// How a follower with damaged records is restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cure {
+pub(crate) enum RepairMethod {
     /// The follower rewrites its damaged segments. Holds the base offset of one of them.
     Repair(Offset),
     /// The follower deletes all records from this offset on, and fetches them again.
@@ -65,12 +67,12 @@ pub(super) struct Damage {
 impl Damage {
     /// Whether the controller may still act on this replica's resignation.
     fn is_resigning(&self) -> bool {
-        self.resigned_at.is_some_and(|at| at.elapsed() < RESIGNING_MAX)
+        self.resigned_at.is_some_and(|time| time.elapsed() < RESIGNING_MAX)
     }
 
     /// Whether a repair from another replica has failed recently.
     fn is_unrepaired(&self) -> bool {
-        self.unrepaired.is_some_and(|(_, at)| at.elapsed() < UNREPAIRED)
+        self.unrepaired.is_some_and(|(_, time)| time.elapsed() < UNREPAIRED)
     }
 }
 
@@ -80,32 +82,33 @@ impl Replica {
         self.damage.lock().is_some()
     }
 
-    /// The repair method for this damage; none if too few other replicas are in sync.
-    fn cure(&self, damage: &Damage) -> Option<Cure> {
+    /// The repair method for this damage, or `None` if too few other replicas are in sync.
+    fn repair_method(&self, damage: &Damage) -> Option<RepairMethod> {
         let is_repairable = !self.settings().log.compact
             && damage.unrepaired.is_none_or(|(epoch, _)| epoch != self.leader_epoch())
-            && self.standing().may_repair;
+            && self.redundancy().may_repair;
         if is_repairable {
-            Some(Cure::Repair(damage.from))
+            Some(RepairMethod::Repair(damage.from))
+        } else if self.redundancy().may_recopy {
+            Some(RepairMethod::Recopy(damage.from))
         } else {
-            self.standing().may_recopy.then_some(Cure::Recopy(damage.from))
+            None
         }
     }
 
     /// Whether damaged records could be repaired now. Otherwise a leader that resigns because of them only lets another
     /// one lead.
-    pub(crate) fn is_curable(&self) -> bool {
+    pub(crate) fn can_be_repaired(&self) -> bool {
         let epoch = self.leader_epoch();
-        let resigned_at = None;
-        let unrepaired = None;
-        self.cure(&Damage { from: 0, epoch, resigned_at, unrepaired }).is_some()
+        let fresh_damage = Damage { from: 0, epoch, resigned_at: None, unrepaired: None };
+        self.repair_method(&fresh_damage).is_some()
     }
 
     /// Whether the replica has damaged segments that it may rewrite now.
     pub(crate) fn is_under_repair(&self) -> bool {
         let damage = *self.damage.lock();
-        let cure = damage.and_then(|damage| self.cure(&damage));
-        !self.may_be_elected() && matches!(cure, Some(Cure::Repair(_)))
+        let method = damage.and_then(|damage| self.repair_method(&damage));
+        !self.may_be_elected() && matches!(method, Some(RepairMethod::Repair(_)))
     }
 
     /// Records that a repair has ended. If it failed, it is not tried again with the same leader.
@@ -118,11 +121,14 @@ impl Replica {
         }
     }
 
-    /// Records damage that a reader has met in the batch at `offset`, and returns the error for that reader.
+    /// Records damage that a reader has met in the batch at `offset`, and returns the error for
+    /// that reader. The replica resigns, once per leader epoch, if another one can take over or
+    /// repair it.
     pub fn report_damage(&self, offset: Offset, error: &Error) -> ErrorCode {
         if matches!(error, Error::Api(_)) && self.locked_by().is_some() {
             return self.report_locked(error);
         }
+
         let (leads, epoch) = self.shared_view().leadership();
         let segments = self.shared_view().segments();
         let segment = segments.iter().rfind(|segment| segment.base_offset() <= offset);
@@ -131,31 +137,37 @@ impl Replica {
             tracing::error!(partition = %self.name, %error, "cannot read records of format 0 or 1");
             return error.code();
         }
+
         let from = segment.map_or(0, |segment| segment.base_offset());
         let has_others = leads && self.machine.lock().has_others_in_sync();
         let is_under_repair = !leads && self.is_under_repair();
+
+        // Merge the report with earlier ones. Log it only if it is the first of this leader epoch,
+        // or lies before the known damage.
         let mut damage = self.damage.lock();
-        let known = damage.filter(|known| known.epoch == epoch);
-        if known.is_none_or(|known| from < known.from) {
+        let in_this_epoch = damage.filter(|earlier| earlier.epoch == epoch);
+        if in_this_epoch.is_none_or(|earlier| from < earlier.from) {
             tracing::error!(partition = %self.name, %error, "the log cannot be read");
         }
-        let mut known = Damage {
-            from: damage.map_or(from, |known| known.from.min(from)),
+        let mut merged = Damage {
+            from: damage.map_or(from, |earlier| earlier.from.min(from)),
             epoch,
-            resigned_at: known.and_then(|known| known.resigned_at),
-            unrepaired: damage.and_then(|known| known.unrepaired),
+            resigned_at: in_this_epoch.and_then(|earlier| earlier.resigned_at),
+            unrepaired: damage.and_then(|earlier| earlier.unrepaired),
         };
+
         let may_resign = if leads {
-            has_others && (self.standing().may_recopy || !known.is_unrepaired())
+            has_others && (self.redundancy().may_recopy || !merged.is_unrepaired())
         } else {
-            self.cure(&known).is_some()
+            self.repair_method(&merged).is_some()
         };
-        if known.resigned_at.is_none() && may_resign && self.actor().try_send(Resign).is_ok() {
-            known.resigned_at = Some(Instant::now());
+        if merged.resigned_at.is_none() && may_resign && self.actor().try_send(Resign).is_ok() {
+            merged.resigned_at = Some(Instant::now());
         }
-        *damage = Some(known);
+        *damage = Some(merged);
+
         // `NOT_LEADER_OR_FOLLOWER` makes the client find the new leader; a corruption error is fatal to consumers.
-        if known.is_resigning() || is_under_repair {
+        if merged.is_resigning() || is_under_repair {
             ErrorCode::NotLeaderOrFollower
         } else {
             error.code()
@@ -165,7 +177,8 @@ impl Replica {
     /// Lets another replica lead, because one in sync has the records that are missing before the start of this log.
     pub fn resign_for_start(&self, now: Millis) {
         let mut from = self.resigns_from.lock();
-        if now >= *from && self.standing().has_successor && self.actor().try_send(Resign).is_ok() {
+        if now >= *from && self.redundancy().has_successor && self.actor().try_send(Resign).is_ok()
+        {
             *from = now + RESIGNING_PAUSE_MS;
         }
     }
@@ -195,23 +208,28 @@ impl Replica {
     /// # Errors
     /// `KAFKA_STORAGE_ERROR` while the replica is about to leave the in-sync set for that. It must not fetch then: the
     /// leader would bring it back at once.
-    pub(crate) fn take_damage(&self) -> Result<Option<Cure>, ErrorCode> {
+    pub(crate) fn take_damage(&self) -> Result<Option<RepairMethod>, ErrorCode> {
         let mut damage = self.damage.lock();
-        let Some(known) = &mut *damage else { return Ok(None) };
-        let Some(cure) = self.cure(known) else {
+        let Some(reported) = &mut *damage else { return Ok(None) };
+        let Some(method) = self.repair_method(reported) else {
             if !self.may_be_elected() {
                 // The replica rejoins the in-sync set unrepaired, and may leave again when enough others are in sync.
-                known.resigned_at = None;
+                reported.resigned_at = None;
             }
             return Ok(None);
         };
         if self.may_be_elected() {
-            return if known.is_resigning() { Err(ErrorCode::KafkaStorageError) } else { Ok(None) };
+            return if reported.is_resigning() {
+                Err(ErrorCode::KafkaStorageError)
+            } else {
+                Ok(None)
+            };
         }
-        if matches!(cure, Cure::Recopy(_)) {
+
+        if matches!(method, RepairMethod::Recopy(_)) {
             *damage = None;
         }
-        Ok(Some(cure))
+        Ok(Some(method))
     }
 }
 
@@ -283,12 +301,16 @@ mod tests {
         lead(&replica, 2, 4, &[2]);
         assert!(!replica.may_be_elected());
         for _ in 0..2 {
-            assert_eq!(replica.take_damage(), Ok(Some(Cure::Repair(0))), "that cuts nothing");
+            assert_eq!(
+                replica.take_damage(),
+                Ok(Some(RepairMethod::Repair(0))),
+                "that cuts nothing"
+            );
         }
         replica.repaired(false);
         assert_eq!(replica.take_damage(), Ok(None), "the other one may be damaged elsewhere");
         lead(&replica, 2, 4, &[2, 3]);
-        let recopied = Ok(Some(Cure::Recopy(0)));
+        let recopied = Ok(Some(RepairMethod::Recopy(0)));
         assert_eq!((replica.take_damage(), replica.take_damage()), (recopied, Ok(None)));
 
         let config = Config::combined([("min.insync.replicas", "3")]);
@@ -311,7 +333,7 @@ mod tests {
         lead(&replica, 2, 4, &[2]);
         assert_eq!(replica.take_damage(), Ok(None));
         lead(&replica, 2, 4, &[2, 3]);
-        assert_eq!(replica.take_damage(), Ok(Some(Cure::Recopy(0))));
+        assert_eq!(replica.take_damage(), Ok(Some(RepairMethod::Recopy(0))));
     }
 
     #[test]
@@ -362,7 +384,7 @@ mod tests {
             lead(&replica, 1, 4, &[1, 2]);
             assert_eq!(replica.report_damage(7, &error), ErrorCode::NotLeaderOrFollower);
             lead(&replica, 2, 5, &[2]);
-            assert_eq!(replica.take_damage(), Ok(Some(Cure::Repair(0))));
+            assert_eq!(replica.take_damage(), Ok(Some(RepairMethod::Repair(0))));
             replica.repaired(false);
             lead(&replica, 1, 6, &[1, 2]);
             assert_eq!(replica.report_damage(7, &error), ErrorCode::CorruptMessage);
@@ -382,7 +404,7 @@ mod tests {
             assert_eq!(replica.report_damage(7, &error), ErrorCode::NotLeaderOrFollower);
             assert_eq!(replica.take_damage(), Err(ErrorCode::KafkaStorageError));
             lead(&replica, 2, 4, &[2]);
-            assert_eq!(replica.take_damage(), Ok(Some(Cure::Repair(0))));
+            assert_eq!(replica.take_damage(), Ok(Some(RepairMethod::Repair(0))));
             assert!(replica.is_under_repair());
             // The other replicas fail. This replica rejoins the ISR unrepaired, and leaves again later.
             lead(&replica, 2, 4, &[]);
@@ -393,7 +415,7 @@ mod tests {
             assert_eq!(replica.report_damage(7, &error), ErrorCode::NotLeaderOrFollower);
             assert_eq!(replica.take_damage(), Err(ErrorCode::KafkaStorageError));
             lead(&replica, 2, 4, &[2]);
-            assert_eq!(replica.take_damage(), Ok(Some(Cure::Repair(0))));
+            assert_eq!(replica.take_damage(), Ok(Some(RepairMethod::Repair(0))));
             replica.repaired(true);
             assert_eq!(replica.take_damage(), Ok(None));
         });

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tokio::time::{Instant, sleep};
 
-use super::leadership_check::Running;
+use super::leadership_check::CheckGuard;
 use super::replica::Replica;
 use vltava_log::manager::LogManager;
 use vltava_log::waiters::Watch;
@@ -19,7 +19,7 @@ use vltava_protocol::types::{NONE, NodeId, Offset};
 const BACKOFF: Backoff = Backoff::new(1, 250);
 
 impl Replica {
-    /// Makes the log start offset durable, as far as the log directory was told of it.
+    /// Writes the log start offsets that were noted in this replica's log directory to its disk.
     ///
     /// # Errors
     /// `KAFKA_STORAGE_ERROR`.
@@ -30,8 +30,8 @@ impl Replica {
         stored.ok().and_then(Result::ok).ok_or(ErrorCode::KafkaStorageError)
     }
 
-    /// Waits until no replica on a live node has records before `offset`, which this leader has deleted. Gives the
-    /// first offset that one of them still has.
+    /// Waits until no replica on a live node has records before `offset`, which this leader has
+    /// deleted. Returns the low watermark: the first offset that any of these replicas still has.
     ///
     /// # Errors
     /// `REQUEST_TIMED_OUT` at the deadline, and those of [`Replica::check_leader`].
@@ -46,10 +46,11 @@ impl Replica {
             self.machine.lock().low_watermark(log_start, &is_alive)
         };
         // While this guard lives, fetches that wait for records are answered at once.
-        let _running = Running::new(&self.leadership_checks);
+        let _running = CheckGuard::new(&self.leadership_checks);
         if low_watermark() < offset {
             self.machine.lock().await_fetches();
         }
+
         let mut backoff = BACKOFF;
         loop {
             self.check_leader(NONE)?;

@@ -70,7 +70,7 @@ pub(super) fn start_late(
 ) -> JoinHandle<()> {
     replica.fitness.is_waiting.store(true, Ordering::Release);
     task::spawn(async move {
-        ticket.comes().await;
+        ticket.until_turn().await;
         replica.fitness.is_waiting.store(false, Ordering::Release);
         // Any other error means that the supervisor has ended, and the manager with it.
         if let Ok(Err(error)) = supervisor.send(AddChild(child)).await {
@@ -90,7 +90,8 @@ pub(super) enum Fate {
     Kept,
 }
 
-/// Saves all that must outlive a replica, and returns the fate of its directory: deleted or kept.
+/// Saves everything that must outlive a replica, and returns the fate of its directory: `Deleted`
+/// or `Kept`. The directory of a moved replica is kept if its set-aside folders cannot be saved.
 async fn prepare_removal(undo: &Undo, replica: &Arc<Replica>, fate: Fate) -> Fate {
     match fate {
         Fate::Deleted => undo.note_deletion(replica).await,
@@ -99,8 +100,8 @@ async fn prepare_removal(undo: &Undo, replica: &Arc<Replica>, fate: Fate) -> Fat
                 undo.table.miss_note(undo.clock.now());
             }
             let logs = undo.logs.clone();
-            let own = replica.clone();
-            let sparing = move || logs.spare_folders(own.log_dir(), &own.name);
+            let moved = replica.clone();
+            let sparing = move || logs.spare_folders(moved.log_dir(), &moved.name);
             let is_spared = matches!(replica.device().run_to_end(sparing).await, Ok(Ok(())));
             return if is_spared { Fate::Deleted } else { Fate::Kept };
         }
@@ -109,27 +110,33 @@ async fn prepare_removal(undo: &Undo, replica: &Arc<Replica>, fate: Fate) -> Fat
     fate
 }
 
-/// Renames the directory while the actor still has the log, ends the actor, and removes the files later unless they
-/// are kept.
+/// Renames the directory while the actor still has the log, ends the actor, and removes the files
+/// later unless they are kept.
+///
+/// `ticket` is the replica's turn among those of the same name. `keeping` is a token that is held
+/// until the directory is renamed and listed for `vltava undo`.
 pub(super) async fn remove_replica(
     undo: Undo,
     supervisor: Addr<Supervisor>,
     replica: Arc<Replica>,
-    (mut ticket, keeping): (Ticket, Arc<()>),
+    mut ticket: Ticket,
+    keeping: Arc<()>,
     fate: Fate,
 ) {
     let logs = undo.logs.clone();
-    ticket.comes().await;
+    ticket.until_turn().await;
     let fate = prepare_removal(&undo, &replica, fate).await;
-    let named = if fate == Fate::Kept { names::stray } else { names::deleted };
-    let new_name = named(&replica.name, Uuid::random());
-    let wanted = new_name.clone();
-    let list = logs.clone();
+
+    let make_name = if fate == Fate::Kept { names::stray } else { names::deleted };
+    let new_name = make_name(&replica.name, Uuid::random());
+    let name_for_actor = new_name.clone();
+    let logs_for_actor = logs.clone();
     let log_dir = replica.log_dir();
     // Rename first: if the process dies now, the next start finds a deleted directory and not a partition.
     let renamed = replica
         .with_log(move |log| {
-            log.rename_dir(&wanted).inspect(|path| list.note_stray(log_dir, path.clone()))
+            log.rename_dir(&name_for_actor)
+                .inspect(|path| logs_for_actor.note_stray(log_dir, path.clone()))
         })
         .await;
     // The supervisor's reply only says whether the child existed.
@@ -139,22 +146,25 @@ pub(super) async fn remove_replica(
             logs.forget(replica.log_dir(), &replica.name);
             renamed
         }
+        // The log could not be opened, so rename its directory directly.
         Err(_) => {
             let logs = logs.clone();
-            let own = replica.clone();
-            let renaming = move || rename_closed(&logs, &own, new_name);
+            let closed = replica.clone();
+            let renaming = move || rename_closed(&logs, &closed, new_name);
             let Ok(Some(renamed)) = replica.device().run_to_end(renaming).await else { return };
             renamed
         }
     };
-    let kept = match &renamed {
+
+    let is_kept_for_undo = match &renamed {
         Ok(path) if fate == Fate::Deleted => undo.list(&replica, path.clone()).await,
         _ => false,
     };
     // The next replica of this name may start.
     drop((ticket, keeping));
+
     match renamed {
-        Ok(_) if kept => {}
+        Ok(_) if is_kept_for_undo => {}
         Ok(path) if fate == Fate::Kept => {
             tracing::warn!(partition = %replica.name, path = %path.display(),
                 "the replica is removed, and nothing proves that its records are unwanted: its directory was set aside");
@@ -176,7 +186,8 @@ pub(super) async fn remove_replica(
     }
 }
 
-/// Renames the directory of a replica whose log cannot be opened; none if it is not the replica's own.
+/// Renames the directory of a replica whose log cannot be opened. Returns `None`, and leaves the
+/// directory alone, if it belongs to another topic of the same name.
 fn rename_closed(
     logs: &LogManager,
     replica: &Replica,
@@ -192,10 +203,12 @@ fn rename_closed(
 
 /// Removes a directory that was renamed as deleted. Waits for the disk.
 pub(super) fn remove_deleted(logs: &LogManager, path: &Path) {
-    // It may have been restored, or removed by a purge.
-    let is_gone =
-        |error: &Error| matches!(error, Error::Io(it) if it.kind() == ErrorKind::NotFound);
-    if let Some(error) = logs.remove_dir(path).err().filter(|error| !is_gone(error)) {
-        tracing::warn!(path = %path.display(), %error, "cannot remove the directory of a deleted partition");
+    match logs.remove_dir(path) {
+        Ok(()) => {}
+        // It may have been restored, or removed by a purge.
+        Err(Error::Io(error)) if error.kind() == ErrorKind::NotFound => {}
+        Err(error) => {
+            tracing::warn!(path = %path.display(), %error, "cannot remove the directory of a deleted partition");
+        }
     }
 }

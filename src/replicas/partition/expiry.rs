@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::cleaner_actor::{CleanerSpec, Taken};
+use super::cleaner_actor::{CleanerSpec, CompactionGuard};
 use super::compaction::Compaction;
 use super::replica::Replica;
 use vltava_log::Log;
@@ -25,6 +25,7 @@ pub async fn expire_topic(spec: &CleanerSpec, topic: &str, ahead_ms: Millis) -> 
     if replicas.iter().any(|replica| replica.is_tiered() || replica.is_diskless()) {
         return Err("records in object storage cannot be expired; lower retention.ms".to_owned());
     }
+
     let committed_by = Instant::now() + COMMIT_MAX;
     for replica in replicas {
         let view = replica.view().await.map_err(|code| format!("{}: {code}", replica.name))?;
@@ -38,12 +39,15 @@ pub async fn expire_topic(spec: &CleanerSpec, topic: &str, ahead_ms: Millis) -> 
     Ok(())
 }
 
+/// Applies retention to one replica as if `ahead_ms` had passed, and compacts it if its topic is
+/// compacted.
 async fn expire(spec: &CleanerSpec, replica: &Arc<Replica>, ahead_ms: Millis) -> Result<(), Error> {
     let now = spec.clock.now();
     let later = now.saturating_add(ahead_ms);
     let is_compacted = replica.settings().config.compact;
+
     // Retention skips a log while the cleaner replaces a segment of it.
-    let taken = take(spec, replica).await;
+    let guard = exclude_cleaner(spec, replica).await;
     let retain = move |log: &mut Log| {
         log.retain(later)?;
         if is_compacted {
@@ -54,10 +58,14 @@ async fn expire(spec: &CleanerSpec, replica: &Arc<Replica>, ahead_ms: Millis) ->
         Ok::<_, Error>(())
     };
     replica.with_log(retain).await??;
-    drop(taken);
+    drop(guard);
+    if !is_compacted {
+        return Ok(());
+    }
+
     // The first pass starts the retention of tombstones, and the second removes those whose time is over.
-    for at in [now, later].into_iter().filter(|_| is_compacted) {
-        let taken = take(spec, replica).await;
+    for time in [now, later] {
+        let guard = exclude_cleaner(spec, replica).await;
         let view = replica.view().await?;
         let settings = replica.settings().log.clone();
         let candidate = candidate(&view, &settings, None, later)?;
@@ -65,17 +73,17 @@ async fn expire(spec: &CleanerSpec, replica: &Arc<Replica>, ahead_ms: Millis) ->
             let spec = spec.clone();
             let replica = replica.clone();
             let wanted = Arc::new(AtomicBool::new(true));
-            Compaction { spec, replica, candidate, wanted, taken }.run_at(at).await?;
+            Compaction { spec, replica, candidate, wanted, guard }.run_at(time).await?;
         }
     }
     Ok(())
 }
 
 /// Waits until the cleaner does not work on a log, and keeps it from beginning.
-async fn take(spec: &CleanerSpec, replica: &Replica) -> Taken {
+async fn exclude_cleaner(spec: &CleanerSpec, replica: &Replica) -> CompactionGuard {
     loop {
-        if let Some(taken) = Taken::if_free(&spec.state, replica.id) {
-            return taken;
+        if let Some(guard) = CompactionGuard::if_free(&spec.state, replica.id) {
+            return guard;
         }
         tokio::time::sleep(CHECK).await;
     }

@@ -35,7 +35,7 @@ use vltava_protocol::wire::records::split;
 /// The bytes copied to the future log at a time; equals the default `replica.fetch.max.bytes`.
 const CHUNK: usize = 1 << 20;
 /// The most bytes that a move copies in its final phase, while appends are blocked.
-const LAST: usize = 4 << 20;
+const FINAL_COPY_MAX: usize = 4 << 20;
 /// The copy is synced after this many bytes, so that little is left for the end.
 const SYNC_EVERY: u64 = 64 << 20;
 
@@ -67,10 +67,11 @@ pub struct Move {
 }
 
 impl Move {
-    /// A new move, or one that continues the copy in the directory `left` of an earlier process.
-    pub(super) fn new(replica: Arc<Replica>, to: usize, left: Option<String>) -> Self {
-        let resumed = left.is_some();
-        let name = left.unwrap_or_else(|| names::future(&replica.name, Uuid::random()));
+    /// Creates a new move, or one that continues the copy that an earlier process has left in the
+    /// directory `left_over`.
+    pub(super) fn new(replica: Arc<Replica>, to: usize, left_over: Option<String>) -> Self {
+        let resumed = left_over.is_some();
+        let name = left_over.unwrap_or_else(|| names::future(&replica.name, Uuid::random()));
         let view = Mutex::new(PartitionView::new(replica.name.clone()));
         Self {
             replica,
@@ -166,8 +167,8 @@ pub(super) enum Swapped {
     Failed(Error),
 }
 
-/// Opens the copy, or creates it. An earlier copy is continued if it is a part of the log, which has been truncated
-/// `truncations` times.
+/// Opens the copy, or creates it. An earlier copy is continued if it still matches the log, and is
+/// emptied otherwise. `truncations` is the log's current count of truncations.
 pub(super) fn open(
     logs: &LogManager,
     moving: &Move,
@@ -177,31 +178,33 @@ pub(super) fn open(
     let is_reopened = moving.is_reopened.swap(true, Ordering::AcqRel);
     // An earlier attempt has synced the records below this offset, so they are not copied again.
     let recovery_point = moving.view().recovery_point();
-    let fresh = || {
-        let view = PartitionView::new(moving.replica.name.clone());
-        *moving.view.lock() = view.clone();
-        let topic_id = Some(moving.replica.id.topic_id);
-        let settings = moving.replica.settings().log.clone();
-        let options = OpenOptions {
-            reopened: is_reopened,
-            recovery_point,
-            owner: Owner { topic_id, ..Owner::default() },
-            now,
-            ..OpenOptions::default()
-        };
-        logs.open_aside(moving.to, &moving.name, view, settings, options)
-    };
+
     // The name of a new log may not be on its disk yet. After a power loss, a copy without its log would tell the next
     // start that records are missing.
-    if let Some(own) = logs.dirs().get(moving.replica.log_dir()) {
-        logs.files().fsync_dir(own.path()).map_err(Error::io(own.path().display()))?;
+    if let Some(source_dir) = logs.dirs().get(moving.replica.log_dir()) {
+        logs.files()
+            .fsync_dir(source_dir.path())
+            .map_err(Error::io(source_dir.path().display()))?;
     }
-    clear_away(logs, moving)?;
-    let mut log = fresh()?;
+    remove_stale_directory(logs, moving)?;
+
+    let view = PartitionView::new(moving.replica.name.clone());
+    *moving.view.lock() = view.clone();
+    let topic_id = Some(moving.replica.id.topic_id);
+    let settings = moving.replica.settings().log.clone();
+    let options = OpenOptions {
+        reopened: is_reopened,
+        recovery_point,
+        owner: Owner { topic_id, ..Owner::default() },
+        now,
+        ..OpenOptions::default()
+    };
+    let mut log = logs.open_aside(moving.to, &moving.name, view, settings, options)?;
     if let Some(gap) = log.gap() {
         // A power loss has left a gap in the future log. The source log still has those records.
         log.truncate_to(gap, now)?;
     }
+
     let source = moving.replica.shared_view();
     // The log may have been compacted while the copy's disk was away.
     let settings = log.settings();
@@ -211,7 +214,7 @@ pub(super) fn open(
         && (settings.compact
             || logs.cleaned(moving.replica.log_dir(), &moving.replica.name).is_some())
         && log.log_end_offset() < source.complete_from();
-    if may_miss_tombstones || !is_part(&log, source)? {
+    if may_miss_tombstones || !is_prefix(&log, source)? {
         tracing::warn!(partition = %moving.replica.name, "an unfinished copy of a moving replica differs from its log: copying again");
         log.truncate_fully_and_start_at(source.log_start_offset(), now)?;
     }
@@ -220,7 +223,7 @@ pub(super) fn open(
 
 /// Renames away a stale directory with the partition's name in the move's target log directory. An earlier process left
 /// it there, and the replica's log has received records since.
-fn clear_away(logs: &LogManager, moving: &Move) -> Result<(), Error> {
+fn remove_stale_directory(logs: &LogManager, moving: &Move) -> Result<(), Error> {
     let name = &moving.replica.name;
     match logs.set_aside(moving.to, name, |name| names::deleted(name, Uuid::random())) {
         Err(Error::Io(error)) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -228,8 +231,9 @@ fn clear_away(logs: &LogManager, moving: &Move) -> Result<(), Error> {
     }
 }
 
-/// Whether the last batch of the copy is in the log at the same offset.
-fn is_part(log: &Log, source: &PartitionView) -> Result<bool, Error> {
+/// Whether the copy `log` can be continued: it is empty, or `source` has its last batch at the
+/// same offset.
+fn is_prefix(log: &Log, source: &PartitionView) -> Result<bool, Error> {
     let end = log.log_end_offset();
     if end == log.local_start_offset() {
         return Ok(true);
@@ -237,10 +241,10 @@ fn is_part(log: &Log, source: &PartitionView) -> Result<bool, Error> {
     if end > source.log_end_offset() || end <= source.local_start_offset() {
         return Ok(false);
     }
-    let last = |view: &PartitionView| -> Result<Vec<u8>, Error> {
+    let last_batch = |view: &PartitionView| -> Result<Vec<u8>, Error> {
         Ok(view.read(end - 1, 0, true, end)?.to_vec()?)
     };
-    Ok(last(log.view())? == last(source)?)
+    Ok(last_batch(log.view())? == last_batch(source)?)
 }
 
 /// Copies the next records of `source`, and gives their length; 0 if the copy has all committed records.
@@ -253,6 +257,7 @@ pub(super) fn copy(
     let committed = source.high_watermark();
     future.update_settings();
     let copied = append(&mut future.log, source, CHUNK, committed, now)?;
+
     future.unsynced += copied as u64;
     if copied == 0 || future.unsynced >= SYNC_EVERY {
         let end = future.log.log_end_offset();
@@ -262,6 +267,8 @@ pub(super) fn copy(
     Ok(copied)
 }
 
+/// Appends up to `max_bytes` of the records of `source` below `up_to` to the copy `log`, and takes
+/// over the source's start and high watermark. Returns the number of bytes copied.
 fn append(
     log: &mut Log,
     source: &PartitionView,
@@ -274,13 +281,17 @@ fn append(
         log.begin_like(source, now)?;
     }
     log.encrypt_like(source)?;
+
     let from = log.log_end_offset();
     let mut copied = 0;
     if from < up_to {
         let bytes = Bytes::from(source.read(from, max_bytes, true, up_to)?.to_vec()?);
         let first =
             split(&bytes).next().and_then(Result::ok).map(|first| first.header().base_offset);
-        if let Some(first) = first.filter(|first| *first < from && log.size() == 0) {
+        if let Some(first) = first
+            && first < from
+            && log.size() == 0
+        {
             // The log starts in the middle of a batch. The copy starts at the beginning of that batch until it has it.
             log.truncate_fully_and_start_at(first, now)?;
         }
@@ -290,6 +301,7 @@ fn append(
         }
         log.skip_to(source.behind_gap(log.log_end_offset()).min(up_to), now)?;
     }
+
     log.set_high_watermark(source.high_watermark().min(log.log_end_offset()));
     log.delete_records(start.min(log.view().high_watermark()))?;
     Ok(copied)
@@ -311,6 +323,7 @@ pub(super) fn swap(
         Ok(false) => return Ok((source, Swapped::NotYet(Box::new(future)))),
         Err(error) => return Ok((source, Swapped::Failed(error))),
     }
+
     let replica = &moving.replica;
     let from = moving.replica.log_dir();
     // Store the copy's log start before the rename, or the next start would not know that records are deleted.
@@ -320,6 +333,7 @@ pub(super) fn swap(
         logs.forget(moving.to, &replica.name);
         return Ok((source, Swapped::Failed(error)));
     }
+
     // From here on the copy is the partition's log, whatever fails.
     replica.set_log_dir(moving.to);
     logs.forget(from, &replica.name);
@@ -328,6 +342,7 @@ pub(super) fn swap(
     let truncations = source.truncations();
     let epochs = source.view().epochs();
     drop((source, future));
+
     let mut log = open_moved(logs, replica, now)?;
     log.resume_verifications(verifications);
     // Otherwise appends that wait for other replicas would assume that their records were truncated.
@@ -343,8 +358,9 @@ pub(super) fn swap(
     Ok((log, Swapped::Done))
 }
 
-/// Copies the last records of `source`, and syncs both logs before either is renamed, so that both are complete after a
-/// power loss. False if there are too many records, or the move was cancelled.
+/// Copies the last records of `source`, and syncs both logs before either is renamed, so that both
+/// are complete after a power loss. Returns `false` if the swap must not happen yet: the copy had
+/// to start again, too many records are missing, or the move was cancelled.
 fn finish(
     moving: &Move,
     source: &mut Log,
@@ -352,8 +368,9 @@ fn finish(
     now: Millis,
 ) -> Result<bool, Error> {
     // The shared objects of segments that the source has deleted may be gone, and the copy could never upload them.
-    let first = |log: &Log| log.view().segments().first().map(|first| first.base_offset());
-    let has_stale_references = source.settings().diskless && first(&future.log) < first(source);
+    let first_segment = |log: &Log| log.view().segments().first().map(|first| first.base_offset());
+    let has_stale_references =
+        source.settings().diskless && first_segment(&future.log) < first_segment(source);
     if future.truncations != source.truncations() || has_stale_references {
         future.truncations = source.truncations();
         future.log.truncate_fully_and_start_at(source.log_start_offset(), now)?;
@@ -367,14 +384,16 @@ fn finish(
             format!("records from offset {gap} on may be missing until a leader has answered");
         return Err(ApiError::new(ErrorCode::KafkaStorageError, text).into());
     }
+
     let end = source.log_end_offset();
     future.update_settings();
-    append(&mut future.log, source.view(), LAST, end, now)?;
+    append(&mut future.log, source.view(), FINAL_COPY_MAX, end, now)?;
     if future.log.log_end_offset() < end || moving.is_cancelled() {
         // Another leader may remove records that are not committed, and the copy would keep them.
         future.log.truncate_to(source.view().high_watermark(), now)?;
         return Ok(false);
     }
+
     source.flush(end, now)?;
     future.log.adopt_removals(source.view(), !moving.resumed)?;
     future.log.close(now)?;
@@ -394,15 +413,18 @@ fn exchange_names(
     copy: &mut Log,
 ) -> Result<(), Error> {
     let name = &moving.replica.name;
-    let own = names::partition(name);
-    let given_up = names::deleted(name, Uuid::random());
+    let partition_name = names::partition(name);
+    let deleted_name = names::deleted(name, Uuid::random());
     logs.spare_folders(moving.replica.log_dir(), name)?;
-    let exchanged = rename(logs, copy, &own).and_then(|()| rename(logs, source, &given_up));
+    let exchanged =
+        rename(logs, copy, &partition_name).and_then(|()| rename(logs, source, &deleted_name));
     let Err(error) = exchanged else { return Ok(()) };
+
+    // Undo both renames, the source's first.
     let mut undone = Ok(());
-    if !source.dir().ends_with(&own) {
+    if !source.dir().ends_with(&partition_name) {
         // The old log was renamed, perhaps not durably. If that cannot be undone, the future log replaces it.
-        if let Err(error) = source.rename_dir(&own) {
+        if let Err(error) = source.rename_dir(&partition_name) {
             tracing::error!(partition = %name, %error, "the rename of a moved replica's old directory may not be durable: it may reappear after a power loss");
             return Ok(());
         }
@@ -422,6 +444,7 @@ fn rename(logs: &LogManager, log: &mut Log, name: &str) -> Result<(), Error> {
     sync_parent(logs, &renamed)
 }
 
+/// Opens the replica's log in its new log directory, under the view that readers already share.
 pub(super) fn open_moved(
     logs: &LogManager,
     replica: &Replica,

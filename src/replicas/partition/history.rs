@@ -11,7 +11,7 @@ use vltava_protocol::error::Error;
 use vltava_protocol::log_ends::Inherited;
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, NodeId, Offset};
 
-/// A replica's knowledge of its past.
+/// What the metadata has told a replica about past elections, and where its log has come from.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct History {
     /// See [`vltava_metadata::topics::CleanSince`].
@@ -34,7 +34,7 @@ pub(crate) struct History {
     pub(super) lacks_kept: bool,
 }
 
-/// The reason for a cut.
+/// The reason why records are cut from a follower's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cut {
     /// The leader lacks the records.
@@ -43,11 +43,12 @@ pub(crate) enum Cut {
     Refetch,
     /// The leader's log starts after the records. It has deleted them, unless it never had them.
     Passed,
-    /// The log begins anew, and all its records stay in a folder of this kind, or else with an alarm.
+    /// The log begins anew, and all its records stay in a folder of this kind. If an unclean
+    /// election may have happened, they are set aside with an alarm instead.
     Whole(Kind),
     /// The log begins anew, and the leader sends again those of its records that compaction has left.
     Compacted,
-    /// A crash has taken the records before them.
+    /// A crash has left a gap before these records.
     Orphaned,
 }
 
@@ -55,8 +56,8 @@ impl History {
     /// Applies newer metadata.
     pub(crate) fn update(&mut self, me: NodeId, partition: &PartitionRegistration) {
         let is_in_sync = partition.leader().is_some() && partition.is_in_sync(me);
-        let is_same = self.clean_since == partition.clean_since.0;
-        self.has_matched = is_in_sync || (self.has_matched && is_same);
+        let no_new_unclean_election = self.clean_since == partition.clean_since.0;
+        self.has_matched = is_in_sync || (self.has_matched && no_new_unclean_election);
         self.is_adopted &= !is_in_sync;
         self.is_complete = partition.is_complete(me);
         self.is_first_of_leaderless =
@@ -71,13 +72,18 @@ impl History {
         has_complete && self.clean_since == partition.clean_since.0
     }
 
-    /// The kind of folder for a cut at `offset`, and its first offset.
+    /// Decides how the records of a cut at `offset` are kept. Returns the kind of folder, and the
+    /// first offset that goes into it. `Tail` is for records that `acks=all` cannot have
+    /// acknowledged, or that exist elsewhere. `Aside` raises an alarm.
     fn judge(self, log: &Log, offset: Offset, why: Cut) -> (Kind, Offset) {
-        let last = log.view().epochs().epoch_for_offset(log.log_end_offset() - 1).unwrap_or(NONE);
-        let is_clean = last >= self.clean_since && !self.is_adopted;
+        let last_epoch =
+            log.view().epochs().epoch_for_offset(log.log_end_offset() - 1).unwrap_or(NONE);
+        // Whether all elections since the log's last record were clean.
+        let is_clean = last_epoch >= self.clean_since && !self.is_adopted;
         let committed = log.view().high_watermark();
         // A snapshot hides the elections before it. But after an unclean one, this replica would not be eligible.
         let is_eligible = self.is_complete && !self.is_adopted;
+
         match why {
             Cut::Passed if is_clean || self.has_matched || self.is_mirrored => {
                 (Kind::Tail, log.log_end_offset())
@@ -93,20 +99,23 @@ impl History {
         }
     }
 
-    /// Keeps the records from `offset` on, and then has `cut` remove them.
+    /// Saves the records from `offset` on in a folder beside the log, and then has `cut` remove
+    /// them. `why` decides the kind of folder, and whether an alarm is logged.
     ///
     /// # Errors
     /// Those of `cut`; and those of the disk, with nothing cut, if the records may have been committed.
-    pub(crate) fn keeping<T>(
+    pub(crate) fn keep_and_cut<T>(
         self,
         log: &mut Log,
-        (offset, why): (Offset, Cut),
+        offset: Offset,
+        why: Cut,
         now: Millis,
         cut: impl FnOnce(&mut Log) -> Result<T, Error>,
     ) -> Result<T, Error> {
         if vltava_runtime::faults::is_planted("disaster-cut-keeps-nothing") {
             return cut(log);
         }
+
         let (kind, from) = self.judge(log, offset, why);
         let end = log.log_end_offset();
         let head =
@@ -117,9 +126,10 @@ impl History {
             Err(error) if kind == Kind::Tail && error.is_disk_full() => None,
             kept => kept?,
         };
-        let done = cut(log);
+
+        let result = cut(log);
         match folder {
-            // Each further attempt would leave another folder.
+            // Nothing was cut. Drop the folder, or each further attempt would leave another one.
             Some(folder) if !log.is_failed() && log.truncations() == truncations => {
                 log.drop_folder(&folder)?
             }
@@ -129,6 +139,6 @@ impl History {
             }
             _ => {}
         }
-        done
+        result
     }
 }

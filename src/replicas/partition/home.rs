@@ -32,10 +32,12 @@ pub(super) enum Home {
 /// The prefix of each [`unknown_directory`].
 const UNKNOWN: &[u8] = b"vltava";
 
-/// The placeholder directory id stored in the metadata for a replica in [`Home::Unknown`], or one that yields. No
-/// directory has it, so the replica counts as offline. Unlike `LOST`, it does not tell later starts that a log existed:
-/// they would wait for ever for one never created. It is derived from the node's directory ids, so it changes with any
-/// disk.
+/// The placeholder directory id that the metadata gets for a replica in [`Home::Unknown`], or for
+/// one that yields its leadership.
+///
+/// No directory has this id, so the replica counts as offline. Unlike `LOST`, it does not tell
+/// later starts that a log existed: they would wait for ever for a log that was never created. It
+/// is derived from the node's directory ids, so it changes when any disk is replaced.
 pub(super) fn unknown_directory(logs: &LogManager) -> Uuid {
     let ids = logs.directory_ids().unwrap_or_default();
     let mixed = ids.iter().fold(0, |mixed, id| mixed ^ u128::from_be_bytes(*id.as_bytes()));
@@ -51,17 +53,19 @@ pub(super) fn is_unknown_directory(directory: Uuid) -> bool {
 
 /// The index of the log directory with this id, if it works.
 pub(super) fn working_dir(logs: &LogManager, directory: Uuid) -> Option<usize> {
-    let found = (0..logs.dirs().len()).find(|at| logs.directory_id(*at) == Some(directory));
-    found.filter(|at| logs.is_working(*at))
+    (0..logs.dirs().len())
+        .find(|&log_dir| logs.directory_id(log_dir) == Some(directory))
+        .filter(|&log_dir| logs.is_working(log_dir))
 }
 
 /// Whether a log directory of the configuration has failed. Records that are missing may be there.
-pub(super) fn misses_directories(logs: &LogManager) -> bool {
+pub(super) fn has_failed_directory(logs: &LogManager) -> bool {
     logs.dirs().iter().any(LogDir::is_offline)
 }
 
 impl PartitionManager {
-    /// The log directory of a replica that has no actor yet.
+    /// Decides in which log directory a replica that has no actor yet starts, or that it cannot
+    /// start because its log is missing.
     pub(super) fn home(
         &self,
         name: &TopicPartition,
@@ -76,6 +80,7 @@ impl PartitionManager {
         if self.has_found(name, id) {
             return usual;
         }
+
         let is_directory_gone = match named {
             // The log may have been on a disk that was replaced since.
             Some(named) if is_unknown_directory(named) => {
@@ -85,22 +90,29 @@ impl PartitionManager {
             None => directory == Some(DIRECTORY_LOST),
         };
         // Replicas that appear after the first applied metadata image are newly created.
-        let is_old = !self.has_started;
-        if is_directory_gone || (is_old && self.has_trace_of_log(name, id, registration)) {
+        let is_from_earlier_run = !self.has_started;
+        if is_directory_gone
+            || (is_from_earlier_run && self.has_trace_of_log(name, id, registration))
+        {
             return Home::Missing;
         }
-        match is_old && misses_directories(&self.spec.logs) {
+
+        if is_from_earlier_run && has_failed_directory(&self.spec.logs) {
             // The replica is from before the metadata recorded log directories.
-            true if directory == Some(DIRECTORY_MIGRATING) => Home::Missing,
-            true => Home::Unknown,
-            false => usual,
+            if directory == Some(DIRECTORY_MIGRATING) {
+                return Home::Missing;
+            }
+            return Home::Unknown;
         }
+        usual
     }
 
-    /// Whether a stray of the partition should become a new replica's log. Not for a replica that a reassignment adds:
-    /// its old log would keep records whose tombstones have expired since. And not while the true log may be on a
-    /// failed disk, or if the stray is the unusable log that this replica replaces. The same holds for the records
-    /// that were kept for a restored topic.
+    /// Whether a stray directory of the partition should become a new replica's log. The same rule
+    /// holds for the records that were kept for a restored topic.
+    ///
+    /// It must not for a replica that a reassignment adds: its old log would keep records whose
+    /// tombstones have expired since. Nor while the true log may be on a failed disk, or if the
+    /// stray is the unusable log that this replica replaces.
     pub(super) fn wants_stray(
         &self,
         replica: &Replica,
@@ -108,13 +120,14 @@ impl PartitionManager {
         registration: &PartitionRegistration,
     ) -> bool {
         let id = replica.id;
-        // Such a replica has no log on the failed disk, and would otherwise lead with an empty one.
+        // A replica of a restored topic has no log on the failed disk, and would otherwise lead
+        // with an empty one.
         let is_being_restored = || {
             undo::source(image, id.topic_id).is_some()
                 && matches!(self.home(&replica.name, id, registration), Home::Named(_) | Home::Any)
         };
         !registration.adding_replicas.contains(&self.spec.node_id)
-            && (!misses_directories(&self.spec.logs) || is_being_restored())
+            && (!has_failed_directory(&self.spec.logs) || is_being_restored())
             && !self.replaced.contains(&id)
     }
 
@@ -136,8 +149,9 @@ impl PartitionManager {
         has_copy || was_removed
     }
 
+    /// Whether the node found a directory of this partition, with this topic id, when it started.
     pub(super) fn has_found(&self, name: &TopicPartition, id: TopicIdPartition) -> bool {
-        self.places.found_in(name).iter().any(|at| self.is_own(*at, name, id))
+        self.places.found_in(name).iter().any(|log_dir| self.is_own(*log_dir, name, id))
     }
 
     /// Whether the directory with the partition's name belongs to this topic id, and not to a deleted topic.
@@ -155,7 +169,7 @@ impl PartitionManager {
         // An older image may not know that this replica was in sync when the node stopped. And while nobody leads, the
         // controller may fall back on the last leader, even if it is neither in sync nor eligible.
         self.is_registered_in(image)
-            && !misses_directories(&self.spec.logs)
+            && !has_failed_directory(&self.spec.logs)
             && registration.leader().is_some()
             && !registration.is_complete(self.spec.node_id)
     }
@@ -171,10 +185,10 @@ impl PartitionManager {
         // Until the metadata shows the log as lost, the leader may be about to add this replica to the ISR. Below
         // metadata version 3.7, the metadata has no directories and never shows the loss.
         let directory = registration.directory(self.spec.node_id);
-        let is_known = matches!(directory, Some(DIRECTORY_LOST | DIRECTORY_MIGRATING));
+        let is_loss_recorded = matches!(directory, Some(DIRECTORY_LOST | DIRECTORY_MIGRATING));
         let status = replica.status();
         let is_unusable =
-            status.has_unusable_log() && !self.replaced.contains(&replica.id) && is_known;
+            status.has_unusable_log() && !self.replaced.contains(&replica.id) && is_loss_recorded;
         (is_unusable || status.lacks_log()) && self.may_copy(image, registration)
     }
 

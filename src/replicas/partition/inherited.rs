@@ -17,7 +17,9 @@ use vltava_protocol::log_ends::{Inherited, LogEnd};
 use vltava_protocol::types::{LeaderEpoch, NONE, Offset};
 use vltava_runtime::faults;
 
-/// The records that the leader of `leader_epoch` must name before it commits them. `known` is in the metadata so far.
+/// Returns the inherited records that the leader of `leader_epoch` must report to the controller
+/// before it commits them, or `None` if no report is needed. `known` is the report that the
+/// metadata has so far.
 pub fn to_report(
     epochs: &Epochs,
     leader_epoch: LeaderEpoch,
@@ -26,15 +28,22 @@ pub fn to_report(
     known: Option<Inherited>,
 ) -> Option<Inherited> {
     let end = LogEnd { epoch: epochs.epoch_for_offset(epoch_start - 1)?, offset: epoch_start };
-    let oldest = epochs.epoch_for_offset(high_watermark).unwrap_or(NONE);
-    let may_have_rivals = high_watermark < epoch_start && oldest < leader_epoch - 1;
+
+    // If a leader epoch lies between the oldest uncommitted record and this leader, its leader may
+    // have written other records at the same offsets.
+    let oldest_uncommitted = epochs.epoch_for_offset(high_watermark).unwrap_or(NONE);
+    let may_have_rivals = high_watermark < epoch_start && oldest_uncommitted < leader_epoch - 1;
     // After an unclean election, the metadata must not go on overruling the leader's own records.
-    let own = epochs.entries().iter().rev().map(|entry| entry.epoch);
-    let is_overruled = own.clone().any(|epoch| overrules(known, epochs, epoch));
+    let own_epochs = epochs.entries().iter().rev().map(|entry| entry.epoch);
+    let is_overruled = own_epochs.clone().any(|epoch| overrules(known, epochs, epoch));
     let is_due = (may_have_rivals || is_overruled) && !faults::is_planted("inherited-not-reported");
-    let before =
-        own.filter(|epoch| *epoch < end.epoch && !faults::is_planted("only-last-epoch-reported"));
-    is_due.then(|| Inherited::new(leader_epoch, end, before))
+    if !is_due {
+        return None;
+    }
+
+    let earlier_epochs = own_epochs
+        .filter(|epoch| *epoch < end.epoch && !faults::is_planted("only-last-epoch-reported"));
+    Some(Inherited::new(leader_epoch, end, earlier_epochs))
 }
 
 /// The `end` of a log without the records in whose place a later leader has committed others.
@@ -48,12 +57,13 @@ pub fn without_overruled(epochs: &Epochs, mut end: LogEnd, known: Option<Inherit
     end
 }
 
-/// Whether the `known` records contradict those of `epoch` in a log with these `epochs`.
+/// Whether the `known` report contradicts the records of `epoch` in a log with these `epochs`.
 fn overrules(known: Option<Inherited>, epochs: &Epochs, epoch: LeaderEpoch) -> bool {
     let Some(known) = known else { return false };
     let is_between = known.end.epoch < epoch && epoch < known.leader_epoch;
-    let differs =
-        epochs.epoch_for_offset(known.end.offset - 1).is_some_and(|it| it != known.end.epoch);
+    let differs = epochs
+        .epoch_for_offset(known.end.offset - 1)
+        .is_some_and(|own_epoch| own_epoch != known.end.epoch);
     (is_between && differs) || known.skips(epoch)
 }
 

@@ -25,33 +25,42 @@ pub(super) struct Review {
     spec: ManagerSpec,
     /// For each log directory, how many reviews have found each folder's replica in sync. Locked while one runs.
     rounds: Vec<Mutex<HashMap<PathBuf, u32>>>,
-    /// The monotonic time of the last search for folders with deleted records, and `undo.window.ms` then.
-    searched: Mutex<(Millis, Millis)>,
+    last_search: Mutex<Search>,
+}
+
+/// A search for folders with deleted records.
+#[derive(Default)]
+struct Search {
+    /// The monotonic time of the search.
+    time: Millis,
+    /// `undo.window.ms` at that time.
+    window_ms: Millis,
 }
 
 impl Review {
     pub(super) fn new(spec: &ManagerSpec) -> Arc<Self> {
         let rounds = spec.logs.dirs().iter().map(|_| Mutex::default()).collect();
-        Arc::new(Self { spec: spec.clone(), rounds, searched: Mutex::default() })
+        Arc::new(Self { spec: spec.clone(), rounds, last_search: Mutex::default() })
     }
 
     /// Starts a review in the background, in each log directory that may have folders.
     pub(super) fn begin(self: &Arc<Self>) {
         let now = self.spec.clock.monotonic();
         let window_ms = self.spec.config.load().undo_window_ms();
-        let mut searched = self.searched.lock();
-        let searches = searched.1 != window_ms
-            || (window_ms > 0 && now - searched.0 >= SEARCH_MS.min(window_ms / 4));
+        let mut last_search = self.last_search.lock();
+        let searches = last_search.window_ms != window_ms
+            || (window_ms > 0 && now - last_search.time >= SEARCH_MS.min(window_ms / 4));
         if searches {
-            *searched = (now, window_ms);
+            *last_search = Search { time: now, window_ms };
         }
-        let all = self.spec.logs.kept();
+
+        let folders = self.spec.logs.kept();
         let has_losses = !self.spec.logs.journal_losses().is_empty();
         for (log_dir, device) in self.spec.logs.devices().iter().cloned().enumerate() {
             let has_work = searches
                 || has_losses
                 || window_ms > 0
-                || all.iter().any(|kept| kept.log_dir == log_dir);
+                || folders.iter().any(|kept| kept.log_dir == log_dir);
             if has_work && self.spec.logs.is_working(log_dir) {
                 let review = self.clone();
                 task::spawn(async move { device.run(move || review.run(log_dir, searches)).await });
@@ -66,6 +75,9 @@ impl Review {
         }
     }
 
+    /// Reviews the folders of one log directory, unless its last review is still running. With
+    /// `searches`, it first looks on the disk for new folders with deleted records. Waits for the
+    /// disk.
     fn run(&self, log_dir: usize, searches: bool) {
         let Some(mut rounds) = self.rounds[log_dir].try_lock() else { return };
         let logs = &self.spec.logs;
@@ -73,6 +85,7 @@ impl Review {
         if let Some(journal) = logs.dirs()[log_dir].journal() {
             journal.replay().confirm_losses();
         }
+
         // A log adds deleted records to its folders without telling anybody.
         if searches || (bounds.window_ms > 0 && bounds.lacking_bytes > 0) {
             for replica in self.spec.table.filtered(|replica| replica.log_dir() == log_dir) {
@@ -86,15 +99,21 @@ impl Review {
         if searches {
             logs.review_deleted(log_dir);
         }
-        let mut all = logs.kept();
-        all.retain(|kept| kept.log_dir == log_dir);
+
+        let mut folders = logs.kept();
+        folders.retain(|kept| kept.log_dir == log_dir);
         // One failover may leave thousands of tails, and nobody waits for their report to end.
-        all.retain(|kept| kept.kind == Kind::Tail || self.spec.logs.confirm_kept(kept));
-        let before = std::mem::take(&mut *rounds);
-        for kept in all.iter().filter(|kept| kept.kind == Kind::Aside) {
-            let found = self.spec.table.find(&kept.partition);
-            let Some(replica) = found.filter(|one| one.may_be_elected()) else { continue };
-            let round = before.get(&kept.path).map_or(1, |round| round + 1);
+        folders.retain(|kept| kept.kind == Kind::Tail || self.spec.logs.confirm_kept(kept));
+
+        // Remove the records that were set aside, once an electable replica has them in its log
+        // again.
+        let rounds_before = std::mem::take(&mut *rounds);
+        for kept in folders.iter().filter(|kept| kept.kind == Kind::Aside) {
+            let replica = self.spec.table.find(&kept.partition);
+            let Some(replica) = replica.filter(|replica| replica.may_be_elected()) else {
+                continue;
+            };
+            let round = rounds_before.get(&kept.path).map_or(1, |round| round + 1);
             rounds.insert(kept.path.clone(), round);
             let files = &**self.spec.logs.files();
             let is_compacted = replica.settings().log.compact;
@@ -106,11 +125,17 @@ impl Review {
                 self.remove(kept, "the log has them again");
             }
         }
-        self.enforce(bounds, &all);
-        for kept in
-            all.iter().filter(|kept| kept.whole.as_ref().is_some_and(|it| it.epoch.is_none()))
-        {
-            let round = before.get(&kept.path).map_or(1, |round| round + 1);
+
+        self.enforce(bounds, &folders);
+
+        // Check and sync the logs of deleted topics whose last epoch is not known yet. This too is
+        // retried less and less often.
+        for kept in &folders {
+            let lacks_epoch = kept.whole.as_ref().is_some_and(|whole| whole.epoch.is_none());
+            if !lacks_epoch {
+                continue;
+            }
+            let round = rounds_before.get(&kept.path).map_or(1, |round| round + 1);
             rounds.insert(kept.path.clone(), round);
             if round.is_power_of_two() {
                 settle(logs, kept, self.spec.clock.now());
@@ -118,10 +143,13 @@ impl Review {
         }
     }
 
-    fn enforce(&self, bounds: Bounds, all: &[Kept]) {
-        if bounds.exceeded(all).is_empty() {
+    /// Removes the `folders`, or their oldest records, that exceed `bounds`. The logs of topics
+    /// that an undo may still need are spared.
+    fn enforce(&self, bounds: Bounds, folders: &[Kept]) {
+        if bounds.exceeded(folders).is_empty() {
             return;
         }
+
         let image = self.spec.table.image.load();
         let displaced = undo::displaced(&image);
         let sources = unreadable::mentioning(&image, &format!("{UNDO}source:"), "");
@@ -130,10 +158,13 @@ impl Review {
             let mut texts = sources.iter().filter_map(|key| image.configs.copies().get(*key));
             displaced.contains(&id) || texts.any(|text| text.contains(&id.to_string()))
         };
-        let stays = |kept: &&Kept| kept.whole.as_ref().is_some_and(|it| is_named(it.topic_id));
-        let others =
-            Vec::from_iter(all.iter().filter(|kept| kept.bytes == 0 || !stays(kept)).cloned());
-        for (kept, share) in bounds.exceeded(&others) {
+        let is_needed =
+            |kept: &Kept| kept.whole.as_ref().is_some_and(|whole| is_named(whole.topic_id));
+        let removable = Vec::from_iter(
+            folders.iter().filter(|kept| kept.bytes == 0 || !is_needed(kept)).cloned(),
+        );
+
+        for (kept, share) in bounds.exceeded(&removable) {
             let folder = kept.path.display();
             match share {
                 Share::All => {
@@ -150,13 +181,14 @@ impl Review {
         }
     }
 
+    /// The current limits on the folders of a log directory: by age, by size and by free space.
     fn bounds(&self, log_dir: usize) -> Bounds {
         let ManagerSpec { logs, table, clock, .. } = &self.spec;
         let config = self.spec.config.load();
         let deletions = table.deletions();
         let volume = logs.files().volume(logs.dirs()[log_dir].path());
         let lacking = volume
-            .map(|it| (it.total / 100 * FREE_MIN).saturating_sub(it.free))
+            .map(|volume| (volume.total / 100 * FREE_MIN).saturating_sub(volume.free))
             .filter(|bytes| *bytes > 0);
         let is_short = !deletions.is_paused() && lacking.is_some();
         let is_full = logs.is_full(log_dir);
@@ -171,6 +203,7 @@ impl Review {
         }
     }
 
+    /// Removes a folder for good, and logs `why` unless the folder was of no importance.
     fn remove(&self, kept: &Kept, why: &str) {
         let folder = kept.path.display();
         match self.spec.logs.remove_kept(kept) {

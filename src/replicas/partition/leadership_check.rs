@@ -20,16 +20,16 @@ const CHECK_MAX: Duration = Duration::from_secs(3);
 const BACKOFF: Backoff = Backoff::new(1, 16);
 
 /// Counts a leadership check as running until this guard is dropped.
-pub(super) struct Running<'a>(&'a AtomicUsize);
+pub(super) struct CheckGuard<'a>(&'a AtomicUsize);
 
-impl<'a> Running<'a> {
+impl<'a> CheckGuard<'a> {
     pub(super) fn new(checks: &'a AtomicUsize) -> Self {
         checks.fetch_add(1, Ordering::SeqCst);
         Self(checks)
     }
 }
 
-impl Drop for Running<'_> {
+impl Drop for CheckGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::SeqCst);
     }
@@ -42,8 +42,9 @@ impl Replica {
         if self.is_alone() {
             return self.leads();
         }
-        let _running = Running::new(&self.leadership_checks);
+        let _running = CheckGuard::new(&self.leadership_checks);
         let Some(check) = self.machine.lock().check_leadership() else { return false };
+
         let begun = Instant::now();
         let mut backoff = BACKOFF;
         loop {
@@ -62,7 +63,7 @@ impl Replica {
     /// Whether a follower's fetch should be answered at once, because a leadership check awaits its next fetch.
     pub fn awaits_fetch_of(&self, follower: NodeId) -> bool {
         self.leadership_checks.load(Ordering::SeqCst) > 0
-            && self.machine.lock().awaits_fetch_of(follower)
+            && self.machine.lock().awaits_fetch_from(follower)
     }
 }
 

@@ -23,13 +23,13 @@ impl Replica {
         self.machine.lock().update(me, now, partition);
         let is_alone = partition.replicas == [me];
         let was_alone = self.is_alone.swap(is_alone, Ordering::SeqCst);
-        self.update_standing(me, partition);
+        self.update_redundancy(me, partition);
         self.history.lock().update(me, partition);
         self.set_leadership(partition.leader, partition.leader == me, partition.leader_epoch);
         self.shared_view().waiters().changed();
         // Recheck the high watermark: pending appends may be waiting for replicas that were removed.
         if !is_alone || !was_alone {
-            self.tell_commit();
+            self.request_commit();
         }
     }
 
@@ -60,7 +60,7 @@ impl Replica {
             (proposes, machine.can_commit(self.shared_view().log_end_offset(), now, limits))
         };
         if can_commit {
-            self.tell_commit();
+            self.request_commit();
         }
         Ok(proposes)
     }
@@ -95,7 +95,7 @@ impl Replica {
         let mut machine = self.machine.lock();
         if machine.can_commit(end, now, limits) {
             // The leader no longer waits for a follower that was about to join.
-            self.tell_commit();
+            self.request_commit();
         }
         machine.check_lag(end, now, limits)
     }
@@ -110,7 +110,7 @@ impl Replica {
         let again = self.machine.lock().altered(sent, answer);
         self.shared_view().waiters().changed();
         // The high watermark may move now that a lagging replica has left the ISR.
-        self.tell_commit();
+        self.request_commit();
         again
     }
 
@@ -134,8 +134,8 @@ impl Replica {
             let start = self.machine.lock().epoch_start(epoch);
             return start.unwrap_or_else(|| view.log_end_offset()) <= view.high_watermark();
         }
-        let own = view.latest_epoch().filter(|latest| latest.epoch == epoch);
-        own.is_none_or(|own| own.start_offset <= view.high_watermark())
+        let current = view.latest_epoch().filter(|latest| latest.epoch == epoch);
+        current.is_none_or(|current| current.start_offset <= view.high_watermark())
     }
 
     /// The followers that have not shown in `leader_epoch` that their log is a prefix of the log that ends at `end`.
@@ -153,8 +153,12 @@ impl Replica {
         self.is_alone() || self.machine.lock().has_enough(self.settings().replication.isr_min)
     }
 
-    /// The high watermark after `written`, and whether enough replicas are in sync. Called by the owner of the log, in
-    /// the leader epoch `epoch`. None if the metadata has changed again.
+    /// Moves the high watermark, given that the log is written up to `written`. Returns the high
+    /// watermark and whether enough replicas are in sync, or `None` if the metadata has changed
+    /// again.
+    ///
+    /// Called by the owner of the log, in the leader epoch `epoch`. The first call in an epoch
+    /// gives the state machine the log's offsets.
     pub(super) fn commit(
         &self,
         log: &Log,
@@ -166,6 +170,7 @@ impl Replica {
         if self.is_alone() {
             return Some((written, true));
         }
+
         let limits = self.settings().replication;
         let mut machine = self.machine.lock();
         if machine.needs_begin(epoch) {
@@ -175,12 +180,11 @@ impl Replica {
             let high_watermark = log.view().high_watermark();
             let inherited =
                 to_report(&epochs, epoch, high_watermark, start, self.history().inherited);
-            machine.begin(
-                high_watermark,
-                start,
-                inherited.filter(|_| !self.settings().is_mirrored),
-            );
+            // A mirror's records have the epochs of another cluster, and are never reported.
+            let is_reported = inherited.is_some() && !self.settings().is_mirrored;
+            machine.begin(high_watermark, start, if is_reported { inherited } else { None });
         }
+
         if machine.check_inherited(written, now, limits) {
             table.note_proposal(self.id);
         }
@@ -202,7 +206,7 @@ impl Replica {
     }
 
     /// Tells the actor to move the high watermark. At most one such message is pending.
-    pub(super) fn tell_commit(&self) {
+    pub(super) fn request_commit(&self) {
         if !self.commit_due.swap(true, Ordering::SeqCst) {
             // Sending fails if the mailbox is full or the actor is starting. The next follower fetch sends again.
             let _ = self.actor().try_send(Commit::new(self.commit_due.clone()));
@@ -211,7 +215,8 @@ impl Replica {
 }
 
 impl Replica {
-    /// Gives node 1 the leadership of a partition without other replicas, by an unclean election.
+    /// For tests: gives node 1 the leadership of a partition without other replicas, by an unclean
+    /// election.
     pub fn elect_uncleanly(&self, leader_epoch: LeaderEpoch) {
         let partition = PartitionRegistration {
             replicas: vec![1],

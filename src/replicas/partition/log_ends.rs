@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::home::misses_directories;
+use super::home::has_failed_directory;
 use super::inherited::without_overruled;
 use super::replica::Replica;
 use super::status::{Cause, Status};
@@ -35,27 +35,32 @@ pub struct Surveyor {
 impl Surveyor {
     /// The replicas that need a report. The only replica of a partition is its best.
     pub fn leaderless(&self) -> Vec<Arc<Replica>> {
-        let mut found = self.table.filtered(|one| one.leader() == NONE && !one.is_alone());
-        found.sort_unstable_by_key(|replica| replica.id);
-        found
+        let mut replicas =
+            self.table.filtered(|replica| replica.leader() == NONE && !replica.is_alone());
+        replicas.sort_unstable_by_key(|replica| replica.id);
+        replicas
     }
 
-    /// The report on `replicas`, and whether it has all of them. Logs that are as in `before` are not asked again.
+    /// Returns the report on `replicas`, and whether it covers all of them. Logs that are unchanged
+    /// since the report `before` are not asked again.
     pub async fn survey(&self, replicas: &[Arc<Replica>], before: &Report) -> (Report, bool) {
         let mut report = Report::new();
-        let mut unknown = Vec::new();
+        let mut to_ask = Vec::new();
         for replica in replicas {
-            let earlier = before.get(&replica.id).filter(|it| it.0 == replica.leader_epoch());
+            let earlier =
+                before.get(&replica.id).filter(|(epoch, _)| *epoch == replica.leader_epoch());
             report.extend(earlier.map(|entry| (replica.id, *entry)));
             let end = replica.open_view().map(|view| view.log_end_offset());
-            let is_same = matches!(earlier, Some((_, Holding::Log(it))) if Some(it.offset) == end);
+            let is_same = matches!(earlier, Some((_, Holding::Log(reported))) if Some(reported.offset) == end);
             if !is_same || !self.serves_all(replica) {
-                unknown.push((earlier.is_some(), replica));
+                to_ask.push((earlier.is_some(), replica));
             }
         }
-        unknown.sort_by_key(|(has_entry, _)| *has_entry);
+
+        // Ask first the replicas that have no entry yet, since the time may not suffice for all.
+        to_ask.sort_by_key(|(has_entry, _)| *has_entry);
         let began = Instant::now();
-        for chunk in unknown.chunks(CHUNK).take_while(|_| began.elapsed() < SURVEY_MAX) {
+        for chunk in to_ask.chunks(CHUNK).take_while(|_| began.elapsed() < SURVEY_MAX) {
             let asked =
                 chunk.iter().map(async |(_, replica)| (replica.id, self.ask(replica).await));
             report.extend(together(asked).await);
@@ -71,16 +76,21 @@ impl Surveyor {
             && replica.shared_view().missing_start().is_none()
     }
 
+    /// Returns the replica's leader epoch, and what its log holds.
     async fn ask(&self, replica: &Replica) -> (LeaderEpoch, Holding) {
         let epoch = replica.leader_epoch();
-        let inherited = replica.history().inherited.filter(|_| !replica.settings().is_mirrored);
+        let mut inherited = replica.history().inherited;
+        if inherited.is_some() && replica.settings().is_mirrored {
+            inherited = None;
+        }
         // Asked in the partition's actor, behind the last append of an earlier epoch.
         let asked = replica
             .device()
-            .unless_stuck(replica.with_log(move |log| end_of(log, epoch, inherited)))
+            .unless_stuck(replica.with_log(move |log| reliable_end(log, epoch, inherited)))
             .await;
+
         let status = replica.status();
-        let is_missing = status.lacks_log() && !misses_directories(&self.logs);
+        let is_missing = status.lacks_log() && !has_failed_directory(&self.logs);
         // An unusable log that is known to be the best must not be passed over without an operator.
         let is_useless = status == Status::Offline(Cause::Unusable) && !replica.may_be_elected();
         let holding = match asked {
@@ -98,16 +108,20 @@ impl Surveyor {
     }
 }
 
-/// The end of the records that follow each other without a doubt: before any that a crash has taken, and before an
-/// epoch that never was. No checksum covers a batch's epoch, and a flipped bit must not win the election.
-fn end_of(log: &Log, leader_epoch: LeaderEpoch, inherited: Option<Inherited>) -> LogEnd {
+/// The end of the records that can be trusted in an election. They end before a gap that a crash
+/// has left, and before a leader epoch that never was: no checksum covers a batch's epoch, and a
+/// flipped bit must not win the election.
+fn reliable_end(log: &Log, leader_epoch: LeaderEpoch, inherited: Option<Inherited>) -> LogEnd {
     let epochs = log.view().epochs();
     let invented = epochs.entries().iter().find(|entry| entry.epoch > leader_epoch);
     let doubts = log.gap().into_iter().chain(invented.map(|entry| entry.start_offset));
     let offset = doubts.fold(log.log_end_offset(), i64::min);
+
     // Retention may have emptied the log. Its first epoch is then that of its last record.
-    let emptied =
-        epochs.earliest().map(|it| it.epoch).filter(|it| offset > 0 && *it <= leader_epoch);
+    let emptied = epochs
+        .earliest()
+        .map(|entry| entry.epoch)
+        .filter(|epoch| offset > 0 && *epoch <= leader_epoch);
     let epoch = epochs.epoch_for_offset(offset - 1).or(emptied).unwrap_or(NONE);
     without_overruled(&epochs, LogEnd { epoch, offset }, inherited)
 }

@@ -73,7 +73,8 @@ struct Follower {
     /// The last time at which the follower had all of the leader's records.
     caught_up: Millis,
     last_fetch: Millis,
-    /// The time of an earlier fetch, and the end of the leader's log then.
+    /// The time of an earlier fetch, and the end of the leader's log then. When the follower
+    /// reaches that offset, it counts as having been caught up at that time.
     goal: Option<(Millis, Offset)>,
     round_trips: RoundTrips,
 }
@@ -93,6 +94,7 @@ impl Follower {
         }
     }
 
+    /// Records a fetch, and advances the time at which the follower was last caught up.
     fn fetched(&mut self, progress: &Progress, now: Millis) {
         let reached = self.goal.take_if(|(_, end)| progress.log_end >= *end);
         if progress.log_end >= progress.leader_end {
@@ -105,6 +107,7 @@ impl Follower {
         if self.goal.is_none() || progress.unanswered == 0 {
             self.goal = Some((now, progress.leader_end));
         }
+
         self.last_fetch = now;
         self.broker_epoch = progress.broker_epoch;
         self.log_start = progress.log_start;
@@ -121,9 +124,9 @@ impl Follower {
     }
 }
 
-/// The state of the log when this leader's epoch began.
+/// The state of the leader's log in the current leader epoch.
 #[derive(Clone, Copy, Debug, Hash)]
-struct Begun {
+struct LeaderLogState {
     high_watermark: Offset,
     /// The first offset of the epoch.
     epoch_start: Offset,
@@ -178,11 +181,12 @@ pub struct Machine {
     /// proposed: a follower that has restarted since may have lost records.
     proposed: Option<Vec<(NodeId, i64)>>,
     /// The log's state at the start of this leader epoch; none until the partition's actor has reported it.
-    begun: Option<Begun>,
+    begun: Option<LeaderLogState>,
 }
 
 impl Machine {
-    /// Applies newer metadata. After a change of the leader, the followers' progress is unknown until they fetch.
+    /// Applies newer metadata. After a change of the leader, the followers' progress is unknown
+    /// until they fetch. A replica that does not lead keeps no state here.
     pub fn update(&mut self, me: NodeId, now: Millis, partition: &PartitionRegistration) {
         let leads = partition.leader == me;
         let is_same_incarnation =
@@ -192,18 +196,25 @@ impl Machine {
             return;
         }
         if !leads {
-            return *self = Self::default();
+            *self = Self::default();
+            return;
         }
         if !is_same_incarnation {
             *self = Self::default();
         }
-        let others = partition.replicas.iter().copied().filter(|replica| *replica != me);
-        let follower = |id| {
-            let known = self.followers.iter().find(|known| known.id == id).cloned();
-            let caught_up = if partition.isr.contains(&id) { now } else { Millis::MIN };
-            known.unwrap_or_else(|| Follower::new(id, caught_up))
-        };
-        self.followers = others.map(follower).collect();
+
+        self.followers = partition
+            .replicas
+            .iter()
+            .copied()
+            .filter(|&replica| replica != me)
+            .map(|id| {
+                let existing = self.followers.iter().find(|follower| follower.id == id).cloned();
+                // A new follower that is in sync gets the usual time to fetch.
+                let caught_up = if partition.isr.contains(&id) { now } else { Millis::MIN };
+                existing.unwrap_or_else(|| Follower::new(id, caught_up))
+            })
+            .collect();
         let isr = &self.isr;
         let leaving = &self.leaving;
         let has_left =
@@ -215,6 +226,7 @@ impl Machine {
             follower.last_fetch = Millis::MIN;
             follower.goal = None;
         }
+
         if self.followers.is_empty() {
             // Without followers the log moves its high watermark by itself.
             self.begun = None;
@@ -222,6 +234,7 @@ impl Machine {
         if partition.partition_epoch > self.partition_epoch || !is_same_incarnation {
             self.proposed = None;
         }
+
         self.leader_epoch = partition.leader_epoch;
         self.partition_epoch = partition.partition_epoch;
         self.is_recovering = partition.leader_recovery_state == LeaderRecoveryState::Recovering;
@@ -229,7 +242,7 @@ impl Machine {
         self.isr.clone_from(&partition.isr);
         self.leaving.clear();
         self.note_reported(partition.inherited);
-        self.forget_outsiders();
+        self.stop_waiting_for_outsiders();
         self.assert_invariants();
     }
 
@@ -247,7 +260,7 @@ impl Machine {
         assert_eq!(leaders, 1, "the in-sync set must have the leader, and only replicas: {self:?}");
         if let Some(proposed) = &self.proposed {
             assert!(
-                proposed.is_sorted_by(|one, next| one.0 < next.0),
+                proposed.is_sorted_by(|first, next| first.0 < next.0),
                 "a replica is proposed twice"
             );
             assert!(
@@ -259,10 +272,12 @@ impl Machine {
 
     /// Stops waiting for replicas that are not in sync, until they fetch again: the controller has removed or refused
     /// them, perhaps because their broker is gone.
-    fn forget_outsiders(&mut self) {
-        let isr = &self.isr;
-        let outsiders = self.followers.iter_mut().filter(|follower| !isr.contains(&follower.id));
-        outsiders.for_each(|follower| follower.is_eligible = false);
+    fn stop_waiting_for_outsiders(&mut self) {
+        for follower in &mut self.followers {
+            if !self.isr.contains(&follower.id) {
+                follower.is_eligible = false;
+            }
+        }
     }
 
     /// Whether this node began to lead in `leader_epoch` by an unclean election.
@@ -282,7 +297,8 @@ impl Machine {
         epoch_start: Offset,
         unreported: Option<Inherited>,
     ) {
-        self.begun = Some(Begun { high_watermark, epoch_start, unreported, is_replicated: false });
+        self.begun =
+            Some(LeaderLogState { high_watermark, epoch_start, unreported, is_replicated: false });
         self.assert_invariants();
     }
 
@@ -296,22 +312,28 @@ impl Machine {
         is_due
     }
 
+    /// Whether all electable replicas have the unreported inherited records, and no other proposal
+    /// is waiting.
     fn is_report_due(&self, written: Offset, now: Millis, limits: Limits) -> bool {
         let unreported = self.begun.and_then(|begun| begun.unreported);
         self.proposed.is_none()
-            && unreported
-                .is_some_and(|it| self.replicated(written, now, limits) >= Some(it.end.offset))
+            && unreported.is_some_and(|inherited| {
+                self.replicated(written, now, limits) >= Some(inherited.end.offset)
+            })
     }
 
+    /// Notes that the controller has the report `reported`, so the inherited records may be
+    /// committed.
     fn note_reported(&mut self, reported: Option<Inherited>) {
         if let Some(begun) = &mut self.begun {
             // A controller of 0.3.0 stores a report without its earlier epochs.
-            let epoch = reported.map(|it| it.leader_epoch);
-            begun.unreported.take_if(|it| Some(it.leader_epoch) == epoch);
+            let epoch = reported.map(|inherited| inherited.leader_epoch);
+            begun.unreported.take_if(|inherited| Some(inherited.leader_epoch) == epoch);
         }
     }
 
-    /// Records a follower's fetch. True if there is a new proposal.
+    /// Records a follower's fetch, and proposes that the follower joins or leaves the in-sync set
+    /// if its log end calls for that. Returns `true` if there is a new proposal.
     ///
     /// # Errors
     /// `UNKNOWN_LEADER_EPOCH` for a node without a replica, which may know newer metadata; `NOT_LEADER_OR_FOLLOWER` for
@@ -323,32 +345,39 @@ impl Machine {
         let follower = self
             .followers
             .iter_mut()
-            .find(|known| known.id == progress.follower)
+            .find(|follower| follower.id == progress.follower)
             .ok_or(ErrorCode::UnknownLeaderEpoch)?;
         if progress.broker_epoch != i64::from(NONE) && progress.broker_epoch < follower.broker_epoch
         {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         follower.fetched(progress, now);
+
+        // Only one change of the in-sync set may wait for the controller at a time.
+        if self.proposed.is_some() {
+            return Ok(false);
+        }
+        let Some(begun) = self.begun else { return Ok(false) };
+
         let id = follower.id;
-        let log_end = follower.log_end;
-        let is_eligible = follower.is_eligible;
-        let Some(begun) = self.begun.filter(|_| self.proposed.is_none()) else { return Ok(false) };
-        let has_all = log_end >= begun.high_watermark && log_end >= begun.epoch_start;
         let is_in_sync = self.isr.contains(&id);
-        let joins = has_all && is_eligible && !is_in_sync;
-        if joins {
+        let has_committed_records = follower.log_end >= begun.high_watermark;
+        let has_reached_epoch = follower.log_end >= begun.epoch_start;
+
+        if !is_in_sync && follower.is_eligible && has_committed_records && has_reached_epoch {
             // The follower may lack uncommitted records, and gets the usual time to fetch them.
             follower.caught_up = now;
-        }
-        // The follower has lost records that consumers have read, and must not be elected.
-        let leaves = is_in_sync && log_end < begun.high_watermark;
-        if joins {
             self.propose(self.isr.iter().copied().chain([id]).collect());
-        } else if leaves {
-            self.propose(self.isr.iter().copied().filter(|one| *one != id).collect());
+            return Ok(true);
         }
-        Ok(joins || leaves)
+
+        if is_in_sync && !has_committed_records {
+            // The follower has lost records that consumers have read, and must not be elected.
+            self.propose(self.isr.iter().copied().filter(|&member| member != id).collect());
+            return Ok(true);
+        }
+
+        Ok(false)
     }
 
     /// Proposes an in-sync set without the followers that are too far behind, or reports that the log is recovered.
@@ -369,26 +398,32 @@ impl Machine {
         changes
     }
 
+    /// Makes `isr` the pending proposal, with each follower's current broker epoch.
     fn propose(&mut self, mut isr: Vec<NodeId>) {
         // Sorted, as Kafka's leaders send it and tools show it.
         isr.sort_unstable();
-        let epoch = |id: NodeId| {
+        let with_broker_epoch = |id: NodeId| {
             let follower = self.followers.iter().find(|follower| follower.id == id);
             (id, follower.map_or(NONE.into(), |follower| follower.broker_epoch))
         };
         debug_assert!(self.proposed.is_none(), "the last proposal may still take effect");
-        self.proposed = Some(isr.into_iter().map(epoch).collect());
+        self.proposed = Some(isr.into_iter().map(with_broker_epoch).collect());
         self.assert_invariants();
     }
 
     /// The proposal that waits for the controller's answer.
     pub fn proposal(&self) -> Option<Proposal> {
         let isr = self.proposed.clone()?;
-        let leader_epoch = self.leader_epoch;
-        let partition_epoch = self.partition_epoch;
-        let inherited =
-            self.begun.and_then(|begun| begun.unreported.filter(|_| begun.is_replicated));
-        Some(Proposal { leader_epoch, partition_epoch, isr, inherited })
+        let inherited = match self.begun {
+            Some(begun) if begun.is_replicated => begun.unreported,
+            _ => None,
+        };
+        Some(Proposal {
+            leader_epoch: self.leader_epoch,
+            partition_epoch: self.partition_epoch,
+            isr,
+            inherited,
+        })
     }
 
     /// Applies the controller's response to an ISR proposal. True if the proposal must be sent again.
@@ -398,6 +433,7 @@ impl Machine {
         if !is_current || self.proposed.is_none() {
             return false;
         }
+
         match answer {
             Ok(altered) if altered.leader_epoch == self.leader_epoch => {
                 self.partition_epoch = altered.partition_epoch;
@@ -422,7 +458,7 @@ impl Machine {
             // The proposal did not take effect, and cannot any more. The follower's next fetch may lead to another one.
             Err(ErrorCode::IneligibleReplica) => {
                 self.proposed = None;
-                self.forget_outsiders();
+                self.stop_waiting_for_outsiders();
                 false
             }
             // The controller may have accepted the proposal without our knowledge, so send it again.
@@ -430,26 +466,35 @@ impl Machine {
         }
     }
 
-    /// Whether a log that was opened again in the same leader epoch, and ends at `log_end`, lacks records that this
-    /// leader has written. Followers have them, or consumers have read them. A follower in sync may have been sent
-    /// everything up to `end_before`, and has not told so yet. With other records at these offsets and in this epoch,
-    /// no comparison would find the difference.
+    /// Whether a log that was opened again in the same leader epoch, and now ends at `log_end`,
+    /// lacks records that followers have or that consumers have read.
     ///
-    /// Followers outside the ISR do not count: they lag or are gone. With no follower in sync, nobody else could lead,
-    /// and the partition would be offline because of records that were never committed.
+    /// A follower in sync may have been sent everything up to `end_before`, the log's earlier end,
+    /// and not have reported it yet. If this leader wrote other records at these offsets and in
+    /// this epoch, no comparison would find the difference.
+    ///
+    /// Followers outside the ISR are not assumed to have more than they reported: they lag or are
+    /// gone. With no follower in sync, nobody else could lead, and the partition would be offline
+    /// because of records that were never committed.
     pub(super) fn has_lost(
         &self,
         leader_epoch: LeaderEpoch,
         log_end: Offset,
         end_before: Offset,
     ) -> bool {
-        let told = self.followers.iter().map(|follower| follower.log_end).max();
-        let keeps_up =
-            |follower: &Follower| follower.log_end != UNKNOWN && self.is_in_sync(follower.id);
-        let sent = self.followers.iter().any(keeps_up).then_some(end_before);
-        let begun = self.begun.filter(|_| self.leader_epoch == leader_epoch);
-        let theirs = told.max(sent).unwrap_or(UNKNOWN);
-        begun.is_some_and(|begun| log_end < begun.high_watermark.max(theirs))
+        if self.leader_epoch != leader_epoch {
+            return false;
+        }
+        let Some(begun) = self.begun else { return false };
+
+        let reported_end = self.followers.iter().map(|follower| follower.log_end).max();
+        let has_follower_in_sync = self
+            .followers
+            .iter()
+            .any(|follower| follower.log_end != UNKNOWN && self.is_in_sync(follower.id));
+        let sent_end = has_follower_in_sync.then_some(end_before);
+        let followers_end = reported_end.max(sent_end).unwrap_or(UNKNOWN);
+        log_end < begun.high_watermark.max(followers_end)
     }
 
     /// Moves the high watermark as far as the replicas allow, and gives it. `written` is the end of the records that
@@ -470,20 +515,28 @@ impl Machine {
             || self.is_report_due(written, now, limits)
     }
 
-    /// The end offset of the records that may be committed.
+    /// The end offset of the records that may be committed. `None` while too few replicas are in
+    /// sync, or while the controller has yet to learn of inherited records.
     fn committable(&self, written: Offset, now: Millis, limits: Limits) -> Option<Offset> {
         let end = self.replicated(written, now, limits)?;
-        let is_planted =
-            |it: Inherited| end > it.end.offset && faults::is_planted("committed-before-report");
-        self.begun?.unreported.is_none_or(is_planted).then_some(end)
+        match self.begun?.unreported {
+            None => Some(end),
+            Some(inherited)
+                if end > inherited.end.offset && faults::is_planted("committed-before-report") =>
+            {
+                Some(end)
+            }
+            Some(_) => None,
+        }
     }
 
-    /// The end offset of the records that every electable replica has.
+    /// The end offset of the records that every electable replica has, or `None` while too few
+    /// replicas are in sync.
     fn replicated(&self, written: Offset, now: Millis, limits: Limits) -> Option<Offset> {
         if !self.has_enough(limits.isr_min) {
             return None;
         }
-        let counts = |follower: &&Follower| {
+        let is_waited_for = |follower: &&Follower| {
             // A follower that is about to join is waited for. Otherwise the high watermark would run ahead of it, and
             // it could never join under load.
             let joins =
@@ -493,7 +546,7 @@ impl Machine {
         if faults::is_planted("high-watermark-ahead") {
             return Some(written);
         }
-        let ends = self.followers.iter().filter(counts).map(|follower| follower.log_end);
+        let ends = self.followers.iter().filter(is_waited_for).map(|follower| follower.log_end);
         Some(ends.min().map_or(written, |end| end.min(written)))
     }
 
@@ -518,19 +571,21 @@ impl Machine {
     pub(super) fn is_settled(&self, id: NodeId, log_end: Offset) -> bool {
         let follower = self.followers.iter().find(|follower| follower.id == id);
         self.is_in_sync(id)
-            && follower.is_some_and(|it| it.log_end == log_end && !it.round_trips.is_awaited())
+            && follower.is_some_and(|follower| {
+                follower.log_end == log_end && !follower.round_trips.is_awaited()
+            })
     }
 
     /// The followers in sync that can serve a consumer at `offset`, the one with most records first. At the end of its
     /// log a follower can, too: that is where most consumers are.
     pub(super) fn in_sync_with(&self, offset: Offset) -> Vec<NodeId> {
-        let has_it = |follower: &&Follower| {
+        let can_serve = |follower: &&Follower| {
             self.isr.contains(&follower.id)
                 && (follower.log_start..=follower.log_end).contains(&offset)
         };
-        let mut found: Vec<_> = self.followers.iter().filter(has_it).collect();
-        found.sort_by_key(|follower| std::cmp::Reverse(follower.log_end));
-        found.into_iter().map(|follower| follower.id).collect()
+        let mut followers: Vec<_> = self.followers.iter().filter(can_serve).collect();
+        followers.sort_by_key(|follower| std::cmp::Reverse(follower.log_end));
+        followers.into_iter().map(|follower| follower.id).collect()
     }
 
     /// The lowest log start offset among this leader, whose log begins at `log_start`, and the followers on live nodes.
@@ -550,14 +605,21 @@ impl Machine {
 
     /// The log end offset when this node became the leader in `epoch`.
     pub(super) fn epoch_start(&self, epoch: LeaderEpoch) -> Option<Offset> {
-        self.begun.filter(|_| self.leader_epoch == epoch).map(|begun| begun.epoch_start)
+        if self.leader_epoch != epoch {
+            return None;
+        }
+        self.begun.map(|begun| begun.epoch_start)
     }
 
-    /// The followers that have not fetched in `epoch` from an offset within a log that ends at `end`; none in another
-    /// epoch.
+    /// The followers that have not fetched in `epoch` from an offset within a log that ends at
+    /// `end`. Returns `None` if `epoch` is not the current one.
     pub(super) fn unmatched(&self, epoch: LeaderEpoch, end: Offset) -> Option<Vec<NodeId>> {
-        let others = self.followers.iter().filter(|it| !(0..=end).contains(&it.log_end));
-        (self.leader_epoch == epoch).then(|| others.map(|follower| follower.id).collect())
+        if self.leader_epoch != epoch {
+            return None;
+        }
+        let unmatched =
+            self.followers.iter().filter(|follower| !(0..=end).contains(&follower.log_end));
+        Some(unmatched.map(|follower| follower.id).collect())
     }
 
     /// Whether another replica in sync has fetched since this time. Those that are gone leave the in-sync set soon.

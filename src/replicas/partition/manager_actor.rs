@@ -35,7 +35,7 @@ use tokio::task::JoinHandle;
 
 use super::configs::opening_max;
 use super::directories::{Fate, make_dirs, remove_deleted, remove_replica};
-use super::home::{Home, misses_directories};
+use super::home::{Home, has_failed_directory};
 use super::kept::Review;
 use super::mover_actor::Mover;
 use super::name_queue::NameQueue;
@@ -51,7 +51,7 @@ use super::undo::Limit;
 use super::upkeep_actor::ROOM_EVERY;
 use super::writers::Writers;
 use vltava_config::Config;
-use vltava_log::manager::{Discovered, LogManager};
+use vltava_log::manager::LogManager;
 use vltava_log::names::Directory;
 use vltava_metadata::topics::{PartitionRegistration, TopicImage, TopicsImage};
 use vltava_metadata::{Image, undo};
@@ -107,7 +107,9 @@ pub struct ManagerSpec {
 #[doc(alias = "ReplicaManager")]
 pub struct PartitionManager {
     pub(super) spec: ManagerSpec,
+    /// Limits how many logs are opened at a time.
     pub(super) opening: Arc<Opening>,
+    /// Limits how many logs are closed at a time.
     pub(super) closing: Arc<Opening>,
     /// The partitions that were found at the start, and the number of replicas in each log directory.
     pub(super) places: Places,
@@ -130,7 +132,9 @@ pub struct PartitionManager {
     pub(super) reporter: Arc<Reporter>,
     /// The number of log failures at the manager's last check.
     log_failures: u64,
-    /// The topic metadata at the last log directory check, if all replicas were online and in the right directory.
+    /// The topics at the last check of the log directories, if that found all replicas online and
+    /// in the directory that the metadata names. The next check is skipped while the topics are the
+    /// same.
     pub(super) agreed: Option<TopicsImage>,
     pub(super) watch: DeathWatch,
 }
@@ -164,38 +168,49 @@ impl PartitionManager {
 
     /// Lists the log directories. Deletions that an earlier process has begun are finished.
     fn discover(&mut self) -> Result<(), Error> {
-        let found = self.spec.logs.discover()?;
-        for stray in found.iter().filter(|one| matches!(one.kind, Directory::Stray(_))) {
-            self.spec.logs.note_stray(stray.log_dir, stray.path.clone());
-        }
+        let mut directories = self.spec.logs.discover()?;
         let logs = &self.spec.logs;
-        let is_kept = |one: &Discovered| {
-            matches!(one.kind, Directory::Deleted(_))
-                && logs.note_deleted(one.log_dir, one.path.clone()).is_some()
-        };
-        let deleted = self.places.take_in(found.into_iter().filter(|one| !is_kept(one)).collect());
+        for directory in &directories {
+            if matches!(directory.kind, Directory::Stray(_)) {
+                logs.note_stray(directory.log_dir, directory.path.clone());
+            }
+        }
+
+        // The directory of a deleted topic stays if `vltava undo` may bring it back.
+        directories.retain(|directory| {
+            let is_kept = matches!(directory.kind, Directory::Deleted(_))
+                && logs.note_deleted(directory.log_dir, directory.path.clone()).is_some();
+            !is_kept
+        });
+        let deleted = self.places.record_discovered(directories);
         self.remove_dirs(deleted);
         Ok(())
     }
 
+    /// Removes directories from the disk, in the background.
     pub(super) fn remove_dirs(&self, paths: Vec<PathBuf>) {
         if paths.is_empty() {
             return;
         }
         let logs = self.spec.logs.clone();
         drop(vltava_runtime::blocking::spawn_blocking(move || {
-            paths.iter().for_each(|path| remove_deleted(&logs, path));
+            for path in &paths {
+                remove_deleted(&logs, path);
+            }
         }));
     }
 
+    /// Brings the replicas in line with a new image, and then publishes its offset.
     pub(super) fn apply_image(&mut self, image: Arc<Image>) {
         // Skip images from before registration, unless the manager has restarted and already has replicas.
         if !self.has_started && !self.is_registered_in(&image) && self.spec.table.is_empty() {
             return self.spec.table.set_applied_offset(image.provenance.offset);
         }
+
         let before = std::mem::replace(&mut self.image, image.clone());
         self.spec.table.image.store(image.clone());
         self.spec.names.lock().forget_free();
+
         // Settings first: a smaller in-sync set may be enough for the old `min.insync.replicas`, but not for the new
         // one.
         self.apply_configs(&before, &image);
@@ -205,6 +220,7 @@ impl PartitionManager {
         if before.topics.is_empty() {
             self.remove_orphans(&image);
         }
+
         if image.next_producer_id > before.next_producer_id {
             self.note_producer_ids(image.next_producer_id);
         }
@@ -212,6 +228,7 @@ impl PartitionManager {
         self.publish_applied_offset(image.provenance.offset);
     }
 
+    /// Notes in each log directory that the producer ids below `next` have been given out.
     fn note_producer_ids(&self, next: i64) {
         for (log_dir, device) in self.spec.logs.devices().iter().cloned().enumerate() {
             let logs = self.spec.logs.clone();
@@ -222,6 +239,7 @@ impl PartitionManager {
         }
     }
 
+    /// Removes the replicas of deleted topics, and updates those of new and changed topics.
     fn apply_topics(&mut self, before: &Image, image: &Image) {
         for topic in before.topics.gone_in(&image.topics) {
             self.topic_gone(topic);
@@ -240,29 +258,35 @@ impl PartitionManager {
     fn publish_applied_offset(&mut self, offset: Offset) {
         let table = self.spec.table.clone();
         let started = std::mem::take(&mut self.started);
-        let supervisor = self.watch.supervisor().filter(|_| !started.is_empty());
-        let Some(supervisor) = supervisor else { return table.set_applied_offset(offset) };
+        let supervisor = match self.watch.supervisor() {
+            Some(supervisor) if !started.is_empty() => supervisor,
+            _ => return table.set_applied_offset(offset),
+        };
+
         let late = std::mem::take(&mut self.late);
-        // A stopped mirror may have kept records that must expire. They are found when its log is opened.
-        let is_wanted = |replica: &Arc<Replica>| {
+        // The logs of new replicas are opened at once, and so are those that have work waiting. A
+        // stopped mirror may have kept records that must expire, which are found when its log is
+        // opened.
+        let must_open = |replica: &Arc<Replica>| {
             !self.places.has_found(&replica.name)
                 || replica.settings().mirrored_ends.is_some()
                 || self.spec.logs.awaits_opening(replica.log_dir(), &replica.name)
         };
-        let new = started.into_iter().filter(|replica| !replica.is_offline() && is_wanted(replica));
-        let dirs = make_dirs(self.opening.clone(), new.collect());
+        let new = started.into_iter().filter(|replica| !replica.is_offline() && must_open(replica));
+        let making_dirs = make_dirs(self.opening.clone(), new.collect());
+
         task::spawn(async move {
             let all_late = async {
-                for one in late {
+                for start in late {
                     // An error means that the node is stopping.
-                    let _ = one.await;
+                    let _ = start.await;
                 }
             };
             let _ = tokio::time::timeout(LATE_MAX, all_late).await;
             // An error means that the supervisor has ended, and all replicas with it.
             let _ = supervisor.send(Settle).await;
             table.set_applied_offset(offset);
-            dirs.await;
+            making_dirs.await;
         });
     }
 
@@ -285,30 +309,35 @@ impl PartitionManager {
         }
         self.has_started = true;
         self.replace_offline(image);
-        let here: HashSet<_> =
+
+        let assigned: HashSet<_> =
             self.spec.table.all().iter().map(|replica| replica.name.clone()).collect();
-        let is_stray = |name: &TopicPartition| !here.contains(name) && name.topic != METADATA_TOPIC;
-        let strays = self.places.take_strays(is_stray);
+        let strays = self
+            .places
+            .take_strays(|name| !assigned.contains(name) && name.topic != METADATA_TOPIC);
+
+        // Remove the unfinished copies that no move has resumed.
         let moves = self.spec.table.moves();
-        let moving: HashSet<_> = moves.iter().map(|one| &one.replica.name).collect();
-        let is_over = |name: &TopicPartition| !moving.contains(name);
-        let over = self
+        let moving: HashSet<_> = moves.iter().map(|moving| &moving.replica.name).collect();
+        let abandoned_copies = self
             .places
             .take_copies()
-            .filter(|(name, _)| is_over(name))
+            .filter(|(name, _)| !moving.contains(name))
             .map(|(_, path)| path)
             .collect();
-        self.remove_dirs(over);
-        // Holds each name until its directory is renamed, because the topic may be created again.
-        let strays =
-            strays.into_iter().map(|(name, at)| (self.spec.names.lock().join(&name), name, at));
-        let strays = strays.collect::<Vec<_>>();
+        self.remove_dirs(abandoned_copies);
+
+        // Hold each name until its directory is renamed, because the topic may be created again.
+        let strays: Vec<_> = strays
+            .into_iter()
+            .map(|(name, log_dir)| (self.spec.names.lock().join(&name), name, log_dir))
+            .collect();
         let undo = self.undo();
         let keeping = self.spec.table.keeping();
         task::spawn(async move {
             let _keeping = keeping;
             for (mut ticket, name, log_dir) in strays {
-                ticket.comes().await;
+                ticket.until_turn().await;
                 let undo = undo.clone();
                 let aside = vltava_runtime::blocking::spawn_blocking(move || {
                     #[cfg(debug_assertions)]
@@ -344,7 +373,9 @@ impl PartitionManager {
         }
     }
 
-    /// Applies a topic's new metadata to its replicas, except online ones whose partition is unchanged from `old`.
+    /// Applies a topic's new metadata to its replicas: removes those that are no longer assigned to
+    /// this node, replaces lost ones, starts new ones, and updates their leadership. Online
+    /// replicas whose partition is unchanged from `old` are skipped.
     fn topic_changed(&mut self, image: &Image, topic: &TopicImage, old: Option<&Arc<TopicImage>>) {
         let traffic = self.spec.metrics.topics.of(&topic.name);
         let mut settings = None;
@@ -356,14 +387,16 @@ impl PartitionManager {
                 }
                 continue;
             }
-            let mut known = self.spec.table.get(&id);
-            if known.as_ref().is_some_and(|replica| !replica.is_offline())
+
+            let mut existing = self.spec.table.get(&id);
+            if existing.as_ref().is_some_and(|replica| !replica.is_offline())
                 && old.is_some_and(|old| old.partitions.is_same(&topic.partitions, id.partition))
             {
                 continue;
             }
+
             if let Some(lost) =
-                known.take_if(|replica| self.is_replaceable(replica, image, registration))
+                existing.take_if(|replica| self.is_replaceable(replica, image, registration))
             {
                 let is_unusable = lost.status().has_unusable_log();
                 if is_unusable {
@@ -373,13 +406,14 @@ impl PartitionManager {
                 // An unclean election may have made this the only log with some records.
                 self.remove(&lost, if is_unusable { Fate::Kept } else { Fate::Deleted });
             }
-            let replica = known.unwrap_or_else(|| {
+
+            let replica = existing.unwrap_or_else(|| {
                 let settings =
-                    settings.get_or_insert_with(|| self.settings_of(image, &topic.name)).clone();
+                    settings.get_or_insert_with(|| self.topic_settings(image, &topic.name)).clone();
                 let name = TopicPartition::new(&*topic.name, id.partition);
                 let devices = self.spec.logs.devices().clone();
                 let replica = Replica::new(name, id, devices, settings, traffic.clone());
-                self.settle(&replica, image, registration);
+                self.assign_log_dir(&replica, image, registration);
                 let replica = Arc::new(replica);
                 started.push(replica.clone());
                 replica
@@ -388,33 +422,44 @@ impl PartitionManager {
             self.reporter.compare(&replica, registration);
             self.agreed = None;
         }
+
         self.start_replicas(started);
     }
 
     /// Gives a new replica its log directory, or takes it offline if its log is missing.
-    fn settle(&mut self, replica: &Replica, image: &Image, registration: &PartitionRegistration) {
+    fn assign_log_dir(
+        &mut self,
+        replica: &Replica,
+        image: &Image,
+        registration: &PartitionRegistration,
+    ) {
         // With `unclean.leader.election.enable`, a replica may even lead without its records.
-        let gives_up = replica.settings().config.unclean_leader_election_enable
-            && !misses_directories(&self.spec.logs);
+        let may_start_empty = replica.settings().config.unclean_leader_election_enable
+            && !has_failed_directory(&self.spec.logs);
         let name = &replica.name;
         let id = replica.id;
+
+        // A stray, or the kept log of a restored topic, decides the log directory if there is no
+        // other log.
         let wants_stray = self.wants_stray(replica, image, registration);
         replica.takes_stray.store(wants_stray, Ordering::Release);
-        let stray = wants_stray
-            .then(|| self.spec.logs.stray_of(name, id.topic_id))
-            .flatten()
-            .or_else(|| wants_stray.then(|| self.undo().whole_for(replica)).flatten());
-        let home = match stray.filter(|_| !self.has_found(name, id)) {
-            Some(stray) => {
+        let stray = if wants_stray {
+            self.spec.logs.stray_of(name, id.topic_id).or_else(|| self.undo().whole_for(replica))
+        } else {
+            None
+        };
+        let home = match stray {
+            Some(stray) if !self.has_found(name, id) => {
                 self.places.disown(name, stray.log_dir);
                 Home::Named(stray.log_dir)
             }
-            None => self.home(name, id, registration),
+            _ => self.home(name, id, registration),
         };
+
         let wanted = match home {
             Home::Named(log_dir) => Some(log_dir),
             Home::Any => None,
-            Home::Missing if gives_up || self.may_copy(image, registration) => None,
+            Home::Missing if may_start_empty || self.may_copy(image, registration) => None,
             Home::Missing | Home::Unknown => {
                 tracing::error!(partition = %replica.name, "the replica's log is missing: it stays offline until another replica leads; see docs/recovery.md");
                 let cause = if home == Home::Unknown { Cause::Unlocated } else { Cause::Missing };
@@ -425,6 +470,8 @@ impl PartitionManager {
         replica.set_log_dir(self.place(&replica.name, replica.id, wanted));
     }
 
+    /// Chooses the log directory of a replica, in the order that [`Places`] describes. `wanted` is
+    /// the directory that the metadata names.
     fn place(
         &mut self,
         name: &TopicPartition,
@@ -434,15 +481,18 @@ impl PartitionManager {
         // If the log was found in several directories, pick by topic id: one may belong to a deleted topic.
         let wanted = wanted.or_else(|| match &*self.places.found_in(name) {
             [] | [_] => None,
-            several => several.iter().copied().find(|at| self.is_own(*at, name, id)),
+            several => several.iter().copied().find(|log_dir| self.is_own(*log_dir, name, id)),
         });
+
         let logs = &self.spec.logs;
         let config = self.spec.config.load();
         // The metadata log may have a directory of its own, which takes no partitions.
-        let own = config.log_dirs();
-        let is_closed = |dir: &Path| config.is_cordoned(dir) || own.iter().all(|one| one != dir);
-        let preferred = self.spec.table.preferred_dirs.lock().take(name).filter(|at| {
-            let dir = logs.dirs().get(*at).filter(|dir| !dir.is_offline());
+        let data_dirs = config.log_dirs();
+        let is_closed = |dir: &Path| {
+            config.is_cordoned(dir) || data_dirs.iter().all(|data_dir| data_dir != dir)
+        };
+        let preferred = self.spec.table.preferred_dirs.lock().take(name).filter(|log_dir| {
+            let dir = logs.dirs().get(*log_dir).filter(|dir| !dir.is_offline());
             dir.is_some_and(|dir| !is_closed(dir.path()) && !dir.device().is_stuck())
         });
         let pick = |counts: &[usize]| preferred.or_else(|| logs.pick_dir(counts, is_closed));
@@ -469,7 +519,8 @@ impl PartitionManager {
             None if self.image.removals.has(topic_id) => Fate::Deleted,
             _ => Fate::Kept,
         };
-        // The stored act proves a deletion that this node has not replayed.
+        // A deletion that is stored for `vltava undo` is proof too, even if this node has not
+        // replayed it.
         let is_stored = undo::deleted(&self.image, topic_id).is_some();
         let fate = if is_stored { Fate::Deleted } else { fate };
         self.remove(replica, fate);
@@ -480,16 +531,28 @@ impl PartitionManager {
         self.spec.table.change(|table| table.remove(replica));
         // A later topic of the same name may use another log directory.
         let copy = self.places.forget(&replica.name, replica.log_dir());
-        self.remove_dirs(copy.into_iter().filter(|_| fate != Fate::Kept).collect());
+        if fate != Fate::Kept {
+            self.remove_dirs(Vec::from_iter(copy));
+        }
         if let Some(moving) = self.spec.table.moving(&replica.id) {
             moving.cancel();
         }
+
         replica.set_leadership(-1, false, replica.leader_epoch());
         // Wake waiting fetches even on a follower, because consumers may read from it too.
         replica.shared_view().waiters().wake_all();
+
         let Some(supervisor) = self.watch.supervisor() else { return };
-        let guards = (self.spec.names.lock().join(&replica.name), self.spec.table.keeping());
-        task::spawn(remove_replica(self.undo(), supervisor, replica.clone(), guards, fate));
+        let ticket = self.spec.names.lock().join(&replica.name);
+        let keeping = self.spec.table.keeping();
+        task::spawn(remove_replica(
+            self.undo(),
+            supervisor,
+            replica.clone(),
+            ticket,
+            keeping,
+            fate,
+        ));
     }
 }
 
@@ -503,6 +566,7 @@ impl Actor for PartitionManager {
             self.watch.fail();
             return ctx.stop();
         }
+
         let review = Review::new(&self.spec);
         let urgent = review.clone();
         ctx.run_interval(ROOM_EVERY, move |_, _| urgent.begin_if_full());

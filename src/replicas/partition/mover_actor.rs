@@ -88,9 +88,10 @@ vltava_runtime::without_reply!(Resume);
 /// The actor that moves replicas.
 pub struct Mover {
     spec: MoverSpec,
+    /// Permits to copy: `num.replica.alter.log.dirs.threads`, or one for each log directory.
     turns: Arc<Semaphore>,
     last_turns: Arc<Semaphore>,
-    making: Arc<Semaphore>,
+    creating: Arc<Semaphore>,
     throttle: Arc<Mutex<Bucket>>,
     watch: DeathWatch,
 }
@@ -105,19 +106,22 @@ impl Mover {
             spec,
             turns: Arc::new(Semaphore::new(turns.max(1))),
             last_turns: Arc::new(Semaphore::new(turns.max(1))),
-            making: Arc::new(Semaphore::new(1)),
+            creating: Arc::new(Semaphore::new(1)),
             throttle: Arc::default(),
             watch,
         }
     }
 
+    /// Handles AlterReplicaLogDirs for one partition: starts a move, and cancels one that goes
+    /// elsewhere. For a replica that does not exist yet, it remembers the directory as preferred.
     fn alter(&self, wanted: &AlterLogDir, ctx: &mut Context<Self>) -> Result<(), ErrorCode> {
         if !names::has_future(&wanted.name) {
             return Err(ErrorCode::InvalidTopicException);
         }
+
         let logs = &self.spec.logs;
-        let own = self.spec.config.load().log_dirs();
-        let path = own.iter().find(|own| paths::is_same(own, &wanted.path));
+        let data_dirs = self.spec.config.load().log_dirs();
+        let path = data_dirs.iter().find(|dir| paths::is_same(dir, &wanted.path));
         let to = path.and_then(|path| logs.find_dir(path)).ok_or(ErrorCode::LogDirNotFound)?;
         if logs.dirs().get(to).is_none_or(|dir| dir.is_offline()) {
             return Err(ErrorCode::KafkaStorageError);
@@ -125,6 +129,7 @@ impl Mover {
         if self.spec.config.load().is_cordoned(&wanted.path) {
             return Err(ErrorCode::InvalidReplicaAssignment);
         }
+
         let Some(replica) = self.spec.table.find(&wanted.name) else {
             self.spec.table.preferred_dirs.lock().insert(wanted.name.clone(), to);
             return Err(ErrorCode::ReplicaNotAvailable);
@@ -134,16 +139,18 @@ impl Mover {
         if replica.is_offline() {
             return Err(ErrorCode::KafkaStorageError);
         }
-        let before = self.spec.table.moving(&replica.id);
-        if let Some(moving) = &before {
+
+        let earlier_move = self.spec.table.moving(&replica.id);
+        if let Some(moving) = &earlier_move {
             if moving.to == to {
                 return Ok(());
             }
             moving.cancel();
             self.spec.table.end_move(moving);
         }
+
         // A cancelled move may still complete, so start a move back even if the replica is still here.
-        if replica.log_dir() == to && before.is_none() {
+        if replica.log_dir() == to && earlier_move.is_none() {
             return Ok(());
         }
         if replica.log_dir() != to && logs.dirs().iter().any(|dir| dir.is_offline()) {
@@ -162,36 +169,40 @@ impl Mover {
     }
 
     fn run(&self, moving: Arc<Move>, ctx: &mut Context<Self>) {
-        let copying = Copying {
+        let copying = MoveTask {
             spec: self.spec.clone(),
             turns: self.turns.clone(),
             last_turns: self.last_turns.clone(),
-            making: self.making.clone(),
+            creating: self.creating.clone(),
             throttle: self.throttle.clone(),
             moving,
         };
-        ctx.spawn(wrap_future::<_, Self>(copying.run()).map(|(), mover, _| mover.tell()));
-        self.tell();
+        ctx.spawn(
+            wrap_future::<_, Self>(copying.run()).map(|(), mover, _| mover.show_move_count()),
+        );
+        self.show_move_count();
     }
 
-    fn tell(&self) {
+    fn show_move_count(&self) {
         self.watch.detail(format!("{} moves", self.spec.table.move_count()));
     }
 }
 
 /// The task that moves one replica to another log directory.
-struct Copying {
+struct MoveTask {
     spec: MoverSpec,
     turns: Arc<Semaphore>,
     /// Permits for a move's last phase, after the controller's response, which must not wait behind long copies.
     last_turns: Arc<Semaphore>,
     /// Held while the directory of a copy is created, before the move gets its permit.
-    making: Arc<Semaphore>,
+    creating: Arc<Semaphore>,
     throttle: Arc<Mutex<Bucket>>,
     moving: Arc<Move>,
 }
 
-impl Copying {
+impl MoveTask {
+    /// Moves the replica, and retries after failures, until the move is complete, cancelled or
+    /// hopeless.
     async fn run(self) {
         let name = &self.moving.replica.name;
         if self.moving.replica.log_dir() == self.moving.to {
@@ -201,43 +212,45 @@ impl Copying {
                 return self.spec.table.end_move(&self.moving);
             }
         }
+
         if !self.moving.resumed {
             // The move may wait long for its permit. The next start finds the empty copy, and continues the move. An
             // error is ignored: the first attempt meets it again, and handles it. One copy is created at a time:
             // thousands may begin at once, and would keep all other work from the disk.
-            let _permit = self.making.acquire().await;
+            let _permit = self.creating.acquire().await;
             drop(self.open_copy().await);
         }
+
         loop {
             let turn = tokio::select! {
                 // Poll the branches in a fixed order, so that a simulation can repeat a run.
                 biased;
-                () = self.moving.until_cancelled() => return self.called_off().await,
+                () = self.moving.until_cancelled() => return self.abandon().await,
                 turn = self.turns.acquire() => turn,
             };
             // An error would mean that the semaphore is closed, which never happens.
             let Ok(turn) = turn else { return };
-            let old = self.moving.replica.log_dir();
+            let old_dir = self.moving.replica.log_dir();
             match self.attempt(turn).await {
-                Ok(true) => return self.done(old),
-                Ok(false) => return self.called_off().await,
+                Ok(true) => return self.done(old_dir),
+                Ok(false) => return self.abandon().await,
                 // The copy has replaced the log already.
                 Err(error) if self.moving.replica.log_dir() == self.moving.to => {
                     tracing::warn!(partition = %name, %error, "the replica has moved, but its log failed: reopening it");
-                    return self.done(old);
+                    return self.done(old_dir);
                 }
                 // The move was cancelled, or the replica's topic was deleted meanwhile.
-                Err(_) if self.is_over() => return self.called_off().await,
+                Err(_) if self.is_over() => return self.abandon().await,
                 Err(error) if self.moving.replica.is_offline() => {
                     tracing::error!(partition = %name, %error, "cannot move the replica: its log has failed");
                     // Keep the future log for the next start: it may be the only copy left. It is removed when a new
                     // replica, whose log may differ from it, replaces the failed one.
                     self.moving.until_cancelled().await;
-                    return self.called_off().await;
+                    return self.abandon().await;
                 }
                 Err(error) if self.is_hopeless(&error) => {
                     tracing::error!(partition = %name, %error, "cannot move the replica");
-                    return self.called_off().await;
+                    return self.abandon().await;
                 }
                 Err(error) => {
                     tracing::warn!(partition = %name, %error, "moving the replica failed; trying again");
@@ -249,11 +262,14 @@ impl Copying {
         }
     }
 
+    /// Whether another attempt would fail again: the copy belongs to another topic, or its disk
+    /// failed.
     fn is_hopeless(&self, error: &Error) -> bool {
         error.code() == ErrorCode::InconsistentTopicId || !self.spec.logs.is_working(self.moving.to)
     }
 
-    /// The view of the log, and the copy; none if an earlier, cancelled move has completed in the meantime.
+    /// Opens the copy, and returns it with the view of the replica's log. Returns `None` if an
+    /// earlier, cancelled move has completed in the meantime.
     async fn open_copy(&self) -> Result<Option<(Arc<PartitionView>, FutureLog)>, Error> {
         // If the cleaner is replacing segments, this message waits for it. From then on the cleaner ignores the log.
         let read = self.moving.replica.with_log(|log| (log.view().clone(), log.truncations()));
@@ -268,19 +284,22 @@ impl Copying {
         Ok(Some((source, copy)))
     }
 
-    /// Copies until the copy has replaced the log (true), or the move is cancelled (false).
+    /// Copies the log, tells the controller, and swaps. Returns `true` when the copy has replaced
+    /// the log, and `false` if the move is cancelled.
     async fn attempt(&self, turn: SemaphorePermit<'_>) -> Result<bool, Error> {
         let Some((source, copy)) = self.open_copy().await? else { return Ok(true) };
         let Some(mut copy) = self.catch_up(&source, copy).await? else { return Ok(false) };
+
         // Release the permit: other moves copy while this one waits for the controller, and many share one request.
         drop(turn);
         self.announce().await?;
+
         let _turn = self.last_turns.acquire().await;
         loop {
             let Some(complete) = self.catch_up(&source, copy).await? else { return Ok(false) };
             match self.swap(complete).await? {
                 Swapped::Done => return Ok(true),
-                Swapped::NotYet(back) => copy = *back,
+                Swapped::NotYet(unfinished) => copy = *unfinished,
                 Swapped::Failed(error) => return Err(error),
             }
         }
@@ -296,9 +315,10 @@ impl Copying {
             if self.is_over() {
                 return Ok(None);
             }
-            if self.waits().await {
+            if self.sleep_for_throttle().await {
                 continue;
             }
+
             let view = source.clone();
             let now = self.spec.clock.now();
             let truncations = copy.truncations;
@@ -306,14 +326,15 @@ impl Copying {
                 let copied = future_log::copy(&mut copy, &view, now)?;
                 Ok((copied, copy))
             });
-            let (copied, back) = match copying.await {
+            let (copied, returned) = match copying.await {
                 Ok(done) => done,
                 Err(error) => {
                     self.report_damage(&error, truncations).await;
                     return Err(error);
                 }
             };
-            copy = back;
+            copy = returned;
+
             let rate = self.rate();
             self.throttle.lock().spend(
                 copied as f64,
@@ -376,7 +397,7 @@ impl Copying {
     async fn report_damage(&self, error: &Error, truncations: u64) {
         let replica = &self.moving.replica;
         if error.code() == ErrorCode::CorruptMessage
-            && replica.is_curable()
+            && replica.can_be_repaired()
             // A truncation while the records were read looks like damage.
             && replica.with_log(|log| log.truncations()).await == Ok(truncations)
         {
@@ -398,8 +419,9 @@ impl Copying {
         self.spec.config.load().replica_alter_log_dirs_io_max_bytes_per_second()
     }
 
-    /// Sleeps if the throttle requires it. True if more than one sleep is needed.
-    async fn waits(&self) -> bool {
+    /// Sleeps if the throttle requires it, for at most [`SLEEP_MAX_MS`]. Returns `true` if that was
+    /// not long enough.
+    async fn sleep_for_throttle(&self) -> bool {
         let wait_ms = self
             .throttle
             .lock()
@@ -411,6 +433,7 @@ impl Copying {
         wait_ms > SLEEP_MAX_MS
     }
 
+    /// Replaces the replica's log by the copy, while the partition's actor waits.
     async fn swap(&self, copy: FutureLog) -> Result<Swapped, Error> {
         let logs = self.spec.logs.clone();
         let moving = self.moving.clone();
@@ -431,29 +454,29 @@ impl Copying {
     }
 
     /// Ends a completed move, and has the old files removed.
-    fn done(&self, old: usize) {
+    fn done(&self, old_dir: usize) {
         let replica = &self.moving.replica;
-        tracing::info!(partition = %replica.name, to = self.moving.to, from = old, "a replica has moved");
+        tracing::info!(partition = %replica.name, to = self.moving.to, from = old_dir, "a replica has moved");
         if undo::has_notes(&self.spec.config.load(), replica) {
             self.spec.table.miss_note(self.spec.clock.now());
         }
         self.spec.table.end_move(&self.moving);
-        self.remove_source(old);
+        self.remove_source(old_dir);
     }
 
     /// Removes the old directory after `file.delete.delay.ms`, when no reader needs its files any more.
-    fn remove_source(&self, old: usize) {
+    fn remove_source(&self, old_dir: usize) {
         let Some(path) = self.moving.take_source() else { return };
         let logs = self.spec.logs.clone();
         let delay_ms = self.moving.replica.settings().config.file_delete_delay_ms;
         task::spawn(async move {
-            until_removable(&logs, old, delay_ms).await;
+            until_removable(&logs, old_dir, delay_ms).await;
             remove(logs, path).await;
         });
     }
 
     /// Ends a cancelled move: removes the copy.
-    async fn called_off(&self) {
+    async fn abandon(&self) {
         self.spec.table.end_move(&self.moving);
         self.withdraw().await;
         if let Some(path) = self.moving.path(&self.spec.logs) {

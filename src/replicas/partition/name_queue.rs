@@ -36,7 +36,8 @@ impl NameQueue {
     /// Like [`NameQueue::join`], but returns none if the name has no queue.
     pub(super) fn join_if_taken(&mut self, name: &TopicPartition) -> Option<Ticket> {
         let last = self.0.get_mut(name)?;
-        matches!(last.try_recv(), Err(TryRecvError::Empty)).then(|| self.join(name))
+        let is_taken = matches!(last.try_recv(), Err(TryRecvError::Empty));
+        if is_taken { Some(self.join(name)) } else { None }
     }
 
     /// Removes the partition names whose queues are empty.
@@ -47,7 +48,7 @@ impl NameQueue {
 
 impl Ticket {
     /// Waits until all earlier entries in this partition name's queue are dropped.
-    pub(super) async fn comes(&mut self) {
+    pub(super) async fn until_turn(&mut self) {
         if let Some(before) = self.before.take() {
             // Nothing is ever sent: the channel closes when the previous queue entry is dropped.
             let _ = before.await;

@@ -11,17 +11,21 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 pub(super) struct Opening {
     dirs: Vec<Arc<Semaphore>>,
     /// The number of permits for each directory.
-    each: Mutex<usize>,
+    permits_per_dir: Mutex<usize>,
     /// Held while creating the directory of a new partition that no request needs yet.
     making: Semaphore,
 }
 
 impl Opening {
-    /// `each` permits, at least one, for each of `dirs` directories.
-    pub(super) fn new(dirs: usize, each: usize) -> Arc<Self> {
-        let each = each.max(1);
-        let dirs = (0..dirs).map(|_| Arc::new(Semaphore::new(each))).collect();
-        Arc::new(Self { dirs, each: Mutex::new(each), making: Semaphore::new(1) })
+    /// Creates `permits_per_dir` permits, at least one, for each of `dirs` directories.
+    pub(super) fn new(dirs: usize, permits_per_dir: usize) -> Arc<Self> {
+        let permits_per_dir = permits_per_dir.max(1);
+        let dirs = (0..dirs).map(|_| Arc::new(Semaphore::new(permits_per_dir))).collect();
+        Arc::new(Self {
+            dirs,
+            permits_per_dir: Mutex::new(permits_per_dir),
+            making: Semaphore::new(1),
+        })
     }
 
     /// Waits for a permit for a directory; none if there is no such directory.
@@ -37,12 +41,12 @@ impl Opening {
     }
 
     /// Changes the number of permits. Permits in use beyond a lower number are not replaced when they are returned.
-    pub(super) fn set(&self, each: usize) {
-        let each = each.max(1);
-        let before = std::mem::replace(&mut *self.each.lock(), each);
+    pub(super) fn set(&self, permits_per_dir: usize) {
+        let permits_per_dir = permits_per_dir.max(1);
+        let before = std::mem::replace(&mut *self.permits_per_dir.lock(), permits_per_dir);
         for dir in &self.dirs {
-            dir.add_permits(each.saturating_sub(before));
-            for _ in each..before {
+            dir.add_permits(permits_per_dir.saturating_sub(before));
+            for _ in permits_per_dir..before {
                 let dir = dir.clone();
                 tokio::spawn(async move {
                     if let Ok(permit) = dir.acquire_owned().await {

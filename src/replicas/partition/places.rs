@@ -63,14 +63,16 @@ impl Places {
     }
 
     /// Records the partition directories found at startup, and returns those that should be removed.
-    pub(super) fn take_in(&mut self, discovered: Vec<Discovered>) -> Vec<PathBuf> {
+    pub(super) fn record_discovered(&mut self, discovered: Vec<Discovered>) -> Vec<PathBuf> {
         let mut deleted = Vec::new();
         for directory in discovered {
             match directory.kind {
                 Directory::Partition(name) if self.found.contains_key(&name) => {
                     self.doubles.push((name, directory.log_dir));
                 }
-                Directory::Partition(name) => drop(self.found.insert(name, directory.log_dir)),
+                Directory::Partition(name) => {
+                    self.found.insert(name, directory.log_dir);
+                }
                 Directory::Future(name) if self.copies.contains_key(&name) => {
                     deleted.push(directory.path);
                 }
@@ -91,11 +93,12 @@ impl Places {
 
     /// The log directories in which the partition was found: one, as a rule.
     pub(super) fn found_in(&self, name: &TopicPartition) -> Vec<usize> {
-        let doubles = self.doubles.iter().filter(|(double, _)| double == name).map(|(_, at)| *at);
+        let doubles =
+            self.doubles.iter().filter(|(double, _)| double == name).map(|(_, log_dir)| *log_dir);
         self.found.get(name).copied().into_iter().chain(doubles).collect()
     }
 
-    /// Makes a stray of the directory with this name, unless it is in `log_dir`.
+    /// Makes a stray of the directory that was found with this name, unless it is in `log_dir`.
     pub(super) fn disown(&mut self, name: &TopicPartition, log_dir: usize) {
         if self.found.get(name) != Some(&log_dir) {
             self.doubles.extend(self.found.remove_entry(name));
@@ -110,11 +113,15 @@ impl Places {
         wanted: Option<usize>,
         pick: impl FnOnce(&[usize]) -> Option<usize>,
     ) -> usize {
-        let double =
-            self.doubles.iter_mut().find(|(double, at)| double == name && wanted == Some(*at));
+        // Of two directories with this name, the one in the metadata counts.
+        let double = self
+            .doubles
+            .iter_mut()
+            .find(|(double, log_dir)| double == name && wanted == Some(*log_dir));
         if let (Some((_, double)), Some(found)) = (double, self.found.get_mut(name)) {
             std::mem::swap(double, found);
         }
+
         let found = self.found.get(name).copied().or(wanted);
         let log_dir = found.or_else(|| pick(&self.counts)).unwrap_or(0);
         if let Some(count) = self.counts.get_mut(log_dir) {
@@ -193,7 +200,9 @@ mod tests {
     fn found_logs_stay_and_new_ones_go_to_the_directory_with_fewest() {
         let name = |n| TopicPartition::new("t", n);
         let mut places = Places::new(2);
-        assert!(places.take_in(vec![discovered(1, Directory::Partition(name(0)))]).is_empty());
+        assert!(
+            places.record_discovered(vec![discovered(1, Directory::Partition(name(0)))]).is_empty()
+        );
         let placed = |places: &mut Places, n, wanted| places.place(&name(n), wanted, fewest);
         assert_eq!(placed(&mut places, 0, Some(0)), 1);
         assert_eq!(placed(&mut places, 1, None), 0);
@@ -210,7 +219,7 @@ mod tests {
         for wanted in 0..2 {
             let mut places = Places::new(2);
             let twice = (0..2).map(|at| discovered(at, Directory::Partition(name.clone())));
-            places.take_in(twice.collect());
+            places.record_discovered(twice.collect());
             assert_eq!(places.place(&name, Some(wanted), fewest), wanted);
             assert_eq!(places.take_strays(|_| false), [(name.clone(), 1 - wanted)]);
         }
@@ -231,7 +240,7 @@ mod tests {
         let name = TopicPartition::new("t", 0);
         let mut places = Places::new(2);
         let twice = (0..2).map(|at| discovered(at, Directory::Future(name.clone())));
-        assert_eq!(places.take_in(twice.collect()), [PathBuf::from("/1")]);
+        assert_eq!(places.record_discovered(twice.collect()), [PathBuf::from("/1")]);
         assert_eq!(places.take_copy(&name), Some((0, PathBuf::from("/0"))));
         assert_eq!(places.take_copies().count(), 0);
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use super::cleaner_actor::{CleanerSpec, Taken};
+use super::cleaner_actor::{CleanerSpec, CompactionGuard};
 use super::compaction::Compaction;
 use super::replica::Replica;
 use crate::remote_log::Tier;
@@ -29,7 +29,8 @@ const STORE_WITHIN: Duration = Duration::from_secs(10);
 /// Carries out all orders once.
 pub(super) async fn purge(spec: CleanerSpec) {
     let config = spec.config.load_full();
-    for Order { topic, time } in config.undo_purge_orders().iter().filter_map(|it| Order::parse(it))
+    for Order { topic, time } in
+        config.undo_purge_orders().iter().filter_map(|order| Order::parse(order))
     {
         for (log_dir, device) in spec.logs.devices().iter().enumerate() {
             let logs = spec.logs.clone();
@@ -41,11 +42,15 @@ pub(super) async fn purge(spec: CleanerSpec) {
                 tracing::warn!(topic, %error, "cannot erase deleted records; will retry");
             }
         }
-        let is_local = |it: &Replica| !it.is_offline() && !it.is_tiered() && !it.is_diskless();
-        for replica in spec
-            .table
-            .filtered(|it| it.name.topic == topic && is_local(it) && !it.device().is_stuck())
-        {
+
+        let local_replicas = spec.table.filtered(|replica| {
+            replica.name.topic == topic
+                && !replica.is_offline()
+                && !replica.is_tiered()
+                && !replica.is_diskless()
+                && !replica.device().is_stuck()
+        });
+        for replica in local_replicas {
             if let Err(error) = erase_in_log(&spec, &replica).await {
                 tracing::warn!(partition = %replica.name, %error, "cannot erase deleted records; will retry");
             }
@@ -54,12 +59,12 @@ pub(super) async fn purge(spec: CleanerSpec) {
 }
 
 /// The partition in a directory's name.
-const fn partition_of(found: &Discovered) -> Option<&TopicPartition> {
-    match &found.kind {
-        Directory::Partition(at)
-        | Directory::Future(at)
-        | Directory::Stray(at)
-        | Directory::Deleted(at) => Some(at),
+const fn named_partition(directory: &Discovered) -> Option<&TopicPartition> {
+    match &directory.kind {
+        Directory::Partition(partition)
+        | Directory::Future(partition)
+        | Directory::Stray(partition)
+        | Directory::Deleted(partition) => Some(partition),
         Directory::Other => None,
     }
 }
@@ -68,10 +73,12 @@ const fn partition_of(found: &Discovered) -> Option<&TopicPartition> {
 fn subfolders(logs: &LogManager, dir: &Path) -> io::Result<Vec<(PathBuf, Option<Millis>)>> {
     let folders = logs.files().list(dir)?.into_iter().filter(|entry| entry.is_dir);
     Ok(folders
-        .map(|it| (dir.join(&it.name), Kind::of_folder(&it.name).map(|(_, time)| time)))
+        .map(|entry| (dir.join(&entry.name), Kind::of_folder(&entry.name).map(|(_, time)| time)))
         .collect())
 }
 
+/// Erases what was deleted from `topic` up to `time` in one log directory: whole directories of
+/// deleted or stray partitions, and the folders with deleted records inside the others.
 fn erase_folders(
     logs: &LogManager,
     log_dir: usize,
@@ -80,27 +87,32 @@ fn erase_folders(
     image: &Image,
 ) -> Result<(), Error> {
     let disk = &**logs.files();
-    for found in logs.discover_in(log_dir)? {
-        let Some(at) = partition_of(&found) else { continue };
-        if !topic.starts_with(&at.topic) {
+    for directory in logs.discover_in(log_dir)? {
+        let Some(partition) = named_partition(&directory) else { continue };
+        if !topic.starts_with(&partition.topic) {
             continue;
         }
-        let id = partition_metadata::read(disk, &found.path).ok().flatten();
+
+        let id = partition_metadata::read(disk, &directory.path).ok().flatten();
         let deletion = id.and_then(|id| undo::deleted(image, id));
-        // A long name is shortened in the directory's name. If nothing tells the whole one, `traces` reports the rest.
-        let is_its = at.topic == topic
+        // A long topic name is shortened in the directory's name. If nothing tells the whole name,
+        // the directory stays, and `find_traces` reports it.
+        let belongs_to_topic = partition.topic == topic
             || deletion.as_ref().is_some_and(|(deleted, _)| deleted.name == topic)
-            || matches!(files::read_note(disk, &found.path), Ok(Some(note)) if note.topic == topic);
-        if !is_its {
+            || matches!(files::read_note(disk, &directory.path), Ok(Some(note)) if note.topic == topic);
+        if !belongs_to_topic {
             continue;
         }
+
         let is_later = deletion.is_some_and(|(_, act)| act.time > time);
-        let mut doomed = match found.kind {
-            Directory::Stray(_) | Directory::Deleted(_) if !is_later => vec![(found.path, None)],
-            _ => subfolders(logs, &found.path)?,
+        let mut to_erase = match directory.kind {
+            Directory::Stray(_) | Directory::Deleted(_) if !is_later => {
+                vec![(directory.path, None)]
+            }
+            _ => subfolders(logs, &directory.path)?,
         };
-        doomed.retain(|(_, since)| *since <= Some(time));
-        for (folder, _) in doomed {
+        to_erase.retain(|(_, since)| *since <= Some(time));
+        for (folder, _) in to_erase {
             logs.erase(log_dir, &folder)?;
             tracing::info!(topic, folder = %folder.display(), "erased deleted records for good");
         }
@@ -108,10 +120,13 @@ fn erase_folders(
     Ok(())
 }
 
+/// Erases the deleted records that are still in a replica's segments, before its log start offset.
+/// Does nothing while the cleaner works on the log.
 async fn erase_in_log(spec: &CleanerSpec, replica: &Arc<Replica>) -> Result<(), Error> {
-    let Some(taken) = Taken::if_free(&spec.state, replica.id) else { return Ok(()) };
+    let Some(guard) = CompactionGuard::if_free(&spec.state, replica.id) else { return Ok(()) };
     let logs = spec.logs.clone();
     let now = spec.clock.now();
+    // Returns whether the first segment must still be rewritten.
     let erase = move |log: &mut Log| {
         // A folder that the order has spared needs the log's segments.
         if !files::folders(&**logs.files(), &log.dir())?.is_empty() {
@@ -127,15 +142,16 @@ async fn erase_in_log(spec: &CleanerSpec, replica: &Arc<Replica>) -> Result<(), 
         let spec = spec.clone();
         let replica = replica.clone();
         let wanted = Arc::new(AtomicBool::new(true));
-        Compaction { spec, replica, candidate: Candidate::default(), wanted, taken }
+        Compaction { spec, replica, candidate: Candidate::default(), wanted, guard }
             .erase_deleted()
             .await?;
     }
     Ok(())
 }
 
-/// The places of a log directory that have deleted records of a topic, or may have. Waits for the disk.
-pub(super) fn traces(
+/// Lists the places in a log directory that have deleted records of a topic, or may have. Waits for
+/// the disk.
+pub(super) fn find_traces(
     logs: &LogManager,
     log_dir: usize,
     topic: &str,
@@ -143,52 +159,64 @@ pub(super) fn traces(
 ) -> io::Result<Vec<String>> {
     let disk = &**logs.files();
     let mut traces = Vec::new();
-    let stray = |at: &TopicPartition| names::stray(at, Uuid::ZERO);
-    for found in logs.discover_in(log_dir).map_err(io::Error::other)? {
-        let Some(at) = partition_of(&found) else { continue };
-        let is_whole_name = matches!(found.kind, Directory::Partition(_) | Directory::Future(_));
-        if at.topic != topic
-            && (is_whole_name || stray(at) != stray(&TopicPartition::new(topic, at.partition)))
-        {
+    let stray = |partition: &TopicPartition| names::stray(partition, Uuid::ZERO);
+    for directory in logs.discover_in(log_dir).map_err(io::Error::other)? {
+        let Some(partition) = named_partition(&directory) else { continue };
+        // The names of stray and deleted directories may be shortened, so compare them in that
+        // form.
+        let is_whole_name =
+            matches!(directory.kind, Directory::Partition(_) | Directory::Future(_));
+        let belongs_to_topic = partition.topic == topic
+            || (!is_whole_name
+                && stray(partition) == stray(&TopicPartition::new(topic, partition.partition)));
+        if !belongs_to_topic {
             continue;
         }
-        let replica =
-            replicas.iter().find(|it| found.kind == Directory::Partition(it.name.clone()));
+
+        let replica = replicas
+            .iter()
+            .find(|replica| directory.kind == Directory::Partition(replica.name.clone()));
         let Some(view) = replica.and_then(|replica| replica.open_view()) else {
-            traces.push(found.path.display().to_string());
+            traces.push(directory.path.display().to_string());
             continue;
         };
+
         // In this order: a segment leaves the view before its file is renamed.
         if has_deleted(&view).unwrap_or(true) {
             traces.push(format!(
                 "{}, before offset {}",
-                found.path.display(),
+                directory.path.display(),
                 view.log_start_offset()
             ));
         }
         let first = view.segments().first().map(|first| first.base_offset());
-        let is_left = |name: &str| {
+        let is_leftover = |name: &str| {
             name.contains(".log.")
                 || names::offset(name, names::LOG).is_some_and(|base| Some(base) < first)
         };
-        let left = disk
-            .list(&found.path)?
+        let leftovers = disk
+            .list(&directory.path)?
             .into_iter()
-            .filter(|entry| entry.is_dir || is_left(&entry.name));
-        traces.extend(left.map(|entry| found.path.join(entry.name).display().to_string()));
-        disk.fsync_dir(&found.path)?;
+            .filter(|entry| entry.is_dir || is_leftover(&entry.name));
+        traces.extend(leftovers.map(|entry| directory.path.join(entry.name).display().to_string()));
+        disk.fsync_dir(&directory.path)?;
     }
+
     let dir = &logs.dirs()[log_dir];
-    dir.journal().map_or(Ok(()), journal::Journal::renew)?;
-    let kept = disk.list(dir.path())?.into_iter().filter(|it| it.name.starts_with(journal::KEPT));
+    if let Some(journal) = dir.journal() {
+        journal.renew()?;
+    }
+    let kept =
+        disk.list(dir.path())?.into_iter().filter(|entry| entry.name.starts_with(journal::KEPT));
     traces.extend(kept.map(|entry| dir.path().join(entry.name).display().to_string()));
     // A power failure must not bring back what was found missing.
     disk.fsync_dir(dir.path())?;
     Ok(traces)
 }
 
-/// The reason why the object store may have records of a topic. `is_known`: whether the metadata has the topic or its
-/// deletion, and so its kind. Shared objects do not name their topics.
+/// Returns the reason why the object store may have records of a topic, or `None` if it has none.
+/// `is_known` tells whether the metadata has the topic or its deletion, and so its kind. If not, it
+/// may have been diskless, and shared objects do not name their topics.
 pub(super) async fn in_store(tier: &Tier, topic: &str, is_known: bool) -> Option<String> {
     let search = async {
         if tier.storage.has_topic(topic).await? {

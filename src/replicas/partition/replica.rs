@@ -23,7 +23,7 @@ use super::fitness::Fitness;
 use super::history::History;
 use super::machine::Machine;
 use super::settings::ReplicaSettings;
-use super::standing::Standing;
+use super::standing::ReplicaRedundancy;
 use super::status::{Cause, Status};
 use vltava_log::view::{FetchData, PartitionView, ReadRange};
 use vltava_log::waiters::Waiters;
@@ -77,7 +77,7 @@ pub struct Replica {
     /// The monotonic time from which on the replica may resign again because it lacks its oldest records.
     pub(super) resigns_from: Mutex<Millis>,
     status: Mutex<Status>,
-    standing: Mutex<Standing>,
+    redundancy: Mutex<ReplicaRedundancy>,
     /// Whether a stray of the partition is to become the log, when that is first opened.
     pub(super) takes_stray: AtomicBool,
     pub(super) history: Mutex<History>,
@@ -120,7 +120,7 @@ impl Replica {
             damage: Mutex::default(),
             resigns_from: Mutex::new(Millis::MIN),
             status: Mutex::default(),
-            standing: Mutex::default(),
+            redundancy: Mutex::default(),
             takes_stray: AtomicBool::new(false),
             history: Mutex::default(),
             fitness: Fitness::default(),
@@ -149,7 +149,7 @@ impl Replica {
         &self.inbox
     }
 
-    /// The index of its log directory.
+    /// The index of the replica's log directory in `log.dirs`.
     pub fn log_dir(&self) -> usize {
         self.log_dir.load(Ordering::Acquire)
     }
@@ -172,15 +172,15 @@ impl Replica {
         self.actor.ask(Exchange(work)).await.map_err(|_| ErrorCode::NotLeaderOrFollower)
     }
 
-    /// Sets the leadership from the metadata.
-    pub(super) fn set_leadership(&self, leader: NodeId, here: bool, leader_epoch: LeaderEpoch) {
+    /// Sets the leadership from the metadata. `leads` tells whether `leader` is this node.
+    pub(super) fn set_leadership(&self, leader: NodeId, leads: bool, leader_epoch: LeaderEpoch) {
         let mut last = self.last_leader.lock();
         if leader != NONE && leader != last.0 {
             *last = (leader, leader_epoch);
         }
         drop(last);
         self.leader.store(leader, Ordering::Release);
-        self.view.set_leader(here, leader_epoch);
+        self.view.set_leader(leads, leader_epoch);
     }
 
     /// The leader epoch since which only the latest leader has led, as far as this node has seen.
@@ -215,17 +215,18 @@ impl Replica {
     }
 
     /// Applies newer metadata or settings to the replica of node `me`.
-    pub(super) fn update_standing(&self, me: NodeId, partition: &PartitionRegistration) {
-        *self.standing.lock() = Standing::of(me, partition, self.settings().replication.isr_min);
+    pub(super) fn update_redundancy(&self, me: NodeId, partition: &PartitionRegistration) {
+        *self.redundancy.lock() =
+            ReplicaRedundancy::new(me, partition, self.settings().replication.isr_min);
     }
 
-    pub(super) fn standing(&self) -> Standing {
-        *self.standing.lock()
+    pub(super) fn redundancy(&self) -> ReplicaRedundancy {
+        *self.redundancy.lock()
     }
 
     /// Whether this replica has all committed records by the metadata, so that the controller may elect it.
     pub(crate) fn may_be_elected(&self) -> bool {
-        !self.standing().is_incomplete
+        !self.redundancy().is_incomplete
     }
 
     /// The facts by which a cut of the log is judged.
@@ -237,8 +238,11 @@ impl Replica {
 
     /// Whether the log is open, and its high watermark has moved since the last call.
     pub(super) fn take_high_watermark_change(&self) -> bool {
-        let now = self.open.load(Ordering::Acquire).then(|| self.view.high_watermark());
-        now.is_some_and(|now| self.checkpointed.swap(now, Ordering::Relaxed) != now)
+        if !self.open.load(Ordering::Acquire) {
+            return false;
+        }
+        let high_watermark = self.view.high_watermark();
+        self.checkpointed.swap(high_watermark, Ordering::Relaxed) != high_watermark
     }
 
     pub(super) fn set_open(&self, open: bool) {
@@ -246,13 +250,14 @@ impl Replica {
         self.view.waiters().changed();
     }
 
-    /// Whether the published metadata has the partition: `look` is called until it returns true. Between the creation
-    /// of a replica and the publication of its image, no permission and no transaction can refer to the topic.
-    pub fn is_published(&self, look: impl FnOnce() -> bool) -> bool {
+    /// Whether the published metadata has the partition. `check` looks that up, and is not called
+    /// again once it has returned `true`. Between the creation of a replica and the publication of
+    /// its image, no permission and no transaction can refer to the topic.
+    pub fn is_published(&self, check: impl FnOnce() -> bool) -> bool {
         if self.is_published.load(Ordering::Relaxed) {
             return true;
         }
-        let is_published = look();
+        let is_published = check();
         self.is_published.store(is_published, Ordering::Relaxed);
         is_published
     }
@@ -373,7 +378,9 @@ impl Replica {
     /// `REQUEST_TIMED_OUT` if too many appends are waiting, after which clients try again; `NOT_LEADER_OR_FOLLOWER`
     /// while the actor is down.
     pub fn append(self: &Arc<Self>, append: Append) -> Result<(), ErrorCode> {
-        if !self.inbox.push(append).map_err(|_| ErrorCode::RequestTimedOut)? {
+        // Only the first append of a group sends a message to the actor.
+        let is_first = self.inbox.push(append).map_err(|_| ErrorCode::RequestTimedOut)?;
+        if !is_first {
             return Ok(());
         }
         let (notice, code) = match self.actor.try_send(Notice::new(self.clone())) {

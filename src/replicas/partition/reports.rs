@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use super::home::{misses_directories, unknown_directory, working_dir};
+use super::home::{has_failed_directory, unknown_directory, working_dir};
 use super::manager_actor::PartitionManager;
 use super::replica::Replica;
 use super::status::{self, Facts, Occasion, Status};
@@ -61,14 +61,19 @@ impl Reporter {
 
     /// Reports a replica whose status differs from `partition` in the metadata. True if it differs.
     pub(super) fn compare(&self, replica: &Replica, partition: &PartitionRegistration) -> bool {
-        let directory = self.directory(replica, Occasion::Comparison, Some(partition));
-        directory.map(|directory| self.send(replica, directory)).is_some()
+        let Some(directory) = self.directory(replica, Occasion::Comparison, Some(partition)) else {
+            return false;
+        };
+        self.send(replica, directory);
+        true
     }
 
     fn send(&self, replica: &Replica, directory: Uuid) -> bool {
         self.placed.try_send(Placed { id: replica.id, directory }).is_ok()
     }
 
+    /// Returns the directory id that the controller must get for a replica, or `None` if it needs
+    /// no report. `partition` is what the metadata says so far.
     fn directory(
         &self,
         replica: &Replica,
@@ -78,21 +83,23 @@ impl Reporter {
         let me = self.node_id;
         let logs = &*self.logs;
         let status = replica.status();
-        let named = partition.and_then(|it| it.directory(me)).unwrap_or(Uuid::ZERO);
+        let named = partition.and_then(|partition| partition.directory(me)).unwrap_or(Uuid::ZERO);
         let own = own_directory(&self.table, logs, replica);
-        // Nearly all comparisons end here, before the dearer facts.
-        if (status, occasion, own) == (Status::Serving, Occasion::Comparison, Some(named)) {
+        // Nearly all comparisons end here, before the facts that cost more to gather.
+        if status == Status::Serving && occasion == Occasion::Comparison && own == Some(named) {
             return None;
         }
+
         let facts = Facts {
             named,
             named_works: working_dir(logs, named).is_some(),
             own,
             own_works: logs.is_working(replica.log_dir()),
-            all_work: !misses_directories(logs),
+            all_work: !has_failed_directory(logs),
             placeholder: unknown_directory(logs),
             is_alone: replica.is_alone(),
-            is_eligible_beside_leader: partition.is_some_and(|it| it.is_eligible_beside_leader(me)),
+            is_eligible_beside_leader: partition
+                .is_some_and(|partition| partition.is_eligible_beside_leader(me)),
         };
         status::report(status, occasion, &facts)
     }
@@ -100,7 +107,8 @@ impl Reporter {
 
 /// The id of a replica's log directory, or of its future log's in the last phase of a move.
 fn own_directory(table: &PartitionTable, logs: &LogManager, replica: &Replica) -> Option<Uuid> {
-    let moving = table.moving(&replica.id).filter(|it| it.is_announced() && !replica.is_offline());
+    let moving =
+        table.moving(&replica.id).filter(|moving| moving.is_announced() && !replica.is_offline());
     let target = moving.map(|moving| moving.to).filter(|to| logs.is_working(*to));
     logs.directory_id(target.unwrap_or(replica.log_dir()))
 }

@@ -11,27 +11,20 @@ use vltava_protocol::undo::{Change, Topic};
 /// The time in which those transactions end: four times the default of `transaction.max.timeout.ms`.
 const ENDED_WITHIN_MS: Millis = 60 * 60 * 1_000;
 
-/// The time of each such act in the metadata, by its topic's name and its key.
+/// The time of each deletion or restoration of a topic that the metadata stores for undo, by the
+/// topic's name and the key of the entry.
 #[derive(Debug, Default)]
 pub(super) struct ReusedNames(BTreeMap<(String, String), Millis>);
 
 impl ReusedNames {
-    /// Applies the acts that have come or gone since the image `before`.
+    /// Applies the entries that have come or gone since the image `before`.
     pub(super) fn update(&mut self, before: &Image, image: &Image) {
         for key in image.configs.copies_unlike(&before.configs).filter(|key| key.starts_with(UNDO))
         {
-            let entry = |image: &Image| {
-                let act = undo::act(image, key)?;
-                let (Change::Topic(Topic { name, .. }) | Change::Restored(name, _)) = act.change
-                else {
-                    return None;
-                };
-                Some(((name, key.to_string()), act.time))
-            };
-            if let Some((gone, _)) = entry(before) {
+            if let Some((gone, _)) = read_entry(before, key) {
                 self.0.remove(&gone);
             }
-            self.0.extend(entry(image));
+            self.0.extend(read_entry(image, key));
         }
     }
 
@@ -41,4 +34,14 @@ impl ReusedNames {
         let times = acts.take_while(|((name, _), _)| name == topic).map(|(_, time)| *time);
         times.max().map(|time| time.saturating_add(ENDED_WITHIN_MS))
     }
+}
+
+/// Returns the entry of [`ReusedNames`] for `key`, if `image` has a deleted or restored topic
+/// there.
+fn read_entry(image: &Image, key: &str) -> Option<((String, String), Millis)> {
+    let act = undo::act(image, key)?;
+    let (Change::Topic(Topic { name, .. }) | Change::Restored(name, _)) = act.change else {
+        return None;
+    };
+    Some(((name, key.to_string()), act.time))
 }

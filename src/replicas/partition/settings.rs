@@ -80,7 +80,7 @@ impl ReplicaSettings {
         Self { log: Arc::new(log), ..self }
     }
 
-    /// The limits for a producer's records.
+    /// The options with which a producer's records for this partition are checked.
     pub fn check_options<'a>(
         &self,
         topic: &'a str,
@@ -89,11 +89,11 @@ impl ReplicaSettings {
     ) -> records::Options<'a> {
         let config = &self.config;
         let max_record_bytes = match config.max_decompressed_message_bytes {
-            DECOMPRESSED_DEFAULT => times(config.max_message_bytes, RECORD_RATIO_MAX),
-            chosen => times(chosen, 1),
+            DECOMPRESSED_DEFAULT => scaled_bytes(config.max_message_bytes, RECORD_RATIO_MAX),
+            chosen => scaled_bytes(chosen, 1),
         };
         records::Options {
-            compression: target(config.compression),
+            compression: compression_target(config.compression),
             timestamp_type: match config.message_timestamp_type {
                 TimestampType::CreateTime => records::TimestampType::CreateTime,
                 TimestampType::LogAppendTime => records::TimestampType::LogAppendTime,
@@ -104,8 +104,8 @@ impl ReplicaSettings {
             segment_bytes: config.segment_bytes,
             compacted: config.compact,
             depth: records::Depth::Records,
-            max_unpacked_bytes: times(config.max_message_bytes, BATCH_RATIO_MAX)
-                .max(max_record_bytes.saturating_add(times(config.max_message_bytes, 1))),
+            max_unpacked_bytes: scaled_bytes(config.max_message_bytes, BATCH_RATIO_MAX)
+                .max(max_record_bytes.saturating_add(scaled_bytes(config.max_message_bytes, 1))),
             max_record_bytes,
             ..records::Options::new(topic, partition, now)
         }
@@ -130,34 +130,35 @@ impl TopicSettings {
     }
 
     /// The settings of a topic that sets `overrides`, on a node with the configuration `broker`.
-    pub(crate) fn of(
+    pub(crate) fn for_overrides(
         &mut self,
         broker: &Arc<Config>,
         overrides: Option<&BTreeMap<String, String>>,
     ) -> ReplicaSettings {
-        let resolve = |overrides| {
-            if let Some(level) = ignored_lz4_level(overrides) {
-                LZ4_WARNING.call_once(|| {
-                    tracing::warn!(
-                        level,
-                        "{LZ4_LEVEL} has no effect: lz4 has one level here, the fastest"
-                    );
-                });
-            }
-            ReplicaSettings::new(Arc::new(LogConfig::lenient(broker, overrides)), broker)
-        };
         if let Some(overrides) = overrides.filter(|overrides| !overrides.is_empty()) {
-            return resolve(overrides);
+            return resolve(broker, overrides);
         }
         match &self.plain {
-            Some((of, settings)) if Arc::ptr_eq(of, broker) => settings.clone(),
+            Some((cached_broker, settings)) if Arc::ptr_eq(cached_broker, broker) => {
+                settings.clone()
+            }
             _ => {
-                let settings = resolve(&BTreeMap::new());
+                let settings = resolve(broker, &BTreeMap::new());
                 self.plain = Some((broker.clone(), settings.clone()));
                 settings
             }
         }
     }
+}
+
+/// Combines a topic's `overrides` with the broker's defaults.
+fn resolve(broker: &Arc<Config>, overrides: &BTreeMap<String, String>) -> ReplicaSettings {
+    if let Some(level) = ignored_lz4_level(overrides) {
+        LZ4_WARNING.call_once(|| {
+            tracing::warn!(level, "{LZ4_LEVEL} has no effect: lz4 has one level here, the fastest");
+        });
+    }
+    ReplicaSettings::new(Arc::new(LogConfig::lenient(broker, overrides)), broker)
 }
 
 const LZ4_LEVEL: &str = "compression.lz4.level";
@@ -180,11 +181,12 @@ const RECORD_RATIO_MAX: usize = 8;
 /// The default of `max.decompressed.message.bytes`. Any other value takes the place of `RECORD_RATIO_MAX`.
 const DECOMPRESSED_DEFAULT: i32 = i32::MAX - 8;
 
-fn times(bytes: i32, ratio: usize) -> usize {
+/// `bytes` times `ratio`, without overflow. A negative setting counts as 0.
+fn scaled_bytes(bytes: i32, ratio: usize) -> usize {
     usize::try_from(bytes).unwrap_or(0).saturating_mul(ratio)
 }
 
-fn target(compression: Compression) -> records::Target {
+fn compression_target(compression: Compression) -> records::Target {
     let to = |codec, level| records::Target::To(compression::Compression { codec, level });
     match compression {
         Compression::Producer => records::Target::Producer,
@@ -196,6 +198,7 @@ fn target(compression: Compression) -> records::Target {
     }
 }
 
+/// Extracts the settings that the log needs from a topic's configuration.
 fn log_settings(config: &LogConfig, broker: &Config) -> LogSettings {
     let unsigned = |value: i32| u32::try_from(value).unwrap_or(0);
     let (local_retention_ms, local_retention_bytes) = config.local_retention();
@@ -207,6 +210,7 @@ fn log_settings(config: &LogConfig, broker: &Config) -> LogSettings {
         local_retention_bytes,
         keeps_last_batch: false,
     };
+
     LogSettings {
         segment_bytes: unsigned(config.segment_bytes),
         segment_ms: config.segment_ms,
@@ -248,13 +252,14 @@ mod tests {
     fn topics_that_set_nothing_share_their_settings() {
         let broker = Arc::new(Config::combined([("log.segment.bytes", "2000000")]));
         let mut topics = TopicSettings::default();
-        let (one, other) = (topics.of(&broker, None), topics.of(&broker, Some(&BTreeMap::new())));
+        let one = topics.for_overrides(&broker, None);
+        let other = topics.for_overrides(&broker, Some(&BTreeMap::new()));
         assert!(Arc::ptr_eq(&one.log, &other.log) && Arc::ptr_eq(&one.config, &other.config));
         assert_eq!(one.log.segment_bytes, 2_000_000);
         let overrides = BTreeMap::from([("segment.bytes".to_owned(), "3000000".to_owned())]);
-        assert_eq!(topics.of(&broker, Some(&overrides)).log.segment_bytes, 3_000_000);
+        assert_eq!(topics.for_overrides(&broker, Some(&overrides)).log.segment_bytes, 3_000_000);
         let changed = Arc::new(Config::combined([("log.segment.bytes", "4000000")]));
-        assert_eq!(topics.of(&changed, None).log.segment_bytes, 4_000_000);
+        assert_eq!(topics.for_overrides(&changed, None).log.segment_bytes, 4_000_000);
     }
 
     #[test]
@@ -262,7 +267,7 @@ mod tests {
         let broker = Arc::new(Config::combined([("log.segment.bytes", "2000000")]));
         let key = |setting: Option<&str>| {
             let own = setting.map(|name| [("encryption.key".to_owned(), name.to_owned())].into());
-            let settings = TopicSettings::default().of(&broker, own.as_ref());
+            let settings = TopicSettings::default().for_overrides(&broker, own.as_ref());
             settings.or_encrypted_with(Some("old")).log.encryption_key.clone()
         };
         let keys = [None, Some("new"), Some("none"), Some("")].map(key);
@@ -272,7 +277,7 @@ mod tests {
     #[test]
     fn a_deleted_setting_leaves_the_key_of_the_broker_or_plain_records() {
         let deleted = |broker: Config| {
-            let settings = TopicSettings::default().of(&Arc::new(broker), None);
+            let settings = TopicSettings::default().for_overrides(&Arc::new(broker), None);
             let log = settings.or_encrypted_with(Some(NO_MASTER_KEY)).log;
             (log.encryption_key.clone(), log.encryption_off)
         };

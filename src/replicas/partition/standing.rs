@@ -1,4 +1,5 @@
-//! A replica's standing among the other replicas of its partition, by the newest metadata. Pure.
+//! What a replica may do, given the state of its partition's other replicas in the newest metadata.
+//! Pure.
 
 use vltava_metadata::topics::{DIRECTORY_MIGRATING, PartitionRegistration};
 use vltava_protocol::types::NodeId;
@@ -10,7 +11,7 @@ const OTHERS_MIN: usize = 2;
 
 /// The things that the other replicas allow this one to do.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Standing {
+pub(super) struct ReplicaRedundancy {
     /// Whether the replica may lack committed records, so that the controller does not elect it.
     pub(super) is_incomplete: bool,
     /// Whether enough others are in sync for it to stay out of the in-sync set while it is repaired.
@@ -23,9 +24,9 @@ pub(super) struct Standing {
     pub(super) has_lagging: bool,
 }
 
-impl Standing {
-    /// The standing of the replica on node `me`, in a topic whose `min.insync.replicas` is `isr_min`.
-    pub(super) fn of(me: NodeId, partition: &PartitionRegistration, isr_min: usize) -> Self {
+impl ReplicaRedundancy {
+    /// Judges the replica on node `me`, in a topic whose `min.insync.replicas` is `isr_min`.
+    pub(super) fn new(me: NodeId, partition: &PartitionRegistration, isr_min: usize) -> Self {
         // Kafka caps the setting at the number of replicas.
         let isr_min = isr_min.min(partition.replicas.len());
         let others = || partition.isr.iter().copied().filter(|id| *id != me);

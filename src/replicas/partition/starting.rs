@@ -28,8 +28,8 @@ impl PartitionManager {
     pub(super) fn start_replicas(&mut self, replicas: Vec<Arc<Replica>>) {
         let Some(supervisor) = self.watch.supervisor() else { return };
         // All replicas share these callbacks, because there are many replicas.
-        let open = self.open();
-        let closed = self.closed();
+        let open = self.open_callback();
+        let closed = self.closed_callback();
         for replica in &replicas {
             let ticket = self.spec.names.lock().join_if_taken(&replica.name);
             let spec = PartitionSpec {
@@ -44,6 +44,7 @@ impl PartitionManager {
                 clock: self.spec.clock.clone(),
             };
             let child = child(spec, &self.spec.writers);
+            // A replica with a ticket must wait for a deleted one of the same name.
             match ticket {
                 None => supervisor.do_send(AddChild(child)),
                 Some(ticket) => {
@@ -51,8 +52,11 @@ impl PartitionManager {
                 }
             }
         }
+
         self.spec.table.change(|table| {
-            replicas.iter().for_each(|replica| table.insert(replica.clone()));
+            for replica in &replicas {
+                table.insert(replica.clone());
+            }
         });
         self.resume_moves(&replicas);
         self.started.extend(replicas);
@@ -60,87 +64,38 @@ impl PartitionManager {
 
     /// Resumes the log directory moves of these replicas that an earlier process has begun.
     fn resume_moves(&mut self, replicas: &[Arc<Replica>]) {
-        let mut over = Vec::new();
+        let mut abandoned = Vec::new();
         for replica in replicas {
             let Some((to, path)) = self.places.take_copy(&replica.name) else { continue };
             if replica.is_offline() {
                 self.places.keep_copy(&replica.name, path);
                 continue;
             }
+
             let left = path.file_name().map(|name| name.to_string_lossy().into_owned());
-            match left.filter(|_| to != replica.log_dir()) {
-                Some(left) => {
+            match left {
+                Some(left) if to != replica.log_dir() => {
                     let resume = Resume { replica: replica.clone(), to, left };
                     if self.spec.mover.try_send(resume).is_err() {
                         tracing::warn!(partition = %replica.name, "abandoning an unfinished replica move");
-                        over.push(path);
+                        abandoned.push(path);
                     }
                 }
-                None => over.push(path),
+                _ => abandoned.push(path),
             }
         }
-        self.remove_dirs(over);
+        self.remove_dirs(abandoned);
     }
 
     /// The callback with which partitions open their logs.
-    fn open(&self) -> OpenLog {
+    fn open_callback(&self) -> OpenLog {
         let logs = self.spec.logs.clone();
         let undo = self.undo();
-        Arc::new(move |replica, now| {
-            let is_first = replica.shared_view().segments().is_empty();
-            let restored = undo.restore(replica)?;
-            // Only leaders write notes, and the directory that this one replaces may have been a leader's.
-            let lacks_notes = super::undo::has_notes(&undo.config.load(), replica)
-                && replica.leader_epoch() > 0
-                && logs.files().list(&logs.path_of(replica.log_dir(), &replica.name)?).is_err();
-            let is_adopted = take_stray(&undo, replica)?
-                || (is_first && logs.is_unlisted(replica.log_dir(), &replica.name));
-            let is_abandoned = logs.is_abandoned(replica.log_dir(), &replica.name);
-            if !is_abandoned {
-                check_epoch(&logs, replica)?;
-            }
-            let view = replica.shared_view().clone();
-            let settings = replica.settings().log.clone();
-            let open = |view, settings| {
-                logs.open_log(replica.log_dir(), view, settings, replica.owner(), now)
-            };
-            let mut log = match open(view.clone(), settings.clone()) {
-                Err(Error::Api(error)) if error.code == ErrorCode::InconsistentTopicId => {
-                    // The directory belongs to a deleted topic of the same name.
-                    undo.make_way(replica)?;
-                    open(view, settings)?
-                }
-                opened => opened?,
-            };
-            if let Some(note) = &restored {
-                log.delete_records(log.log_start_offset())?;
-                logs.finish_restored(
-                    (replica.log_dir(), &mut log),
-                    note,
-                    &super::undo::committed(&undo.table, replica),
-                    replica.leader_epoch(),
-                    now,
-                )?;
-            }
-            if is_abandoned {
-                leave_history(replica, &mut log, now)?;
-            }
-            if replica.is_alone() {
-                log.accept_gap();
-            } else if is_first && !is_adopted {
-                cut_at_lost_tail(replica, &mut log, now)?;
-            }
-            replica.history.lock().is_adopted |= is_adopted && log.size() > 0;
-            if lacks_notes {
-                super::undo::note_loss(&logs, replica, &log.dir(), now);
-            }
-            logs.note_folders(replica.log_dir(), &replica.name);
-            Ok(log)
-        })
+        Arc::new(move |replica, now| open_log(&logs, &undo, replica, now))
     }
 
     /// The callback with which partitions report the offsets of a closed log.
-    fn closed(&self) -> LogClosed {
+    fn closed_callback(&self) -> LogClosed {
         let logs = self.spec.logs.clone();
         Arc::new(move |replica, log| match log.gap() {
             None => logs.closed(replica.log_dir(), &replica.name, log.offsets()),
@@ -148,6 +103,69 @@ impl PartitionManager {
             Some(_) => logs.note(replica.log_dir(), &replica.name, || log.offsets()),
         })
     }
+}
+
+/// Opens the log of a replica. First it brings back the records of a restored topic, or a stray
+/// directory. Afterwards it sets aside the records that the replica must not serve. Waits for the
+/// disk.
+fn open_log(
+    logs: &Arc<LogManager>,
+    undo: &Undo,
+    replica: &Replica,
+    now: Millis,
+) -> Result<Log, Error> {
+    let is_first_opening = replica.shared_view().segments().is_empty();
+    let restored = undo.restore(replica)?;
+    // Only leaders write notes, and the directory that this one replaces may have been a leader's.
+    let lacks_notes = super::undo::has_notes(&undo.config.load(), replica)
+        && replica.leader_epoch() > 0
+        && logs.files().list(&logs.path_of(replica.log_dir(), &replica.name)?).is_err();
+    let is_adopted = take_stray(undo, replica)?
+        || (is_first_opening && logs.is_unlisted(replica.log_dir(), &replica.name));
+    let is_abandoned = logs.is_abandoned(replica.log_dir(), &replica.name);
+    if !is_abandoned {
+        check_epoch(logs, replica)?;
+    }
+
+    let view = replica.shared_view().clone();
+    let settings = replica.settings().log.clone();
+    let open =
+        |view, settings| logs.open_log(replica.log_dir(), view, settings, replica.owner(), now);
+    let mut log = match open(view.clone(), settings.clone()) {
+        Err(Error::Api(error)) if error.code == ErrorCode::InconsistentTopicId => {
+            // The directory belongs to a deleted topic of the same name.
+            undo.make_way(replica)?;
+            open(view, settings)?
+        }
+        opened => opened?,
+    };
+
+    if let Some(note) = &restored {
+        log.delete_records(log.log_start_offset())?;
+        logs.finish_restored(
+            (replica.log_dir(), &mut log),
+            note,
+            &super::undo::committed(&undo.table, replica),
+            replica.leader_epoch(),
+            now,
+        )?;
+    }
+    if is_abandoned {
+        leave_history(replica, &mut log, now)?;
+    }
+    if replica.is_alone() {
+        // No other replica could fill a gap.
+        log.accept_gap();
+    } else if is_first_opening && !is_adopted {
+        cut_at_lost_tail(replica, &mut log, now)?;
+    }
+
+    replica.history.lock().is_adopted |= is_adopted && log.size() > 0;
+    if lacks_notes {
+        super::undo::note_loss(logs, replica, &log.dir(), now);
+    }
+    logs.note_folders(replica.log_dir(), &replica.name);
+    Ok(log)
 }
 
 /// Ends a log where a crash has taken the last batches of a closed segment, and sets the later records aside, as after
@@ -159,8 +177,11 @@ fn cut_at_lost_tail(replica: &Replica, log: &mut Log, now: Millis) -> Result<(),
     let own_from = settings.mirrored_ends.as_ref().and_then(|ends| ends.get(&replica.id.partition));
     let is_own = |gap: &Offset| !settings.is_mirrored && own_from.is_none_or(|from| gap >= from);
     let Some(gap) = log.lost_tail().filter(is_own) else { return Ok(()) };
-    let cut = |log: &mut Log| log.truncate_to(gap, now);
-    match replica.history().keeping(log, (gap, Cut::Orphaned), now, cut) {
+
+    match replica
+        .history()
+        .keep_and_cut(log, gap, Cut::Orphaned, now, |log| log.truncate_to(gap, now))
+    {
         Err(error) if log.is_failed() => return Err(error),
         // The log must open all the same: on a full disk it could otherwise free no space.
         Err(error) => {
@@ -171,34 +192,40 @@ fn cut_at_lost_tail(replica: &Replica, log: &mut Log, now: Millis) -> Result<(),
     Ok(())
 }
 
-/// Sets the records aside whose epochs only the history has that an operator has given up. The rest is compared with
-/// the leader's. The only replica keeps all.
+/// Handles a log from a history of the metadata that an operator has given up. Records with leader
+/// epochs that the current metadata has not reached are set aside. The rest is compared with the
+/// leader's log. The only replica of a partition, and a mirror, keep all records.
 fn leave_history(replica: &Replica, log: &mut Log, now: Millis) -> Result<(), Error> {
     log.distrust();
     if replica.is_alone() || replica.settings().is_mirrored {
         return log.trust();
     }
+
     replica.history.lock().is_adopted |= log.size() > 0;
     let epochs = log.view().epochs();
-    let Some(later) = epochs.entries().iter().find(|it| it.epoch > replica.leader_epoch()) else {
+    let Some(later) = epochs.entries().iter().find(|entry| entry.epoch > replica.leader_epoch())
+    else {
         return Ok(());
     };
     let from = later.start_offset;
     replica
         .history()
-        .keeping(log, (from, Cut::Orphaned), now, |log| log.truncate_to(from, now))
-        .map(drop)
+        .keep_and_cut(log, from, Cut::Orphaned, now, |log| log.truncate_to(from, now))?;
+    Ok(())
 }
 
-/// Takes back the stray of a new replica. True if there is one.
+/// Makes a stray directory the log of a new replica, if the manager has asked for that. Returns
+/// whether a stray was taken.
 fn take_stray(undo: &Undo, replica: &Replica) -> Result<bool, Error> {
     let logs = &undo.logs;
     let log_dir = replica.log_dir();
     let name = &replica.name;
     let topic_id = replica.id.topic_id;
-    let wanted = replica.takes_stray.load(Ordering::Acquire).then(|| logs.stray_of(name, topic_id));
     let mut is_taken = false;
-    if let Some(stray) = wanted.flatten().filter(|stray| stray.log_dir == log_dir) {
+    if replica.takes_stray.load(Ordering::Acquire)
+        && let Some(stray) = logs.stray_of(name, topic_id)
+        && stray.log_dir == log_dir
+    {
         if logs.is_of_another(log_dir, name, topic_id) {
             undo.make_way(replica)?;
         }
@@ -228,19 +255,19 @@ fn check_epoch(logs: &LogManager, replica: &Replica) -> Result<(), Error> {
     Ok(())
 }
 
-/// A partition's actor on a thread of its log directory.
+/// Describes a partition's actor to the supervisor. It runs on a thread of its log directory.
 pub(super) fn child(spec: PartitionSpec, writers: &Writers) -> Child {
     let replica = spec.replica.clone();
     let writers = writers.clone();
     let hosted = replica.clone();
     let host = move || writers.host(&hosted);
-    let lost = spec.clone();
+    let given_up = spec.clone();
     let make = move |watch| PartitionActor::new(spec.clone(), watch);
     Child::on(replica.name.to_string(), host, MAILBOX, replica.actor(), make)
         .intensity(Intensity::per_minute(3))
         .on_give_up(move |name| {
             tracing::error!(partition = name, "the partition keeps failing and goes offline");
-            lost.go_offline(Cause::LogFailing);
+            given_up.go_offline(Cause::LogFailing);
         })
         .together()
         .stop_within(CLOSING_MAX)

@@ -89,11 +89,15 @@ pub(super) struct Facts {
     pub(super) is_eligible_beside_leader: bool,
 }
 
-/// The directory to report; none if the controller needs no report.
+/// Returns the directory id to report for a replica, or `None` if the controller needs no report.
 pub(super) fn report(status: Status, occasion: Occasion, facts: &Facts) -> Option<Uuid> {
     if let Status::Offline(cause) = status {
-        return must_report_loss(cause, facts).then(|| lost_in(cause, facts));
+        if !must_report_loss(cause, facts) {
+            return None;
+        }
+        return Some(offline_directory(cause, facts));
     }
+
     let wanted = wanted(status, facts.own, facts.placeholder);
     match occasion {
         Occasion::Comparison => wanted.filter(|wanted| *wanted != facts.named),
@@ -115,7 +119,7 @@ pub(super) fn wanted(status: Status, own: Option<Uuid>, placeholder: Uuid) -> Op
 
 /// The directory for an offline replica. Its log may never have been created, and then it must resume when its disks
 /// are back.
-fn lost_in(cause: Cause, facts: &Facts) -> Uuid {
+fn offline_directory(cause: Cause, facts: &Facts) -> Uuid {
     match cause {
         Cause::Unlocated => facts.placeholder,
         Cause::DirectoryFailed | Cause::LogFailing if !facts.own_works => {
@@ -130,17 +134,19 @@ fn must_report_loss(cause: Cause, facts: &Facts) -> bool {
     if facts.is_alone {
         return false;
     }
+
     let status = Status::Offline(cause);
-    let is_for_good = status.has_unusable_log() || (status.lacks_log() && facts.all_work);
+    let is_permanent = status.has_unusable_log() || (status.lacks_log() && facts.all_work);
     // The first report takes the replica out of the in-sync set, perhaps into the eligible leaders, where it cannot be
     // replaced. So report again.
-    if is_for_good && facts.is_eligible_beside_leader {
+    if is_permanent && facts.is_eligible_beside_leader {
         return true;
     }
+
     let counts_as_working = is_reserved(&facts.named) || facts.named_works;
     // A placeholder would let the next start begin with an empty log.
     let hides_loss = is_unknown_directory(facts.named)
-        && (is_for_good || (cause == Cause::LogFailing && facts.own_works));
+        && (is_permanent || (cause == Cause::LogFailing && facts.own_works));
     facts.named != DIRECTORY_LOST && (counts_as_working || hides_loss || status.has_unusable_log())
 }
 

@@ -42,8 +42,12 @@ impl Hasher for Fold {
 
     fn write(&mut self, bytes: &[u8]) {
         let (words, rest) = bytes.as_chunks::<8>();
-        words.iter().for_each(|word| self.write_u64(u64::from_le_bytes(*word)));
-        rest.iter().for_each(|byte| self.write_u64(u64::from(*byte)));
+        for word in words {
+            self.write_u64(u64::from_le_bytes(*word));
+        }
+        for byte in rest {
+            self.write_u64(u64::from(*byte));
+        }
     }
 
     fn finish(&self) -> u64 {
@@ -72,7 +76,7 @@ impl Replicas {
 
     pub(super) fn remove(&mut self, replica: &Replica) {
         self.by_id.remove(&replica.id);
-        if self.by_name.get(&replica.name).is_some_and(|known| known.id == replica.id) {
+        if self.by_name.get(&replica.name).is_some_and(|named| named.id == replica.id) {
             self.by_name.remove(&replica.name);
         }
     }
@@ -191,11 +195,13 @@ impl PartitionTable {
         ids.iter().filter_map(|id| self.get(id)).collect()
     }
 
+    /// Notes that the compaction of this partition has kept tombstones for a lagging replica.
     pub(super) fn note_held_tombstones(&self, id: TopicIdPartition) {
         self.held.lock().insert(id);
     }
 
-    /// The partitions that this node leads and whose compaction waits, by the broker that it waits for.
+    /// Returns, for each broker, the partitions that this node leads and whose compaction keeps
+    /// tombstones because that broker is out of sync. Forgets the partitions that no longer wait.
     pub fn awaited_by_compaction(&self) -> BTreeMap<NodeId, Vec<TopicPartition>> {
         let image = self.image.load();
         let mut awaited = BTreeMap::<_, Vec<_>>::new();
@@ -207,7 +213,7 @@ impl PartitionTable {
                     awaited.entry(*node).or_default().push(replica.name.clone());
                 }
             }
-            replica.standing().has_lagging
+            replica.redundancy().has_lagging
         });
         awaited
     }
@@ -252,7 +258,8 @@ impl PartitionTable {
 
     /// The time before which this process has missed such a note.
     pub fn notes_from(&self) -> Option<Millis> {
-        Some(self.notes_from.load(Ordering::Relaxed)).filter(|time| *time > 0)
+        let time = self.notes_from.load(Ordering::Relaxed);
+        (time > 0).then_some(time)
     }
 
     /// Whether all that must be kept of the deletions up to this offset of the metadata is in its folders.
@@ -281,7 +288,7 @@ impl PartitionTable {
     /// Removes a move, unless a newer one has replaced it.
     pub(super) fn end_move(&self, moving: &Arc<Move>) {
         let mut moves = self.moves.lock();
-        if moves.get(&moving.replica.id).is_some_and(|known| Arc::ptr_eq(known, moving)) {
+        if moves.get(&moving.replica.id).is_some_and(|current| Arc::ptr_eq(current, moving)) {
             moves.remove(&moving.replica.id);
         }
     }

@@ -40,6 +40,7 @@ use vltava_metrics::Metrics;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{Millis, TopicIdPartition};
+use vltava_runtime::blocking::spawn_blocking;
 use vltava_runtime::supervision::DeathWatch;
 use vltava_runtime::task;
 use vltava_runtime::together::together;
@@ -51,7 +52,7 @@ const SLEEP_MAX_MS: Millis = 60_000;
 /// How often upkeep tries to free space in a full log directory.
 pub(super) const ROOM_EVERY: Duration = Duration::from_secs(1);
 /// An upkeep pass yields to other tasks on the thread after this many partitions.
-const TURN: usize = 256;
+const YIELD_EVERY: usize = 256;
 
 /// The dependencies of the upkeep actor.
 #[derive(Clone)]
@@ -78,7 +79,7 @@ pub struct Upkeep {
     /// The times when files of partitions can be removed from the disk.
     removals: BTreeMap<TopicIdPartition, Millis>,
     /// Directories of deleted partitions, and when each was first found.
-    marked: HashMap<(usize, PathBuf), Millis>,
+    deleted_dirs: HashMap<(usize, PathBuf), Millis>,
     /// Whether an upkeep pass over all partitions is running.
     running: bool,
     watch: DeathWatch,
@@ -93,39 +94,44 @@ impl Upkeep {
             schedule,
             pending: BTreeSet::new(),
             removals: BTreeMap::new(),
-            marked: HashMap::new(),
+            deleted_dirs: HashMap::new(),
             running: false,
             watch,
         }
     }
 
+    /// Starts the tasks that are due, and sets the timer for the next one.
     fn tick(&mut self, ctx: &mut Context<Self>) {
         // File removal uses the wall clock, as the logs do; the upkeep schedule uses the monotonic clock.
         let now = self.spec.clock.now();
-        let passed = self.spec.clock.monotonic();
-        for task in self.schedule.take(&self.spec.config.load(), passed) {
+        let monotonic = self.spec.clock.monotonic();
+        for task in self.schedule.take(&self.spec.config.load(), monotonic) {
             match task {
                 Task::RecoveryPoints => self.checkpoint(RECOVERY_POINTS),
                 Task::StartOffsets => self.checkpoint(LOG_START_OFFSETS),
                 Task::HighWatermarks => self.checkpoint(HIGH_WATERMARKS),
                 Task::MasterKeys => {
                     let keys = self.spec.logs.master_keys().clone();
-                    drop(vltava_runtime::blocking::spawn_blocking(move || keys.look()));
+                    drop(spawn_blocking(move || keys.look()));
                 }
-                other => drop(self.pending.insert(other)),
+                other => {
+                    self.pending.insert(other);
+                }
             }
         }
         self.begin_round(now, ctx);
-        let next = self.removals.values().copied().min().unwrap_or(Millis::MAX);
-        let round_ms = self.schedule.next().saturating_sub(passed);
-        let wait_ms = next.saturating_sub(now).min(round_ms).clamp(1, SLEEP_MAX_MS);
+
+        let next_removal = self.removals.values().copied().min().unwrap_or(Millis::MAX);
+        let next_task_ms = self.schedule.next().saturating_sub(monotonic);
+        let wait_ms = next_removal.saturating_sub(now).min(next_task_ms).clamp(1, SLEEP_MAX_MS);
         ctx.run_later(Duration::from_millis(wait_ms.unsigned_abs()), Self::tick);
     }
 
+    /// Checks whether the full log directories are still full, and starts a round that frees space.
     fn make_room(&mut self, ctx: &mut Context<Self>) {
         let full = self.full_dirs();
-        for &at in &full {
-            self.in_background(at, move |logs| logs.dirs()[at].room().is_full());
+        for &log_dir in &full {
+            self.in_background(log_dir, move |logs| logs.dirs()[log_dir].room().is_full());
         }
         if !full.is_empty() {
             self.pending.insert(Task::Room);
@@ -145,14 +151,17 @@ impl Upkeep {
     }
 
     fn full_dirs(&self) -> Vec<usize> {
-        (0..self.spec.logs.dirs().len()).filter(|at| self.spec.logs.is_full(*at)).collect()
+        (0..self.spec.logs.dirs().len())
+            .filter(|log_dir| self.spec.logs.is_full(*log_dir))
+            .collect()
     }
 
     /// Sets the offsets of open logs, and writes the checkpoint `name`. No replica leaves the table meanwhile, because
     /// the manager runs on this thread.
     fn checkpoint(&self, name: &'static str) {
         // High watermarks are checkpointed every few seconds, so skip logs whose high watermark has not moved.
-        let is_due = |one: &Replica| name != HIGH_WATERMARKS || one.take_high_watermark_change();
+        let is_due =
+            |replica: &Replica| name != HIGH_WATERMARKS || replica.take_high_watermark_change();
         for replica in self.spec.table.filtered(is_due) {
             let Some(view) = replica.open_view() else { continue };
             let log_dir = replica.log_dir();
@@ -162,12 +171,14 @@ impl Upkeep {
                 self.spec.logs.forget(log_dir, &replica.name);
             }
         }
+
         for log_dir in 0..self.spec.logs.dirs().len() {
             self.in_background(log_dir, move |logs| {
                 logs.write_checkpoint(log_dir, name);
                 // If no log is compacted, nothing else removes deleted logs from the cleaner's checkpoint.
                 logs.write_checkpoint(log_dir, CLEANER_OFFSETS);
-                // So recovery points move on, and no deleted record stays in an idle journal.
+                // Renew the journal, so that recovery points move on, and no deleted record stays
+                // in an idle one.
                 let journal = logs.dirs()[log_dir].journal();
                 if let Some(journal) = journal
                     && name == RECOVERY_POINTS
@@ -185,17 +196,24 @@ impl Upkeep {
         if self.running || (self.pending.is_empty() && !self.removals.values().any(is_due)) {
             return;
         }
+
         let tasks = std::mem::take(&mut self.pending);
         let due: BTreeSet<_> =
             self.removals.iter().filter(|(_, due)| is_due(due)).map(|(id, _)| *id).collect();
         self.removals.retain(|id, _| !due.contains(id));
         if tasks.contains(&Task::Retention) {
-            (0..self.spec.logs.dirs().len()).for_each(|log_dir| self.find_marked(log_dir, ctx));
+            for log_dir in 0..self.spec.logs.dirs().len() {
+                self.find_deleted_dirs(log_dir, ctx);
+            }
         }
+
         self.running = true;
         let mut names: Vec<_> = tasks.iter().map(|task| task.name()).collect();
-        names.extend((!due.is_empty()).then_some("removal of deleted partitions"));
+        if !due.is_empty() {
+            names.push("removal of deleted partitions");
+        }
         self.watch.detail(format!("last: {}", names.join(", ")));
+
         let full = self.full_dirs();
         let round =
             Round { spec: self.spec.clone(), tasks, full, due, removals: RefCell::default() };
@@ -206,24 +224,26 @@ impl Upkeep {
     }
 
     /// Lists the directories of deleted partitions in one log directory.
-    fn find_marked(&self, log_dir: usize, ctx: &mut Context<Self>) {
+    fn find_deleted_dirs(&self, log_dir: usize, ctx: &mut Context<Self>) {
         let logs = self.spec.logs.clone();
         let device = self.spec.logs.devices()[log_dir].clone();
         let listing = async move { device.run(move || logs.discover_in(log_dir)).await };
         ctx.spawn(wrap_future::<_, Self>(listing).map(move |found, upkeep, _| {
             let Ok(Ok(found)) = found else { return };
-            let deleted = found.into_iter().filter(|one| matches!(one.kind, Directory::Deleted(_)));
-            upkeep.remove_marked(log_dir, deleted.map(|one| one.path).collect());
+            let deleted = found
+                .into_iter()
+                .filter(|directory| matches!(directory.kind, Directory::Deleted(_)));
+            upkeep.remove_deleted_dirs(log_dir, deleted.map(|directory| directory.path).collect());
         }));
     }
 
     /// Removes the directories of deleted partitions that are still there after `file.delete.delay.ms`.
-    fn remove_marked(&mut self, log_dir: usize, found: BTreeSet<PathBuf>) {
-        self.marked.retain(|(at, path), _| *at != log_dir || found.contains(path));
+    fn remove_deleted_dirs(&mut self, log_dir: usize, found: BTreeSet<PathBuf>) {
+        self.deleted_dirs.retain(|(dir, path), _| *dir != log_dir || found.contains(path));
         let now = self.spec.clock.now();
         let delay_ms = self.spec.config.load().log_segment_delete_delay_ms();
         for path in found {
-            let since = *self.marked.entry((log_dir, path.clone())).or_insert(now);
+            let since = *self.deleted_dirs.entry((log_dir, path.clone())).or_insert(now);
             if now.saturating_sub(since) > delay_ms {
                 self.in_background(log_dir, move |logs| {
                     // The review removes a directory with a note.
@@ -244,11 +264,12 @@ struct Round {
     full: Vec<usize>,
     /// Partitions with files that can be removed from the disk.
     due: BTreeSet<TopicIdPartition>,
+    /// The result of the pass: when each partition next has files to remove.
     removals: RefCell<Vec<(TopicIdPartition, Millis)>>,
 }
 
 /// The result of one partition's upkeep in its actor, and the work that is left for other threads.
-struct Turn {
+struct LogUpkeep {
     retained: Result<Retained, Error>,
     remove: Vec<PathBuf>,
     next_removal: Option<Millis>,
@@ -257,33 +278,40 @@ struct Turn {
 }
 
 impl Round {
+    /// Works through all log directories concurrently. Returns when each partition next has files
+    /// to remove.
     async fn run(self: Rc<Self>) -> Vec<(TopicIdPartition, Millis)> {
         let mut replicas = self.spec.table.filtered(|replica| self.may_concern(replica));
-        replicas.sort_by(|one, other| one.name.cmp(&other.name));
+        replicas.sort_by(|a, b| a.name.cmp(&b.name));
         let mut by_dir: BTreeMap<usize, Vec<Arc<Replica>>> = BTreeMap::new();
-        replicas.into_iter().for_each(|one| by_dir.entry(one.log_dir()).or_default().push(one));
+        for replica in replicas {
+            by_dir.entry(replica.log_dir()).or_default().push(replica);
+        }
         together(by_dir.values().map(|replicas| self.run_through(replicas))).await;
         self.removals.take()
     }
 
+    /// Maintains the replicas of one log directory, one after the other. One that fails or takes
+    /// too long is logged and skipped.
     async fn run_through(self: &Rc<Self>, replicas: &[Arc<Replica>]) {
-        for (at, replica) in replicas.iter().enumerate() {
-            if at % TURN == TURN - 1 {
+        for (index, replica) in replicas.iter().enumerate() {
+            if index % YIELD_EVERY == YIELD_EVERY - 1 {
                 tokio::task::yield_now().await;
             }
             // A log that is not open is only opened if it has records.
             let is_needed = self.due.contains(&replica.id) || replica.open_view().is_some();
-            if !is_needed && !self.may_have_too_much(replica).await {
+            if !is_needed && !self.must_open(replica).await {
                 continue;
             }
+
             let round = self.clone();
-            let own = replica.clone();
+            let maintained = replica.clone();
             // The upkeep task finishes even after a timeout: the log hands out each file for removal only once.
-            let keeping = replica.device().unless_stuck(async move {
-                let kept = task::spawn(async move { round.keep(&own).await }).await;
-                kept.unwrap_or(Err(ErrorCode::UnknownServerError))
+            let maintenance = replica.device().unless_stuck(async move {
+                let result = task::spawn(async move { round.maintain(&maintained).await }).await;
+                result.unwrap_or(Err(ErrorCode::UnknownServerError))
             });
-            match tokio::time::timeout(TIME_LIMIT, keeping).await {
+            match tokio::time::timeout(TIME_LIMIT, maintenance).await {
                 // A stuck disk has already been reported.
                 Ok(Ok(Ok(())) | Err(_)) => {}
                 // A full directory gets upkeep every second, and a log that does not open was already reported.
@@ -313,7 +341,9 @@ impl Round {
         })
     }
 
-    async fn may_have_too_much(&self, replica: &Arc<Replica>) -> bool {
+    /// Whether a closed log must be opened for upkeep: it has records, and retention or encryption
+    /// applies to them.
+    async fn must_open(&self, replica: &Arc<Replica>) -> bool {
         let config = replica.settings().config.clone();
         let has_limits = config.delete && (config.retention_ms >= 0 || config.retention_bytes >= 0);
         // The data keys of an encrypted log may need a new master key.
@@ -321,26 +351,32 @@ impl Round {
             return false;
         }
         let logs = self.spec.logs.clone();
-        let own = replica.clone();
-        let looked = replica
+        let checked = replica.clone();
+        let has_records = replica
             .device()
-            .run(move || logs.has_records(own.log_dir(), &own.name).unwrap_or(false));
-        looked.await.unwrap_or(false)
+            .run(move || logs.has_records(checked.log_dir(), &checked.name).unwrap_or(false));
+        has_records.await.unwrap_or(false)
     }
 
-    async fn keep(&self, replica: &Arc<Replica>) -> Result<(), ErrorCode> {
+    /// Runs this round's tasks on one log in its actor, and then the part that waits for the disk
+    /// on the blocking pool: removing files, updating data keys and syncing.
+    async fn maintain(&self, replica: &Arc<Replica>) -> Result<(), ErrorCode> {
         let now = self.spec.clock.now();
         let tasks = self.tasks.clone();
         let needs_room = self.full.contains(&replica.log_dir());
         if replica.is_diskless() && tasks.contains(&Task::Retention) {
             measure_segments(replica).await?;
         }
+
         let deletions = self.spec.table.deletions();
-        let as_of = (needs_room || !deletions.is_paused())
-            .then(|| deletions.confirmed_time(&self.spec.clock));
-        let turn =
-            replica.with_log(move |log| take_turn(log, &tasks, needs_room, as_of, now)).await?;
-        match turn.retained {
+        let as_of = if needs_room || !deletions.is_paused() {
+            Some(deletions.confirmed_time(&self.spec.clock))
+        } else {
+            None
+        };
+        let upkeep =
+            replica.with_log(move |log| maintain_log(log, &tasks, needs_room, as_of, now)).await?;
+        match upkeep.retained {
             Ok(retained) => self.spec.metrics.logs.deleted(retained.segments, retained.bytes),
             // The full log directory has already been reported.
             Err(error) if needs_room && error.is_disk_full() => {}
@@ -348,24 +384,24 @@ impl Round {
                 tracing::error!(partition = %replica.name, %error, "cannot apply retention");
             }
         }
-        if let Some(due) = turn.next_removal {
+
+        if let Some(due) = upkeep.next_removal {
             self.removals.borrow_mut().push((replica.id, due));
         }
-        if !turn.remove.is_empty() {
+        if !upkeep.remove.is_empty() {
             let logs = self.spec.logs.clone();
             // Await the file removal, so that only one runs at a time.
-            let _ =
-                vltava_runtime::blocking::spawn_blocking(move || logs.remove_files(&turn.remove))
-                    .await;
+            let _ = spawn_blocking(move || logs.remove_files(&upkeep.remove)).await;
         }
-        if let Some(task) = turn.keys.transpose() {
-            let done =
-                vltava_runtime::blocking::spawn_blocking(move || task.and_then(|task| task.run()));
+
+        if let Some(task) = upkeep.keys.transpose() {
+            let done = spawn_blocking(move || task.and_then(|task| task.run()));
             if let Ok(Err(error)) = done.await {
                 tracing::warn!(partition = %replica.name, %error, "cannot update the log's data keys; will retry");
             }
         }
-        match turn.flush {
+
+        match upkeep.flush {
             Ok(Some(task)) => {
                 let metrics = self.spec.metrics.clone();
                 let clock = self.spec.clock.clone();
@@ -382,6 +418,8 @@ impl Round {
     }
 }
 
+/// Syncs a log on the blocking pool, and tells the log the result. A failed sync makes the log
+/// fail, unless a shortage has caused it.
 async fn flush(
     replica: Arc<Replica>,
     task: FlushTask,
@@ -389,7 +427,7 @@ async fn flush(
     clock: Clock,
 ) -> Result<(), ErrorCode> {
     let timer = clock.clone();
-    let synced = vltava_runtime::blocking::spawn_blocking(move || {
+    let synced = spawn_blocking(move || {
         let begun = timer.now();
         let synced = task.run();
         metrics.logs.flushed(timer.now() - begun);
@@ -423,7 +461,7 @@ async fn measure_segments(replica: &Replica) -> Result<(), ErrorCode> {
         return Ok(());
     }
     let segments = replica.view().await?.segments();
-    let measuring = vltava_runtime::blocking::spawn_blocking(move || {
+    let measuring = spawn_blocking(move || {
         for segment in segments.iter() {
             settings.counted_size(segment);
         }
@@ -433,27 +471,30 @@ async fn measure_segments(replica: &Replica) -> Result<(), ErrorCode> {
 
 /// Runs the upkeep tasks on one log, inside the partition's actor. Ages count `as_of` that time; without one,
 /// deletions are paused.
-fn take_turn(
+fn maintain_log(
     log: &mut Log,
     tasks: &BTreeSet<Task>,
     needs_room: bool,
     as_of: Option<Millis>,
     now: Millis,
-) -> Turn {
+) -> LogUpkeep {
     if needs_room && log.log_start_offset() == log.log_end_offset() {
         // All records are deleted, but the active segment can only be removed after a roll. If the roll fails, the
         // earlier segments are still deleted, which frees space for the next attempt.
         drop(log.roll(None, now));
     }
-    let retained = match as_of.filter(|_| needs_room || tasks.contains(&Task::Retention)) {
-        Some(as_of) => log.retain_as_of(as_of, now),
-        None => Ok(Retained::default()),
+    let retained = match as_of {
+        Some(as_of) if needs_room || tasks.contains(&Task::Retention) => {
+            log.retain_as_of(as_of, now)
+        }
+        _ => Ok(Retained::default()),
     };
     if let Some(as_of) = as_of
         && tasks.contains(&Task::Producers)
     {
         log.expire_producers(as_of);
     }
+
     let keys = if tasks.contains(&Task::Retention) { log.prepare_keys() } else { Ok(None) };
     let remove = log.take_due(if needs_room { Millis::MAX } else { now });
     let flush = if tasks.contains(&Task::Flush) && log.is_flush_due(now) {
@@ -464,7 +505,7 @@ fn take_turn(
     } else {
         Ok(None)
     };
-    Turn { retained, remove, next_removal: log.next_removal(), keys, flush }
+    LogUpkeep { retained, remove, next_removal: log.next_removal(), keys, flush }
 }
 
 impl Actor for Upkeep {

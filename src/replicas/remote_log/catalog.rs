@@ -21,8 +21,8 @@ const PARTITION_DELETED: i8 = 2;
 pub(super) fn metadata_partition(id: &TopicIdPartition, partitions: u32) -> PartitionId {
     let bits = u128::from_be_bytes(*id.topic_id.as_bytes());
     // Java's hash of a long is the exclusive or of its halves.
-    let of_long = |long: u64| (long ^ long >> 32) as i32;
-    let parts = [of_long(bits as u64), of_long((bits >> 64) as u64), id.partition];
+    let hash_long = |long: u64| (long ^ long >> 32) as i32;
+    let parts = [hash_long(bits as u64), hash_long((bits >> 64) as u64), id.partition];
     let hash = parts.into_iter().fold(1i32, |hash, part| hash.wrapping_mul(31).wrapping_add(part));
     partition_of(&hash.to_be_bytes(), partitions) as PartitionId
 }
@@ -66,20 +66,22 @@ impl Catalog {
                 }
             }
             RemoteLogRecord::RemoteLogSegmentMetadataUpdate(update) => {
-                let id = id_of(&update.remote_log_segment_id.topic_id_partition);
+                let id = partition_id(&update.remote_log_segment_id.topic_id_partition);
                 let state = RemoteSegmentState::from_code(update.remote_log_segment_state);
-                let Some((copies, state)) = self.partitions.get_mut(&id).zip(state) else { return };
-                Arc::make_mut(copies).update(update.remote_log_segment_id.id, state, |copy| {
-                    copy.changed_at = update.event_timestamp_ms;
-                    copy.set_custom_metadata(update.custom_metadata.as_deref());
+                let Some((segments, state)) = self.partitions.get_mut(&id).zip(state) else {
+                    return;
+                };
+                Arc::make_mut(segments).update(update.remote_log_segment_id.id, state, |segment| {
+                    segment.changed_at = update.event_timestamp_ms;
+                    segment.set_custom_metadata(update.custom_metadata.as_deref());
                 });
-                if copies.iter().len() == 0 {
+                if segments.iter().len() == 0 {
                     self.partitions.remove(&id);
                 }
             }
             RemoteLogRecord::RemotePartitionDeleteMetadata(deleted) => {
                 if deleted.remote_partition_delete_state == PARTITION_DELETED {
-                    self.partitions.remove(&id_of(&deleted.topic_id_partition));
+                    self.partitions.remove(&partition_id(&deleted.topic_id_partition));
                 }
             }
             // This record type names no partition, and is never written to the topic.
@@ -89,17 +91,17 @@ impl Catalog {
 
     /// Adds a remote segment in whichever state its record has.
     pub fn restore(&mut self, record: &RemoteLogSegmentMetadataRecord) {
-        let Some(copy) = RemoteSegment::of(record) else { return };
+        let Some(segment) = RemoteSegment::from_record(record) else { return };
         let entry = &record.remote_log_segment_id.topic_id_partition;
-        let id = id_of(entry);
-        let copies = self
+        let id = partition_id(entry);
+        let segments = self
             .partitions
             .entry(id)
             .or_insert_with(|| Arc::new(RemoteSegments::new(&entry.name, id)));
-        Arc::make_mut(copies).insert(copy);
+        Arc::make_mut(segments).insert(segment);
     }
 }
 
-const fn id_of(entry: &TopicIdPartitionEntry) -> TopicIdPartition {
+const fn partition_id(entry: &TopicIdPartitionEntry) -> TopicIdPartition {
     TopicIdPartition { topic_id: entry.id, partition: entry.partition }
 }

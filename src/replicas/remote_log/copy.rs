@@ -81,7 +81,10 @@ impl RemoteSegment {
     /// A remote segment in the state `Started`, with the records at `offsets`, which have these epochs. None if Kafka
     /// would not accept it: a Kafka broker stops reading the topic at such a record.
     pub fn new(id: Uuid, offsets: Range<Offset>, epochs: Vec<EpochEntry>) -> Option<Self> {
-        let first = *epochs.first().filter(|_| offsets.start >= 0 && !offsets.is_empty())?;
+        if offsets.start < 0 || offsets.is_empty() {
+            return None;
+        }
+        let first = *epochs.first()?;
         let is_usual = epochs.len() == 1 && first.start_offset == offsets.start;
         Some(Self {
             id,
@@ -98,14 +101,15 @@ impl RemoteSegment {
     }
 
     /// The remote segment that a record describes; none if the record is invalid.
-    pub(super) fn of(record: &RemoteLogSegmentMetadataRecord) -> Option<Self> {
-        let entries = record.segment_leader_epochs.iter();
-        let mut epochs: Vec<_> = entries
+    pub(super) fn from_record(record: &RemoteLogSegmentMetadataRecord) -> Option<Self> {
+        let mut epochs: Vec<_> = record
+            .segment_leader_epochs
+            .iter()
             .map(|entry| EpochEntry { epoch: entry.leader_epoch, start_offset: entry.offset })
             .collect();
         epochs.sort_by_key(|entry| entry.epoch);
         let offsets = record.start_offset..record.end_offset.checked_add(1)?;
-        let mut copy = Self {
+        let mut segment = Self {
             max_timestamp: record.max_timestamp_ms,
             changed_at: record.event_timestamp_ms,
             size: u32::try_from(record.segment_size_in_bytes).ok()?,
@@ -113,8 +117,8 @@ impl RemoteSegment {
             state: RemoteSegmentState::from_code(record.remote_log_segment_state)?,
             ..Self::new(record.remote_log_segment_id.id, offsets, epochs)?
         };
-        copy.set_custom_metadata(record.custom_metadata.as_deref());
-        Some(copy)
+        segment.set_custom_metadata(record.custom_metadata.as_deref());
+        Some(segment)
     }
 
     /// The custom metadata that the store has returned for it.
@@ -123,10 +127,10 @@ impl RemoteSegment {
     }
 
     /// Sets the custom metadata. The bytes are copied, so that they keep no larger buffer alive.
-    pub fn set_custom_metadata(&mut self, note: Option<&[u8]>) {
-        if note.is_some() || self.rare.is_some() {
+    pub fn set_custom_metadata(&mut self, metadata: Option<&[u8]>) {
+        if metadata.is_some() || self.rare.is_some() {
             let rare = Arc::make_mut(self.rare.get_or_insert_default());
-            rare.custom_metadata = note.map(Bytes::copy_from_slice);
+            rare.custom_metadata = metadata.map(Bytes::copy_from_slice);
         }
     }
 
@@ -142,7 +146,8 @@ impl RemoteSegment {
         self.epochs().last().map_or(self.first_epoch, |entry| entry.epoch)
     }
 
-    /// Each epoch with its offsets. Kafka lists epochs without records too.
+    /// Each leader epoch of the segment with its offsets. Kafka also lists epochs without records,
+    /// which are left out here.
     pub(super) fn runs(&self) -> impl Iterator<Item = (LeaderEpoch, Range<Offset>)> {
         let end = self.end_offset + 1;
         let ends = self.epochs().skip(1).map(|next| next.start_offset).chain([end]);
@@ -154,16 +159,22 @@ impl RemoteSegment {
 
     /// The offset ranges in which this segment matches a log with these leader epochs.
     pub(super) fn agreeing(&self, epochs: &Epochs) -> impl Iterator<Item = Range<Offset>> {
-        let shared = self.runs().filter_map(move |(epoch, own)| {
-            let other = offsets_of(epochs, epoch)?;
-            Some(own.start.max(other.start)..own.end.min(other.end))
+        let shared = self.runs().filter_map(move |(epoch, in_segment)| {
+            let in_log = epoch_range(epochs, epoch)?;
+            Some(in_segment.start.max(in_log.start)..in_segment.end.min(in_log.end))
         });
         shared.filter(|offsets| !offsets.is_empty())
     }
 
     /// The first offset at or after `offset` at which this segment stops matching a log with these leader epochs.
     pub fn agrees_until(&self, offset: Offset, epochs: &Epochs) -> Offset {
-        self.agreeing(epochs).fold(offset, |at, run| if run.contains(&at) { run.end } else { at })
+        let mut until = offset;
+        for run in self.agreeing(epochs) {
+            if run.contains(&until) {
+                until = run.end;
+            }
+        }
+        until
     }
 
     /// Whether this segment matches a log with these leader epochs at any offset from `offset` on.
@@ -233,9 +244,9 @@ impl RemoteSegment {
 
 /// The offsets of an epoch in a log. The first epoch reaches back without end, because the list is cut at the log
 /// start, and the last one has no end yet.
-fn offsets_of(epochs: &Epochs, epoch: LeaderEpoch) -> Option<Range<Offset>> {
+fn epoch_range(epochs: &Epochs, epoch: LeaderEpoch) -> Option<Range<Offset>> {
     let entries = epochs.entries();
-    let at = entries.binary_search_by_key(&epoch, |entry| entry.epoch).ok()?;
-    let start = if at == 0 { 0 } else { entries[at].start_offset };
-    Some(start..entries.get(at + 1).map_or(Offset::MAX, |next| next.start_offset))
+    let index = entries.binary_search_by_key(&epoch, |entry| entry.epoch).ok()?;
+    let start = if index == 0 { 0 } else { entries[index].start_offset };
+    Some(start..entries.get(index + 1).map_or(Offset::MAX, |next| next.start_offset))
 }

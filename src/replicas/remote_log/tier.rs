@@ -78,17 +78,18 @@ impl Tier {
     /// The remote segments of a partition; none while its metadata is not read to the end.
     pub fn copies(&self, id: &TopicIdPartition) -> Option<Arc<RemoteSegments>> {
         let catalogs = self.catalogs.read();
-        let catalog = catalogs.get(&self.catalog_of(id)).filter(|one| one.is_complete())?;
+        let catalog = catalogs.get(&self.catalog_of(id)).filter(|catalog| catalog.is_complete())?;
         Some(catalog.get(id).cloned().unwrap_or_else(|| Arc::new(RemoteSegments::new("", *id))))
     }
 
-    /// Calls `look` with a catalog; none if it is not being read.
+    /// Calls `read` with the catalog of the metadata partition `number`. Returns `None` if this
+    /// broker does not read that partition.
     pub fn with_catalog<T>(
         &self,
         number: PartitionId,
-        look: impl FnOnce(&Catalog) -> T,
+        read: impl FnOnce(&Catalog) -> T,
     ) -> Option<T> {
-        self.catalogs.read().get(&number).map(look)
+        self.catalogs.read().get(&number).map(read)
     }
 
     /// Changes the catalogs, which are keyed by partition of `__remote_log_metadata`.
@@ -103,7 +104,8 @@ impl Tier {
 
     /// Waits until a catalog has the record at `offset`.
     pub async fn until_read(&self, number: PartitionId, offset: Offset) {
-        let is_read = || self.with_catalog(number, |one| one.next_offset > offset) == Some(true);
+        let is_read =
+            || self.with_catalog(number, |catalog| catalog.next_offset > offset) == Some(true);
         let mut changed = self.changed.subscribe();
         // The channel cannot close: the sender is in `self`.
         while !is_read() && changed.changed().await.is_ok() {}
@@ -119,8 +121,12 @@ impl Tier {
     pub fn set_node_problem(&self, kind: &'static str, text: Option<String>) {
         let mut problems = self.problems.lock();
         match text {
-            Some(text) => drop(problems.insert(kind, text.replace('\n', " "))),
-            None => drop(problems.remove(kind)),
+            Some(text) => {
+                problems.insert(kind, text.replace('\n', " "));
+            }
+            None => {
+                problems.remove(kind);
+            }
         }
     }
 }

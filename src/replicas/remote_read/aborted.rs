@@ -17,39 +17,44 @@ use vltava_protocol::wire::records::split;
 
 /// The offset range of the transactional batches whose aborted transactions are looked up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Wanted {
+struct TransactionalRange {
     from: Offset,
     to: Offset,
     /// Whether every transaction in the fetched batches also ends within them.
     are_ended: bool,
 }
 
-impl Wanted {
-    /// The offset range of the transactional batches; none if no batch belongs to a transaction.
-    fn of(batches: &[u8]) -> Option<Self> {
-        let mut offsets = None;
-        let mut open = BTreeSet::new();
+impl TransactionalRange {
+    /// The offset range of the transactional batches, or `None` if no batch belongs to a
+    /// transaction.
+    fn find(batches: &[u8]) -> Option<Self> {
+        let mut from = None;
+        let mut to = 0;
+        let mut open_producers = BTreeSet::new();
         let headers = split(batches).flatten().map(|batch| *batch.header());
         for header in headers.filter(|header| header.is_transactional()) {
-            offsets.get_or_insert((header.base_offset, 0)).1 = header.next_offset();
+            from.get_or_insert(header.base_offset);
+            to = header.next_offset();
             if header.is_control() {
-                open.remove(&header.producer_id)
+                open_producers.remove(&header.producer_id);
             } else {
-                open.insert(header.producer_id)
-            };
+                open_producers.insert(header.producer_id);
+            }
         }
-        offsets.map(|(from, to)| Self { from, to, are_ended: open.is_empty() })
+        Some(Self { from: from?, to, are_ended: open_producers.is_empty() })
     }
 
-    fn has(&self, entry: &AbortedTxn) -> bool {
+    fn overlaps(&self, entry: &AbortedTxn) -> bool {
         entry.last_offset >= self.from && entry.first_offset < self.to
     }
 }
 
-/// The entries of the indexes, corrected by the markers in `batches`.
-fn corrected(listed: Vec<AbortedTxn>, batches: &[u8]) -> Vec<AbortedTxn> {
-    let mut all: BTreeMap<Offset, AbortedTxn> =
+/// Corrects the entries `listed` in the indexes by the markers in `batches`: a commit marker
+/// removes its entry, and an abort marker adds one that is missing or begins too late.
+fn correct_by_markers(listed: Vec<AbortedTxn>, batches: &[u8]) -> Vec<AbortedTxn> {
+    let mut by_marker_offset: BTreeMap<Offset, AbortedTxn> =
         listed.into_iter().map(|entry| (entry.last_offset, entry)).collect();
+    // The first offset of each producer's open transaction.
     let mut open: BTreeMap<i64, Offset> = BTreeMap::new();
     for batch in split(batches).flatten().filter(|batch| batch.header().is_transactional()) {
         let producer_id = batch.header().producer_id;
@@ -58,26 +63,35 @@ fn corrected(listed: Vec<AbortedTxn>, batches: &[u8]) -> Vec<AbortedTxn> {
             open.entry(producer_id).or_insert(offset);
             continue;
         }
-        let Some(ends) = marker(&batch) else { continue };
+
+        let Some(marker) = marker(&batch) else { continue };
         let first = open.remove(&producer_id);
-        if !ends.aborted {
-            all.remove(&offset);
+        if !marker.aborted {
+            by_marker_offset.remove(&offset);
         } else if let Some(first_offset) = first {
-            let covers = |known: &AbortedTxn| {
-                known.producer_id == producer_id && known.first_offset <= first_offset
+            let covers = |entry: &AbortedTxn| {
+                entry.producer_id == producer_id && entry.first_offset <= first_offset
             };
-            if !all.get(&offset).is_some_and(covers) {
-                let found = AbortedTxn {
+            if !by_marker_offset.get(&offset).is_some_and(covers) {
+                let entry = AbortedTxn {
                     producer_id,
                     first_offset,
                     last_offset: offset,
                     last_stable_offset: 0,
                 };
-                all.insert(offset, found);
+                by_marker_offset.insert(offset, entry);
             }
         }
     }
-    all.into_values().collect()
+    by_marker_offset.into_values().collect()
+}
+
+/// Where the search for aborted transactions goes on.
+enum NextIndex {
+    /// In this remote segment, which stands for the offsets from `from` on.
+    Remote { piece: Piece, from: Offset },
+    /// In the local segments: no remote segment before `from` has an aborted transaction.
+    Local { from: Offset },
 }
 
 impl Remote {
@@ -87,14 +101,20 @@ impl Remote {
         batches: &[u8],
         from: Offset,
     ) -> Result<Vec<AbortedTxn>, Error> {
-        let Some(wanted) = Wanted::of(batches) else { return Ok(Vec::new()) };
-        Ok(corrected(self.listed(wanted, from).await?, batches))
+        let Some(wanted) = TransactionalRange::find(batches) else { return Ok(Vec::new()) };
+        Ok(correct_by_markers(self.search_indexes(wanted, from).await?, batches))
     }
 
-    /// The aborted transactions among the `wanted` batches, according to the indexes.
-    async fn listed(&self, wanted: Wanted, from: Offset) -> Result<Vec<AbortedTxn>, Error> {
-        // All markers below this offset are known. The first batch may begin before the log does.
+    /// Returns the aborted transactions among the `wanted` batches, according to the indexes of the
+    /// remote segments and then of the local ones. The search goes on past the batches until all
+    /// their transactions have ended.
+    async fn search_indexes(
+        &self,
+        wanted: TransactionalRange,
+        from: Offset,
+    ) -> Result<Vec<AbortedTxn>, Error> {
         let mut aborted = Vec::new();
+        // All markers below this offset are known. The first batch may begin before the log does.
         let mut next = wanted.from.max(from);
         while !wanted.are_ended || next < wanted.to {
             if next >= self.view.local_start_offset() {
@@ -106,23 +126,26 @@ impl Remote {
                     break;
                 }
             }
+
             let (piece, from) = match self.next_with_aborted(next)? {
-                Ok(found) => found,
-                Err(behind) => {
-                    next = behind;
+                NextIndex::Remote { piece, from } => (piece, from),
+                NextIndex::Local { from } => {
+                    next = from;
                     continue;
                 }
             };
             if wanted.are_ended && from >= wanted.to {
                 break;
             }
+
             let entries = self.aborted_in(&piece).await?;
             for entry in
                 entries.iter().filter(|entry| (from..piece.until).contains(&entry.last_offset))
             {
-                if wanted.has(entry) {
+                if wanted.overlaps(entry) {
                     aborted.push(*entry);
                 }
+                // No transaction of the batches was still open at this marker.
                 if entry.last_stable_offset >= wanted.to {
                     return Ok(aborted);
                 }
@@ -132,30 +155,37 @@ impl Remote {
         Ok(aborted)
     }
 
-    /// The first remote segment from `from` on that may have aborted transactions, with the first offset that it stands
-    /// for. If there is none before the local segments, the offset after the searched remote segments.
-    fn next_with_aborted(&self, from: Offset) -> Result<Result<(Piece, Offset), Offset>, Error> {
+    /// Finds the first remote segment from `from` on that may have aborted transactions. Fails if a
+    /// remote segment is missing on the way.
+    fn next_with_aborted(&self, from: Offset) -> Result<NextIndex, Error> {
         let local_start = self.view.local_start_offset();
-        let copies = self.copies()?;
+        let segments = self.copies()?;
         let epochs = self.view.epochs();
         let mut next = from;
-        for (copy, offsets) in copies.chain(from, &epochs) {
+        for (segment, offsets) in segments.chain(from, &epochs) {
             // After a missing remote segment, it is unknown whether a transaction was aborted.
             if next >= local_start || offsets.start > next {
                 break;
             }
-            if !copy.txn_index_empty {
-                return Ok(Ok((Piece::new(&copies, copy, offsets.end), next)));
+            if !segment.txn_index_empty {
+                return Ok(NextIndex::Remote {
+                    piece: Piece::new(&segments, segment, offsets.end),
+                    from: next,
+                });
             }
             next = offsets.end;
         }
-        match next >= local_start {
-            true => Ok(Err(next)),
-            false if self.view.highest_remote_offset().is_none() => Err(not_ready()),
-            false => Err(super::missing_copy(next)),
+
+        if next >= local_start {
+            Ok(NextIndex::Local { from: next })
+        } else if self.view.highest_remote_offset().is_none() {
+            Err(not_ready())
+        } else {
+            Err(super::missing_copy(next))
         }
     }
 
+    /// Reads the transaction index of a remote segment.
     async fn aborted_in(&self, piece: &Piece) -> Result<Vec<AbortedTxn>, Error> {
         let index = self.index(piece, IndexKind::Transactions).await?;
         let offsets = piece.offsets.clone();
@@ -175,7 +205,7 @@ mod tests {
     };
 
     /// Batches of one record from offset 10 on: the producer, and whether it is a marker.
-    fn wanted(batches: &[(i64, bool)]) -> Option<Wanted> {
+    fn wanted(batches: &[(i64, bool)]) -> Option<TransactionalRange> {
         let batch = |(offset, &(producer_id, is_control)): (Offset, &(i64, bool))| {
             let mut batch = BatchBuilder::new().base_offset(offset);
             batch.append(0, None, None);
@@ -187,12 +217,12 @@ mod tests {
             bytes[..BatchHeader::SIZE].copy_from_slice(&header.encode());
             bytes
         };
-        Wanted::of(&(10..).zip(batches).flat_map(batch).collect::<Vec<_>>())
+        TransactionalRange::find(&(10..).zip(batches).flat_map(batch).collect::<Vec<_>>())
     }
 
     #[test]
     fn only_open_transactions_need_later_remote_segments() {
-        let of = |from, to, are_ended| Some(Wanted { from, to, are_ended });
+        let of = |from, to, are_ended| Some(TransactionalRange { from, to, are_ended });
         assert_eq!(wanted(&[(-1, false), (-1, false)]), None);
         assert_eq!(wanted(&[(-1, false), (1, false), (1, true), (-1, false)]), of(11, 13, true));
         assert_eq!(wanted(&[(1, false), (2, false), (1, true)]), of(10, 13, false));
@@ -218,9 +248,9 @@ mod tests {
             last_offset,
             last_stable_offset: 0,
         };
-        assert_eq!(corrected(vec![entry(1, 4, 11)], &batches), [entry(1, 4, 11)]);
+        assert_eq!(correct_by_markers(vec![entry(1, 4, 11)], &batches), [entry(1, 4, 11)]);
         for listed in [vec![], vec![entry(3, 10, 11)], vec![entry(1, 10, 11), entry(1, 12, 13)]] {
-            assert_eq!(corrected(listed, &batches), [entry(1, 10, 11)]);
+            assert_eq!(correct_by_markers(listed, &batches), [entry(1, 10, 11)]);
         }
     }
 }

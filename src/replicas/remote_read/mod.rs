@@ -66,9 +66,9 @@ struct Piece {
 }
 
 impl Piece {
-    fn new(copies: &RemoteSegments, copy: &RemoteSegment, until: Offset) -> Self {
-        let offsets = copy.start_offset..copy.end_offset.saturating_add(1);
-        Self { key: copies.key(copy), offsets, until, size: copy.size.into() }
+    fn new(segments: &RemoteSegments, segment: &RemoteSegment, until: Offset) -> Self {
+        let offsets = segment.start_offset..segment.end_offset.saturating_add(1);
+        Self { key: segments.key(segment), offsets, until, size: segment.size.into() }
     }
 
     fn damaged(&self, why: impl std::fmt::Display) -> Error {
@@ -94,19 +94,22 @@ impl Remote {
         self.tier.copies(&self.replica.id).ok_or_else(not_ready)
     }
 
-    /// The remote segment with the log's record at `offset`.
+    /// Finds the remote segment with the log's record at `offset`. If there is none, the error
+    /// tells the reader whether the records are gone or it should try again.
     fn piece(&self, offset: Offset) -> Result<Piece, Error> {
         // Read before the epochs: they are complete once the highest remote offset is known.
         let is_known = self.view.highest_remote_offset().is_some();
-        let copies = self.copies()?;
+        let segments = self.copies()?;
         let epochs = self.view.epochs();
-        match copies.at(offset, &epochs) {
-            Some(copy) => Ok(Piece::new(&copies, copy, copy.agrees_until(offset, &epochs))),
+        match segments.at(offset, &epochs) {
+            Some(segment) => {
+                Ok(Piece::new(&segments, segment, segment.agrees_until(offset, &epochs)))
+            }
             // A follower may learn of a deletion before it learns of the new log start.
             None if !self.replica.leads() => Err(ErrorCode::NotLeaderOrFollower.into()),
             None if !is_known => Err(not_ready()),
             None => {
-                let first = copies.chain(self.view.log_start_offset(), &epochs).next();
+                let first = segments.chain(self.view.log_start_offset(), &epochs).next();
                 // At a hole among the remote segments, a consumer that resets would skip all later records, or read the
                 // earlier ones again and again.
                 let code = if first.is_some_and(|(_, offsets)| offsets.start < offset) {
@@ -127,7 +130,7 @@ impl Remote {
     }
 
     /// The error code for a reader at `offset`. Logs the errors that need an operator.
-    fn code_of(&self, offset: Offset, error: &Error) -> ErrorCode {
+    fn error_code(&self, offset: Offset, error: &Error) -> ErrorCode {
         // Retention may have deleted the remote segment during the read.
         if offset < self.view.log_start_offset() {
             return ErrorCode::OffsetOutOfRange;

@@ -109,7 +109,10 @@ impl RemoteRead {
         // Check the task's end before reading its result: a task that has ended has sent any result it has.
         let has_ended = self.outcome.has_changed().is_err();
         let outcome = self.outcome.borrow().clone();
-        outcome.or(has_ended.then_some(Err(ErrorCode::ReplicaNotAvailable)))
+        if outcome.is_none() && has_ended {
+            return Some(Err(ErrorCode::ReplicaNotAvailable));
+        }
+        outcome
     }
 
     /// Waits for the result.
@@ -126,7 +129,7 @@ impl RemoteRead {
 
 impl State {
     fn remove(&mut self, key: &Key, number: u64) {
-        if self.reads.get(key).is_some_and(|(known, _)| *known == number) {
+        if self.reads.get(key).is_some_and(|(current, _)| *current == number) {
             self.reads.remove(key);
         }
     }
@@ -187,6 +190,8 @@ impl Readers {
         let turns = usize::try_from(config.remote_log_reader_threads()).unwrap_or(0).max(1);
         let waiting = usize::try_from(config.remote_log_reader_max_pending_tasks()).unwrap_or(0);
         let mut state = self.state.lock();
+
+        // The number of permits follows `remote.log.reader.threads`, which may change.
         if turns > state.turns {
             self.turns.add_permits(turns - state.turns);
             state.turns = turns;
@@ -194,6 +199,7 @@ impl Readers {
             // Only free permits can be removed now; later calls remove those that are in use.
             state.turns -= self.turns.forget_permits(state.turns - turns);
         }
+
         if state.admitted >= turns + waiting {
             return None;
         }
@@ -209,7 +215,8 @@ impl Readers {
         Some(RemoteRead { readers: self.clone(), key, number, outcome })
     }
 
-    /// Starts a read. Error: the time in ms after which the quota or the other reads may allow it.
+    /// Starts a read in a task of its own. If the quota or the other reads do not allow it, the
+    /// error is the time in ms after which to try again.
     pub fn start(self: &Arc<Self>, remote: Remote, order: Order) -> Result<RemoteRead, Millis> {
         let tier = &remote.tier;
         let key = order.key(&remote);
@@ -219,6 +226,7 @@ impl Readers {
             return Err(throttle_ms);
         }
         let admitted = self.admit(tier).ok_or(FULL_MS)?;
+
         let reserved_bytes = order.max_bytes.max(RESERVED_BYTES_MIN);
         let (sender, outcome) = watch::channel(None);
         let mut state = self.state.lock();
@@ -233,8 +241,9 @@ impl Readers {
         let number = state.next_number;
         state.reads.insert(key, (number, outcome.clone()));
         drop(state);
+
         let task = Task { readers: self.clone(), key, number, reserved_bytes };
-        task::spawn(task.run(admitted, (remote, order), sender));
+        task::spawn(task.run(admitted, remote, order, sender));
         Ok(RemoteRead { readers: self.clone(), key, number, outcome })
     }
 
@@ -252,10 +261,12 @@ impl Readers {
 }
 
 impl Task {
+    /// Waits for a permit, reads, and keeps the result for a while so that a request can take it.
     async fn run(
         mut self,
         admitted: Admitted,
-        (remote, order): (Remote, Order),
+        remote: Remote,
+        order: Order,
         sender: watch::Sender<Outcome>,
     ) {
         let asked_at = Instant::now();
@@ -288,11 +299,13 @@ impl Task {
         let counts = &tier.metrics.tiering;
         let began = tier.clock.monotonic();
         counts.count(topic, RemoteEvent::FetchRequest, 1);
+
         let reading = remote.read((order.from, order.up_to), order.max_bytes, order.read_committed);
         let result = timeout(READ_MAX, reading).await.unwrap_or_else(|_| {
             tracing::warn!(partition = %remote.replica.name, "a read from remote storage timed out");
             Err(ErrorCode::KafkaStorageError)
         });
+
         let now = tier.clock.monotonic();
         counts.read_took(now - began, now);
         match &result {

@@ -20,7 +20,7 @@ const CHECKED_HERE_MAX: usize = 32 << 10;
 /// A header that claims a larger batch is damaged, unless the topic allows such batches.
 const BATCH_BYTES_MAX: usize = 128 << 20;
 /// The download of the next remote segment begins this many bytes before the end of the current one.
-const NEXT_COPY_BYTES: u64 = 16 << 20;
+const PREFETCH_NEXT_BYTES: u64 = 16 << 20;
 
 /// Verified batches.
 #[derive(Clone, Debug, Default)]
@@ -41,7 +41,8 @@ struct Place {
 }
 
 impl Place {
-    /// The position of the batch that follows `before` in a remote segment that begins at `start`.
+    /// The place of the batch that follows `before`, in a remote segment that begins at the offset
+    /// `start`.
     fn behind(before: Option<Self>, start: Offset, position: u64, header: BatchHeader) -> Self {
         Self {
             position,
@@ -54,11 +55,14 @@ impl Place {
 /// The bytes that a read must check at least.
 #[derive(Clone, Copy, Debug)]
 struct Span {
+    /// The position in the segment at which the bytes begin.
     position: u64,
     /// No batch in them may begin before this offset.
     lowest: Offset,
-    /// No batch in this byte range may begin before this offset.
-    wanted: (u64, usize),
+    /// The position of the first batch that the reader gets.
+    wanted_position: u64,
+    /// The size of that batch; 0 at the end of the segment.
+    wanted_size: usize,
 }
 
 impl Remote {
@@ -76,10 +80,11 @@ impl Remote {
                 if read_committed { self.aborted(&bytes, from).await? } else { Vec::new() };
             Ok(Records { bytes, aborted })
         };
-        reading.await.map_err(|error: Error| self.code_of(from, &error))
+        reading.await.map_err(|error: Error| self.error_code(from, &error))
     }
 
-    /// The batches of [`Remote::read`].
+    /// The batches of [`Remote::read`]. If the remote segments have no record from `from` on, they
+    /// come from the local log.
     pub(crate) async fn batches(
         &self,
         (mut from, up_to): (Offset, Offset),
@@ -91,11 +96,13 @@ impl Remote {
             if !bytes.is_empty() {
                 return Ok(bytes);
             }
+
             // The remote segment ends in offsets without records: the topic was compacted at some time.
             from = piece.until.max(from + 1);
             if from >= up_to || from < self.view.local_start_offset() {
                 continue;
             }
+
             if !self.replica.is_diskless() {
                 let view = self.view.clone();
                 return aside(move || {
@@ -128,27 +135,31 @@ impl Remote {
         }
     }
 
+    /// One attempt of [`Remote::batches_in`]: locates the batches, downloads them and checks them.
     async fn try_batches(
         &self,
         piece: &Piece,
         (from, up_to): (Offset, Offset),
         max_bytes: usize,
     ) -> Result<Bytes, Error> {
-        let Span { position, lowest, wanted: (first, first_size) } =
+        let Span { position, lowest, wanted_position, wanted_size } =
             self.locate(piece, from).await?;
-        let skipped = usize::try_from(first - position).unwrap_or(usize::MAX);
+        // The bytes before the wanted batch, which are only checked.
+        let skipped = usize::try_from(wanted_position - position).unwrap_or(usize::MAX);
         let len = skipped
-            .saturating_add(max_bytes.max(first_size) + BatchHeader::SIZE)
+            .saturating_add(max_bytes.max(wanted_size) + BatchHeader::SIZE)
             .min(usize::try_from(piece.size.saturating_sub(position)).unwrap_or(usize::MAX));
+
         let parts =
             self.tier.storage.read_parts(&piece.key, position, len).await.map_err(store_error)?;
         if parts.iter().map(Bytes::len).sum::<usize>() != len {
             return Err(piece.damaged("it is cut short"));
         }
         let end = position + len as u64;
-        if end + NEXT_COPY_BYTES >= piece.size {
+        if end + PREFETCH_NEXT_BYTES >= piece.size {
             self.prefetch(piece.until);
         }
+
         let is_small = len <= CHECKED_HERE_MAX;
         let piece = piece.clone();
         let check = move || {
@@ -157,18 +168,19 @@ impl Remote {
                 all => Bytes::from(all.concat()),
             };
             let checked = check_batches(&bytes, lowest..piece.offsets.end, end >= piece.size);
-            if checked.len < skipped + first_size {
+            if checked.len < skipped + wanted_size {
                 return Err(piece.damaged(checked.damage.unwrap_or_else(|| "cut short".into())));
             }
+
             // Damage after the first batch is left to the next read.
-            let sound = bytes.slice(skipped..checked.len);
-            let len = fitting(&sound, up_to, max_bytes, true);
+            let intact = bytes.slice(skipped..checked.len);
+            let len = fitting_len(&intact, up_to, max_bytes, true);
             if parts.len() > 1 && len >= bytes.len() / 8 * 7 {
                 // Joining the downloaded chunks has already copied the bytes, so a slice pins no cache chunk.
-                return Ok(sound.slice(..len));
+                return Ok(intact.slice(..len));
             }
             // A slice would keep a whole chunk of the cache in memory, which no limit counts.
-            Ok(Bytes::copy_from_slice(&sound[..len]))
+            Ok(Bytes::copy_from_slice(&intact[..len]))
         };
         if is_small { check() } else { aside(check).await }
     }
@@ -211,19 +223,21 @@ impl Remote {
         self.walk(piece, 0, from).await
     }
 
-    /// Walks over the headers from `position` on.
+    /// Walks over the batch headers from `position` on, up to the first batch that ends at `from`
+    /// or later.
     async fn walk(&self, piece: &Piece, mut position: u64, from: Offset) -> Result<Span, Error> {
         let allowed = usize::try_from(self.replica.settings().config.max_message_bytes);
         let size_max = allowed.unwrap_or(0).max(BATCH_BYTES_MAX);
         let mut before: Option<Place> = None;
+
         while position < piece.size {
             let bytes = self.bytes(piece, position, HEADERS_BYTES).await?;
-            let mut at = 0;
-            while let Some(header) = BatchHeader::parse(bytes.get(at..).unwrap_or_default())
+            let mut consumed = 0;
+            while let Some(header) = BatchHeader::parse(bytes.get(consumed..).unwrap_or_default())
                 .map_err(|error| piece.damaged(error))?
             {
                 let place =
-                    Place::behind(before, piece.offsets.start, position + at as u64, header);
+                    Place::behind(before, piece.offsets.start, position + consumed as u64, header);
                 let last = header.base_offset.saturating_add(header.last_offset_delta.into());
                 if !piece.offsets.contains(&last) || header.size_in_bytes() > size_max {
                     return Err(
@@ -231,38 +245,49 @@ impl Remote {
                     );
                 }
                 if last >= from {
-                    return Ok(span(piece.offsets.start, before, (place.position, Some(header))));
+                    return Ok(span_to_check(
+                        piece.offsets.start,
+                        before,
+                        place.position,
+                        Some(header),
+                    ));
                 }
                 before = Some(place);
-                at = at + header.size_in_bytes();
+                consumed += header.size_in_bytes();
             }
-            if at == 0 {
+            if consumed == 0 {
                 return Err(piece.damaged("it ends within a header"));
             }
-            position += at as u64;
+            position += consumed as u64;
         }
-        Ok(span(piece.offsets.start, before, (position, None)))
+        Ok(span_to_check(piece.offsets.start, before, position, None))
     }
 }
 
-/// The bytes to check for the wanted batch, or for the segment's end. Unless that batch continues the one before it,
-/// the one before is checked too: damage in its header could hide records.
-fn span(start: Offset, before: Option<Place>, wanted: (u64, Option<BatchHeader>)) -> Span {
-    let base = wanted.1.map(|one| one.base_offset);
-    let size = wanted.1.map(|one| one.size_in_bytes());
+/// Returns the bytes to check for the batch `wanted` at `wanted_position`, or for the segment's end
+/// if that is `None`. Unless the batch continues the offsets of the one `before` it, that one is
+/// checked too: damage in its header could hide records. `start` is the segment's first offset.
+fn span_to_check(
+    start: Offset,
+    before: Option<Place>,
+    wanted_position: u64,
+    wanted: Option<BatchHeader>,
+) -> Span {
+    let base_offset = wanted.map(|header| header.base_offset);
+    let wanted_size = wanted.map_or(0, |header| header.size_in_bytes());
     let (position, lowest) = match before {
-        Some(before) if base == Some(before.header.next_offset()) => {
-            (wanted.0, before.header.next_offset())
+        Some(before) if base_offset == Some(before.header.next_offset()) => {
+            (wanted_position, before.header.next_offset())
         }
         Some(before) => (before.position, before.lowest),
-        None => (wanted.0, start),
+        None => (wanted_position, start),
     };
-    Span { position, lowest, wanted: (wanted.0, size.unwrap_or(0)) }
+    Span { position, lowest, wanted_position, wanted_size }
 }
 
 /// The length of the first batches that end below `up_to` and fit into `max_bytes`. With `min_one` the first batch
 /// fits whatever its size.
-fn fitting(batches: &[u8], up_to: Offset, max_bytes: usize, min_one: bool) -> usize {
+fn fitting_len(batches: &[u8], up_to: Offset, max_bytes: usize, min_one: bool) -> usize {
     let mut len = 0;
     for batch in split(batches).flatten() {
         let end = len + batch.bytes().len();
@@ -280,7 +305,7 @@ impl Records {
         if self.bytes.len() <= max_bytes {
             self.bytes.clone()
         } else {
-            self.bytes.slice(..fitting(&self.bytes, Offset::MAX, max_bytes, min_one))
+            self.bytes.slice(..fitting_len(&self.bytes, Offset::MAX, max_bytes, min_one))
         }
     }
 }
@@ -302,7 +327,7 @@ mod tests {
             before = Some(Place::behind(before, 0, bytes.len() as u64, header));
             bytes.extend_from_slice(&batch);
         }
-        let Span { position, lowest, .. } = span(0, before, (bytes.len() as u64, None));
+        let Span { position, lowest, .. } = span_to_check(0, before, bytes.len() as u64, None);
         let rest = &bytes[usize::try_from(position).unwrap()..];
         check_batches(rest, lowest..10, true).len == rest.len()
     }

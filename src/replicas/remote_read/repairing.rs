@@ -27,20 +27,21 @@ const RUNNING_MAX: usize = 2;
 pub(super) type Repairs = BTreeMap<TopicIdPartition, Option<Millis>>;
 
 /// Records the end of a repair, however it ends.
-struct Running {
+struct RepairTask {
     readers: Arc<Readers>,
     remote: Remote,
     is_whole: bool,
 }
 
-impl Drop for Running {
+impl Drop for RepairTask {
     fn drop(&mut self) {
-        let (mut repairs, id) = (self.readers.repairs.lock(), self.remote.replica.id);
+        let mut repairs = self.readers.repairs.lock();
+        let id = self.remote.replica.id;
         if self.is_whole {
-            repairs.remove(&id)
+            repairs.remove(&id);
         } else {
-            repairs.insert(id, Some(self.remote.tier.clock.monotonic()))
-        };
+            repairs.insert(id, Some(self.remote.tier.clock.monotonic()));
+        }
     }
 }
 
@@ -51,22 +52,24 @@ impl Readers {
         if remote.piece(offset).is_err() {
             return false;
         }
-        let (mut repairs, now) = (self.repairs.lock(), remote.tier.clock.monotonic());
-        repairs.retain(|_, failed| failed.is_none_or(|at| now < at + PAUSE_MS));
+
+        let mut repairs = self.repairs.lock();
+        let now = remote.tier.clock.monotonic();
+        repairs.retain(|_, failed| failed.is_none_or(|failed_at| now < failed_at + PAUSE_MS));
         if let Some(failed) = repairs.get(&remote.replica.id) {
             return failed.is_none();
         }
         if repairs.values().filter(|failed| failed.is_none()).count() < RUNNING_MAX {
             repairs.insert(remote.replica.id, None);
             drop(repairs);
-            let running = Running { readers: self.clone(), remote, is_whole: false };
+            let running = RepairTask { readers: self.clone(), remote, is_whole: false };
             task::spawn(running.run(offset));
         }
         true
     }
 }
 
-impl Running {
+impl RepairTask {
     async fn run(mut self, offset: Offset) {
         let partition = &self.remote.replica.name;
         tracing::warn!(%partition, offset, "damaged records: repairing the segment from remote storage");
@@ -85,19 +88,23 @@ impl Running {
 }
 
 impl Remote {
+    /// Rewrites the local segment with `offset`, and fetches the batches that it cannot read from
+    /// the remote segments. Fails with `OPERATION_NOT_ATTEMPTED` if the log declines to begin or to
+    /// finish the repair.
     async fn repair(&self, offset: Offset) -> Result<(), Error> {
-        let in_the_way = || Error::from(ErrorCode::OperationNotAttempted);
+        let not_attempted = || Error::from(ErrorCode::OperationNotAttempted);
         let begun = self.replica.with_log_blocking(move |log| log.begin_repair(offset)).await??;
-        let mut repairing = begun.ok_or_else(in_the_way)?;
+        let mut repairing = begun.ok_or_else(not_attempted)?;
+
         let mut records = Bytes::new();
-        let mut asked = None;
+        let mut last_asked = None;
         loop {
             let needed;
             (repairing, needed) =
                 aside(move || repairing.advance(&records).map(|needed| (repairing, needed)))
                     .await?;
             let Some(from) = needed else { break };
-            if asked.replace(from) == Some(from) {
+            if last_asked.replace(from) == Some(from) {
                 return Err(Error::Corrupt(format!(
                     "the remote segment has no batch at the offset {from}"
                 )));
@@ -105,8 +112,10 @@ impl Remote {
             let piece = self.piece(from)?;
             records = self.batches_in(&piece, (from, Offset::MAX), STEP_BYTES).await?;
         }
+
         let now = self.tier.clock.now();
         let finish = move |log: &mut Log| log.finish_repair(repairing, now);
-        self.replica.with_log_blocking(finish).await??.then_some(()).ok_or_else(in_the_way)
+        let is_finished = self.replica.with_log_blocking(finish).await??;
+        if is_finished { Ok(()) } else { Err(not_attempted()) }
     }
 }

@@ -38,10 +38,11 @@ pub async fn first_since(
                 Ok(found) => return Ok(found),
                 // The remote segment was deleted during the search.
                 Err(_) if next < view.log_start_offset() => {}
-                Err(error) => return Err(remote.code_of(next, &error)),
+                Err(error) => return Err(remote.error_code(next, &error)),
             }
             continue;
         }
+
         let local = view.clone();
         let found = replica.device().run(move || local.offset_for_timestamp(timestamp)).await?;
         // Trust the local result only if no local segment was deleted during the search.
@@ -69,32 +70,36 @@ impl Remote {
         if self.view.highest_remote_offset().is_none() && self.piece(*next).is_err() {
             return Err(not_ready());
         }
-        let copies = self.copies()?;
+
+        let segments = self.copies()?;
         let epochs = self.view.epochs();
-        let found = copies
+        let found = segments
             .chain(*next, &epochs)
             .take_while(|(_, offsets)| offsets.start < local_start)
-            .find(|(copy, _)| copy.max_timestamp >= timestamp)
-            .map(|(copy, offsets)| (Piece::new(&copies, copy, offsets.end), offsets.start));
+            .find(|(segment, _)| segment.max_timestamp >= timestamp)
+            .map(|(segment, offsets)| (Piece::new(&segments, segment, offsets.end), offsets.start));
         let Some((piece, first)) = found else {
             *next = local_start.max(*next);
             return Ok(None);
         };
+
         *next = first.max(*next);
+        // The time index only tells where to begin. An entry beyond the segment is ignored.
         let index = self.index(&piece, IndexKind::Time).await?;
         let older = aside(move || Ok(offset_before_time(&index, timestamp))).await?;
         let indexed = piece.offsets.start + Offset::from(older);
         let mut from = if indexed < piece.offsets.end { indexed.max(*next) } else { *next };
+
         while from < piece.until {
             let batches = self.batches_in(&piece, (from, piece.until), STEP_BYTES).await?;
             let Some(last) = split(&batches).flatten().last() else { break };
-            let behind = last.header().next_offset();
+            let next_offset = last.header().next_offset();
             if let found @ Some(_) =
                 aside(move || first_since_in(&batches, timestamp, from)).await?
             {
                 return Ok(found);
             }
-            from = behind;
+            from = next_offset;
         }
         *next = piece.until.max(*next + 1);
         Ok(None)
@@ -102,7 +107,7 @@ impl Remote {
 
     /// The newest timestamp in the remote segment with `offset`, by the metadata alone.
     pub fn newest_timestamp_at(&self, offset: Offset) -> Option<Millis> {
-        let copies = self.copies().ok()?;
-        copies.at(offset, &self.view.epochs()).map(|copy| copy.max_timestamp)
+        let segments = self.copies().ok()?;
+        segments.at(offset, &self.view.epochs()).map(|segment| segment.max_timestamp)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::follower_log;
 use super::position::{Failure, Position};
-use crate::partition::damage::Cure;
+use crate::partition::damage::RepairMethod;
 use crate::partition::replica::Replica;
 use vltava_log::Log;
 use vltava_protocol::clock::Clock;
@@ -26,18 +26,21 @@ pub(super) async fn find_damage(
     let asked = replica.with_log(|log| (log.view().clone(), log.repair_offset().is_some())).await;
     // A repair that has begun already knows its damaged segments.
     let Ok((view, false)) = asked else { return Vec::new() };
+
     let mut damaged = Vec::new();
-    let end = clock.monotonic() + SEARCH_MAX_MS;
+    let deadline = clock.monotonic() + SEARCH_MAX_MS;
     for segment in view.segments().iter() {
         // Stop scanning if the leader changed (another task scans then), or too few replicas are in sync to repair.
         let is_wanted = replica.follows(leader_epoch) && replica.is_under_repair();
-        if !is_wanted || clock.monotonic() >= end {
+        if !is_wanted || clock.monotonic() >= deadline {
             break;
         }
         let base_offset = segment.base_offset();
         let segment = segment.clone();
         let checked = vltava_runtime::blocking::spawn_blocking(move || segment.is_damaged()).await;
-        damaged.extend(checked.unwrap_or(false).then_some(base_offset));
+        if checked.unwrap_or(false) {
+            damaged.push(base_offset);
+        }
     }
     damaged
 }
@@ -51,8 +54,8 @@ pub(super) fn take_damage(
     errors: u32,
     now: Millis,
 ) -> Result<(), Failure> {
-    let mut cure = replica.take_damage().map_err(Failure::Refused)?;
-    if let Some(Cure::Repair(offset)) = cure {
+    let mut method = replica.take_damage().map_err(Failure::Refused)?;
+    if let Some(RepairMethod::Repair(offset)) = method {
         // No scan has run: the replica left the in-sync set only a moment ago. The next attempt scans, and may wait for
         // the disk.
         let damaged = damaged.ok_or(Failure::Refused(ErrorCode::KafkaStorageError))?;
@@ -63,14 +66,16 @@ pub(super) fn take_damage(
             }
             return Ok(());
         }
+
         let error = repaired.err().map(|error| error.to_string());
         tracing::warn!(partition = %replica.name, error, "damaged records cannot be repaired");
         replica.repaired(false);
-        cure = replica.take_damage().map_err(Failure::Refused)?;
+        method = replica.take_damage().map_err(Failure::Refused)?;
     }
+
     // End the repair: a replica that is in sync again must fetch new records.
     log.stop_repair();
-    if let Some(Cure::Recopy(offset)) = cure
+    if let Some(RepairMethod::Recopy(offset)) = method
         // Retention may have deleted the segment.
         && log.view().segments().iter().any(|segment| segment.base_offset() == offset)
     {

@@ -12,8 +12,10 @@ static RUNNING: Semaphore = Semaphore::const_new(16);
 /// How many of the newest bytes stay in the page cache, for all followers together; none if all stay, as they do when
 /// consumers read from followers.
 pub(super) fn kept_bytes(config: &Config) -> Option<u64> {
-    let kept = u64::try_from(config.replica_page_cache_bytes()).ok();
-    kept.filter(|_| !config.has_rack_aware_selector())
+    if config.has_rack_aware_selector() {
+        return None;
+    }
+    u64::try_from(config.replica_page_cache_bytes()).ok()
 }
 
 /// Starts the eviction that is due after an append of `appended` bytes, if any.

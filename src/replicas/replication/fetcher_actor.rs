@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use super::damage::{find_damage, take_damage, truncate_damaged};
 use super::link::Link;
 use super::machine::Machine;
-use super::messages::{EARLIEST, Follower, LATEST, range_of};
+use super::messages::{EARLIEST, Follower, LATEST, read_range};
 use super::position::{Failure, Followed, Job, LeaderRange, Moved, Position, Task};
 use super::quota::{self, ReplicationQuota};
 use super::syncing::DueSync;
@@ -118,12 +118,14 @@ vltava_runtime::stops_at_once!(Fetcher);
 
 /// The result of work that runs alongside the fetch requests.
 enum Done {
+    /// A job has run in the actor of its partition. The partition must `pause` for the quota.
     Job {
         id: TopicIdPartition,
         epoch: LeaderEpoch,
         result: Result<Position, Failure>,
         pause: Millis,
     },
+    /// The leader has reported where its logs begin and end.
     Ranges(Vec<(TopicIdPartition, LeaderEpoch, Result<LeaderRange, ErrorCode>)>),
     /// The leader has reported where to continue for partitions whose next records are in remote storage.
     Targets(Vec<(Moved, Result<tiered::Target, ErrorCode>)>),
@@ -131,12 +133,15 @@ enum Done {
     Resumed(Moved, Result<Task, ErrorCode>),
 }
 
+/// The task of a fetcher, with all its state.
 struct Fetching {
     spec: Rc<FetcherSpec>,
     counts: Arc<FetcherCounts>,
     machine: Machine,
     link: Link,
+    /// The work that runs in tasks of its own: all but appends.
     working: JoinSet<Done>,
+    /// The monotonic time of the last update of the metrics.
     reported: Millis,
     /// The node's count of log failures when the state machine was last notified.
     log_failures: u64,
@@ -165,7 +170,8 @@ impl Fetching {
         self.spec.clock.monotonic()
     }
 
-    /// Fetches as long as the actor lives.
+    /// Fetches as long as the actor lives. Each turn of the loop starts all work that the state
+    /// machine asks for, and then waits for the next event.
     async fn run(mut self) {
         let mut target = self.spec.target.subscribe();
         target.mark_changed();
@@ -174,6 +180,7 @@ impl Fetching {
         let mut timer_at = None;
         // A task for each append would cost more than the append.
         let mut appending = FuturesUnordered::new();
+
         loop {
             // The sender is in `spec`, so the channel is open.
             if target.has_changed().unwrap_or(false) {
@@ -186,12 +193,15 @@ impl Fetching {
             if std::mem::replace(&mut self.log_failures, failures) != failures {
                 self.machine.locate_all(self.now());
             }
+
             for job in self.machine.take_jobs() {
                 let spec = self.spec.clone();
                 let counts = self.counts.clone();
                 match job.task {
-                    Task::Append { .. } => appending.push(work(spec, counts, job)),
-                    _ => drop(self.working.spawn_local(relayed(work(spec, counts, job)))),
+                    Task::Append { .. } => appending.push(run_job(spec, counts, job)),
+                    _ => {
+                        self.working.spawn_local(relayed(run_job(spec, counts, job)));
+                    }
                 }
             }
             self.ask_leader();
@@ -199,43 +209,46 @@ impl Fetching {
             let recount = self.discount_stuck(now);
             self.link.proceed(&mut self.machine, now);
             self.report(now);
+
             let deadlines = [self.machine.deadline(), self.link.deadline(&self.machine), recount];
-            let deadline = deadlines.into_iter().flatten().min();
-            if let Some(at) = deadline.filter(|at| timer_at.is_none_or(|set| *at < set)) {
-                timer.as_mut().reset(
-                    Instant::now() + Duration::from_millis((at - now).max(0).unsigned_abs()),
-                );
-                timer_at = Some(at);
+            if let Some(deadline) = deadlines.into_iter().flatten().min()
+                && timer_at.is_none_or(|set_for| deadline < set_for)
+            {
+                let delay = Duration::from_millis((deadline - now).max(0).unsigned_abs());
+                timer.as_mut().reset(Instant::now() + delay);
+                timer_at = Some(deadline);
             }
+
             tokio::select! {
-                // Poll the branches in a fixed order, so that a simulation can repeat a run.
-                biased;
-                // The next iteration of the loop reads the new target.
-                _ = target.changed() => target.mark_changed(),
-                Some(done) = self.working.join_next(), if !self.working.is_empty() => {
-                    self.done(done, self.now());
-                    while let Some(done) = self.working.try_join_next() {
-                        self.done(done, self.now());
-                    }
-                }
-                Some(done) = appending.next(), if !appending.is_empty() => {
-                    let now = self.now();
-                    self.done(Ok(done), now);
-                    while let Some(Some(done)) = appending.next().now_or_never() {
-                        self.done(Ok(done), now);
-                    }
-                }
-                step = self.link.step() => {
-                    let now = self.now();
-                    if self.link.stepped(step, &mut self.machine, now) {
-                        self.counts.answered(self.machine.streams());
-                    }
-                }
-                () = &mut timer, if timer_at.is_some() => {
-                    timer_at = None;
-                    self.machine.wake(self.now());
-                }
-            }
+                            // Poll the branches in a fixed order, so that a simulation can repeat a
+                            // run.
+                            biased;
+                            // The next iteration of the loop reads the new target.
+                            _ = target.changed() => target.mark_changed(),
+                            Some(done) = self.working.join_next(), if !self.working.is_empty() => {
+            self.on_done(done, self.now());
+            while let Some(done) = self.working.try_join_next() {
+            self.on_done(done, self.now());
+                                }
+                            }
+                            Some(done) = appending.next(), if !appending.is_empty() => {
+                                let now = self.now();
+            self.on_done(Ok(done), now);
+            while let Some(Some(done)) = appending.next().now_or_never() {
+            self.on_done(Ok(done), now);
+                                }
+                            }
+                            step = self.link.step() => {
+                                let now = self.now();
+                                if self.link.stepped(step, &mut self.machine, now) {
+                                    self.counts.answered(self.machine.streams());
+                                }
+                            }
+                            () = &mut timer, if timer_at.is_some() => {
+                                timer_at = None;
+                                self.machine.wake(self.now());
+                            }
+                        }
         }
     }
 
@@ -243,7 +256,8 @@ impl Fetching {
     fn discount_stuck(&mut self, now: Millis) -> Option<Millis> {
         if self.machine.is_full() {
             let table = &self.spec.table;
-            self.machine.discount(|id| table.get(id).is_some_and(|one| one.device().is_stuck()));
+            self.machine
+                .discount(|id| table.get(id).is_some_and(|replica| replica.device().is_stuck()));
         }
         self.machine.is_full().then_some(now + RECOUNT_MS)
     }
@@ -251,17 +265,17 @@ impl Fetching {
     /// Sends the questions that the fetcher's state machine has for the leader.
     fn ask_leader(&mut self) {
         self.ask_targets();
-        let astray = self.machine.take_astray();
-        if astray.is_empty() {
+        let out_of_range = self.machine.take_out_of_range();
+        if out_of_range.is_empty() {
             return;
         }
         match self.link.connection() {
             Some(connection) => {
-                let asking = ask_ranges(self.link.follower, connection.clone(), astray);
-                drop(self.working.spawn_local(asking));
+                let asking = ask_ranges(self.link.follower, connection.clone(), out_of_range);
+                self.working.spawn_local(asking);
             }
             None => {
-                for (id, followed) in astray {
+                for (id, followed) in out_of_range {
                     let lost = Err(ErrorCode::NetworkException);
                     self.machine.ranged(id, followed.leader_epoch, lost, self.now());
                 }
@@ -277,9 +291,9 @@ impl Fetching {
         }
         let Some(connection) = self.link.connection().cloned() else {
             let now = self.now();
-            moved
-                .iter()
-                .for_each(|one| self.machine.resume(one, Err(ErrorCode::NetworkException), now));
+            for partition in &moved {
+                self.machine.resume(partition, Err(ErrorCode::NetworkException), now);
+            }
             return;
         };
         let skips_copied = self.spec.config.load().follower_fetch_last_tiered_offset_enable();
@@ -287,7 +301,8 @@ impl Fetching {
         self.working.spawn_local(async move { Done::Targets(asking.await) });
     }
 
-    fn done(&mut self, done: Result<Done, JoinError>, now: Millis) {
+    /// Passes the result of finished work to the state machine, or starts its next step.
+    fn on_done(&mut self, done: Result<Done, JoinError>, now: Millis) {
         match done {
             Ok(Done::Job { id, epoch, result, pause }) => {
                 self.machine.done(id, epoch, result, pause, now);
@@ -332,8 +347,9 @@ impl Fetching {
     }
 }
 
-/// Runs a job of the state machine in the actor of its partition.
-async fn work(spec: Rc<FetcherSpec>, counts: Arc<FetcherCounts>, job: Job) -> Done {
+/// Runs a job of the state machine in the actor of its partition, and charges its records to the
+/// quota.
+async fn run_job(spec: Rc<FetcherSpec>, counts: Arc<FetcherCounts>, job: Job) -> Done {
     let Job { id, leader_epoch: epoch, task, errors } = job;
     let Some(replica) = spec.table.get(&id) else {
         let result = Err(Failure::Refused(ErrorCode::UnknownTopicOrPartition));
@@ -345,6 +361,7 @@ async fn work(spec: Rc<FetcherSpec>, counts: Arc<FetcherCounts>, job: Job) -> Do
         let result = Err(Failure::Refused(ErrorCode::KafkaStorageError));
         return Done::Job { id, epoch, result, pause: 0 };
     }
+
     // On a stalled disk, drop the fetched records instead of holding them in memory. They are fetched again later.
     let task = if replica.device().is_stalled() { Task::Locate } else { task };
     let bytes = match &task {
@@ -354,6 +371,7 @@ async fn work(spec: Rc<FetcherSpec>, counts: Arc<FetcherCounts>, job: Job) -> Do
         _ => None,
     };
     let result = change_log(&spec, &replica, task, epoch, errors).await;
+
     let pause = match (bytes, &result) {
         (Some(bytes), Ok(position)) => {
             counts.appended(bytes);
@@ -378,12 +396,14 @@ fn pause_after(spec: &FetcherSpec, replica: &Replica, bytes: usize) -> Millis {
     let throttled = &settings.config.follower_replication_throttled_replicas;
     let config = spec.config.load();
     // The topic's throttled replicas and the healer's list of moves are almost always empty.
-    let named = quota::names(throttled, replica.name.partition, config.node_id())
-        .then(|| config.follower_replication_throttled_rate());
+    let is_throttled = quota::names(throttled, replica.name.partition, config.node_id());
+    let throttled_rate = is_throttled.then(|| config.follower_replication_throttled_rate());
     let moves = config.healer_journal();
-    let rate = match named {
-        _ if healer_journal::moves_to(moves, &replica.name, config.node_id()) => {
-            config.healer_bytes_per_second().min(named.unwrap_or(i64::MAX))
+    let is_healer_move = healer_journal::moves_to(moves, &replica.name, config.node_id());
+
+    let rate = match throttled_rate {
+        _ if is_healer_move => {
+            config.healer_bytes_per_second().min(throttled_rate.unwrap_or(i64::MAX))
         }
         // A throttle list that is left without a rate would otherwise clear the quota debt of the healer's moves.
         Some(rate) if rate < i64::MAX || moves.is_empty() => rate,
@@ -402,7 +422,8 @@ fn waits_for_disk(task: &Task, settings: &LogSettings) -> bool {
     task.truncates() || task.deletes() || (writes && settings.syncs_records())
 }
 
-/// Runs a task on the log in the partition's actor. `errors` counts the partition's errors so far.
+/// Runs a task on the log in the partition's actor, syncs the log if that is due, and returns its
+/// new position. `errors` counts the partition's errors so far.
 async fn change_log(
     spec: &FetcherSpec,
     replica: &Arc<Replica>,
@@ -416,7 +437,7 @@ async fn change_log(
     } else {
         None
     };
-    // The records of a cut expire by its time, so a clock that is behind must not give that.
+    // Records that are cut expire by this time, so it must not come from a clock that is behind.
     let now = if task.truncates() || task.deletes() {
         spec.table.deletions().stamp(&spec.clock)
     } else {
@@ -424,14 +445,15 @@ async fn change_log(
     };
     let owner = replica.clone();
     let logs = spec.logs.clone();
-    let is_aside = repairs || waits_for_disk(&task, &replica.settings().log);
+    let is_blocking = repairs || waits_for_disk(&task, &replica.settings().log);
     let evicts = match &task {
         Task::Append { records, .. } => {
             evicting::kept_bytes(&spec.config.load()).map(|kept| (records.len(), kept))
         }
         _ => None,
     };
-    let work = move |log: &mut Log| {
+
+    let change = move |log: &mut Log| {
         // Checked here, because the leadership may have changed while the message waited.
         if !owner.follows(leader_epoch) {
             return Err(Failure::Outdated(owner.leader_epoch()));
@@ -446,26 +468,31 @@ async fn change_log(
             // Too few others are in sync by now, and writers wait for this replica. The next task ends the repair.
             return Err(Failure::Refused(ErrorCode::KafkaStorageError));
         }
+
         let start = log.log_start_offset();
         let done = carry_out(&owner, &logs, log, task, leader_epoch, now);
         let has_deleted = log.log_start_offset() > start;
         if has_deleted {
             logs.note(owner.log_dir(), &owner.name, || log.offsets());
         }
-        if let (Ok(_), Some((appended, kept))) = (&done, evicts) {
+        if done.is_ok()
+            && let Some((appended, kept)) = evicts
+        {
             evicting::after_append(&owner, log, appended, kept);
         }
-        let position = done.map_err(|error| failure(&owner, &error, errors))?;
+        let position = done.map_err(|error| report_failure(&owner, &error, errors))?;
         Ok((position, has_deleted, DueSync::begin(log, now)))
     };
-    let changed = if is_aside {
-        Box::pin(replica.with_log_blocking(work)).await
+
+    let changed = if is_blocking {
+        Box::pin(replica.with_log_blocking(change)).await
     } else {
-        replica.with_log(work).await
+        replica.with_log(change).await
     };
     let (position, has_deleted, sync) = changed.map_err(Failure::Refused)??;
+
     if let Some(sync) = sync {
-        sync.finish(replica, now).await.map_err(|error| failure(replica, &error, errors))?;
+        sync.finish(replica, now).await.map_err(|error| report_failure(replica, &error, errors))?;
     }
     if has_deleted {
         // The next fetch reports the new start, and the leader may then answer DeleteRecords. On a full disk the
@@ -476,20 +503,18 @@ async fn change_log(
 }
 
 /// Logs the error of a task: as a warning if it is the first of a series.
-fn failure(replica: &Replica, error: &Error, errors: u32) -> Failure {
+fn report_failure(replica: &Replica, error: &Error, errors: u32) -> Failure {
     let partition = &replica.name;
-    match errors {
-        0 => {
-            tracing::warn!(%partition, %error, "cannot apply the leader's response to a follower's log")
-        }
-        _ => {
-            tracing::debug!(%partition, %error, "cannot apply the leader's response to a follower's log")
-        }
+    if errors == 0 {
+        tracing::warn!(%partition, %error, "cannot apply the leader's response to a follower's log");
+    } else {
+        tracing::debug!(%partition, %error, "cannot apply the leader's response to a follower's log");
     }
     Failure::Refused(error.code())
 }
 
-/// Does a task, and tells the log directory of truncations.
+/// Does a task on the log, and passes its side effects on: the end of a repair and a failed write
+/// to the replica, and a truncation to the log directory.
 fn carry_out(
     replica: &Replica,
     logs: &LogManager,
@@ -505,10 +530,12 @@ fn carry_out(
     // `Locate` comes first and after each error, when the log directory may not know of the last truncation.
     let is_first = matches!(task, Task::Locate);
     let start = log.log_start_offset();
+
     let done = match follower_log::carry_out(log, task, leader_epoch, replica.history(), now) {
         Err(error @ Error::Corrupt(_)) if truncates => truncate_damaged(replica, log, error, now),
         done => done,
     };
+
     if repairs && log.repair_offset().is_none() {
         replica.repaired(done.is_ok());
     }
@@ -518,14 +545,17 @@ fn carry_out(
     if done.as_ref().is_err_and(Error::is_shortage) {
         replica.note_failed_write();
     }
-    let noted = match is_first || log.truncations() != truncations {
-        true if log.view().high_watermark() < committed => {
-            logs.cut(replica.log_dir(), &replica.name, log.offsets())
-        }
-        true => logs.truncated(replica.log_dir(), &replica.name, log.offsets()),
-        false => Ok(()),
+
+    let noted = if !is_first && log.truncations() == truncations {
+        Ok(())
+    } else if log.view().high_watermark() < committed {
+        logs.cut(replica.log_dir(), &replica.name, log.offsets())
+    } else {
+        logs.truncated(replica.log_dir(), &replica.name, log.offsets())
     };
-    done.and_then(|position| noted.map(|()| position))
+    let position = done?;
+    noted?;
+    Ok(position)
 }
 
 /// Asks the leader where the logs of these partitions begin and end.
@@ -541,9 +571,10 @@ async fn ask_ranges(
     };
     let answers = asked.await;
     let range = |id: &TopicIdPartition, followed: &Followed| match &answers {
-        Ok((earliest, latest)) => range_of((earliest, latest), id, followed),
+        Ok((earliest, latest)) => read_range(earliest, latest, id, followed),
         Err(_) => Err(ErrorCode::NetworkException),
     };
-    let ranges = partitions.iter().map(|(id, one)| (*id, one.leader_epoch, range(id, one)));
+    let ranges =
+        partitions.iter().map(|(id, followed)| (*id, followed.leader_epoch, range(id, followed)));
     Done::Ranges(ranges.collect())
 }

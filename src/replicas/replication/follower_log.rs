@@ -3,7 +3,8 @@
 //! Each function reports the position afterwards. A task that has no effect, though the leader has asked for one, is an
 //! error: the same fetch would lead to the same answer at once.
 //!
-//! Every cut goes through [`History::keeping`]. Records go without a copy only if remote storage has them.
+//! Every cut goes through [`History::keep_and_cut`]. Records go without a copy only if remote
+//! storage has them.
 
 use bytes::Bytes;
 
@@ -19,21 +20,28 @@ use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset};
 use vltava_protocol::wire::records::{BatchHeader, split};
 use vltava_runtime::faults;
 
-/// The position of a log. The leader learns from it that this replica has all records before its end. After a crash
-/// some may be missing, so the end is before them. During a repair it is before the next damaged record. A log that
-/// lacks its oldest records first asks for those.
+/// Returns the position from which a follower fetches next. The leader learns from it that this
+/// replica has all records before its end, so that end is not always the log's:
+///
+/// * A log that lacks its oldest records first asks for those.
+/// * During a repair, the end is before the next damaged record.
+/// * After a crash, it is before the records that may be missing.
+/// * In a log from an abandoned history, it is before the last batch, which must be compared.
 pub(crate) fn position(log: &Log) -> Position {
     let start = log.log_start_offset();
     let unconfirmed = log.unconfirmed();
     if let Some(end) = log.asked_start() {
         return Position { start, end, is_doubtful: true, ..Position::default() };
     }
-    let end = match log.repair_offset() {
-        Some(damaged) => damaged,
-        None => match log.gap() {
-            Some(gap) => gap.max(log.local_start_offset()),
-            None => unconfirmed.map_or(log.log_end_offset(), |last| last.base_offset.max(start)),
-        },
+
+    let end = if let Some(damaged) = log.repair_offset() {
+        damaged
+    } else if let Some(gap) = log.gap() {
+        gap.max(log.local_start_offset())
+    } else if let Some(last) = unconfirmed {
+        last.base_offset.max(start)
+    } else {
+        log.log_end_offset()
     };
     Position {
         start,
@@ -58,15 +66,17 @@ fn last_epoch(log: &Log, end: Offset) -> LeaderEpoch {
     if log.log_start_offset() == end {
         return NONE;
     }
+
     // Deleted records may reappear after a crash, but not their epochs. If the log is then truncated below the first
     // known epoch, only the batches show the epoch that the leader must compare.
-    let last = view.read(end - 1, 0, true, end).ok().and_then(|found| found.to_vec().ok());
+    let last = view.read(end - 1, 0, true, end).ok().and_then(|read| read.to_vec().ok());
     let bytes = last.unwrap_or_default();
     let batch = split(&bytes).next().and_then(Result::ok);
     batch.map_or(NONE, |batch| batch.header().partition_leader_epoch)
 }
 
-/// Does one task for the leader of `leader_epoch`. With `flush.messages=1` the caller makes the records durable.
+/// Does one task for the leader of `leader_epoch`, and returns the log's new position. With
+/// `flush.messages=1` the caller makes the records durable.
 ///
 /// # Errors
 /// Those of the log, and `UNKNOWN_SERVER_ERROR` for a task without effect.
@@ -77,19 +87,25 @@ pub(crate) fn carry_out(
     history: History,
     now: Millis,
 ) -> Result<Position, Error> {
-    log.ask_for_start(leader_epoch, !history.is_complete && log.view().missing_start().is_some());
+    let lacks_oldest_records = !history.is_complete && log.view().missing_start().is_some();
+    log.ask_for_start(leader_epoch, lacks_oldest_records);
     let before = position(log);
-    let start = LeaderStart::of(&task, history, now);
+    let start = LeaderStart::from_task(&task, history, now);
+
+    // While the log asks for its missing start, or is being repaired, the answer is only about
+    // that.
     if log.asked_start().is_some() && matches!(task, Task::Append { .. } | Task::Realign(_)) {
-        return start.settle(log).map(|()| position(log));
+        start.settle(log)?;
+        return Ok(position(log));
     }
     if log.repair_offset().is_some() && !matches!(task, Task::Locate) {
-        let repaired = repair(log, task, &before, start);
-        if repaired.is_err() {
+        if let Err(error) = repair(log, task, &before, start) {
             log.stop_repair();
+            return Err(error);
         }
-        return repaired.map(|()| position(log));
+        return Ok(position(log));
     }
+
     match task {
         Task::Locate if faults::is_planted("truncated-to-high-watermark") => {
             log.truncate_to(before.high_watermark, now)?;
@@ -113,13 +129,16 @@ pub(crate) fn carry_out(
             truncate(log, offset, history, now)?;
         }
         Task::Realign(_) => realign(log, before.end, start, leader_epoch)?,
+        // The log has changed since remote storage was asked.
         Task::Begin { after, .. } if (before.end, before.epoch) != (after.end, after.epoch) => {}
         Task::Begin { beginning, .. } => begin(log, *beginning, now)?,
     }
     Ok(position(log))
 }
 
-/// Appends the leader's `records` at the position `before`, unless they show that the log must be cut first.
+/// Appends the leader's `records` at the position `before`, and adopts the leader's offsets. If the
+/// answer shows that records of this log may differ from the leader's, they are cut instead, and
+/// fetched again.
 fn follow(
     log: &mut Log,
     before: &Position,
@@ -136,6 +155,7 @@ fn follow(
         Some(_) => {}
         None => log.trust()?,
     }
+
     if before.is_doubtful {
         cut_doubtful(log, before, history, now)?;
     }
@@ -145,13 +165,21 @@ fn follow(
     if has_unproven_tail(log, records, leader, leader_epoch, history) {
         return cut_unproven_tail(log, history, now);
     }
+
     if !records.is_empty() {
         let gap = gap_in(log, records, leader, leader_epoch, history, now);
-        if let Some(from) = gap.filter(|_| log.size() > 0).and_then(|it| it.fetch_again_from()) {
+        if let Some(gap) = gap
+            && log.size() > 0
+            && let Some(from) = gap.fetch_again_from()
+        {
             return fetch_again(log, from, history, now);
         }
+
         let complete_from = gap.map_or(0, |gap| gap.inherited(log.view().complete_from()));
-        log.before_copying(complete_from, leader.removals.map_or(0, |it| it.compacted_to))?;
+        log.before_copying(
+            complete_from,
+            leader.removals.map_or(0, |removals| removals.compacted_to),
+        )?;
         let end = log.log_end_offset();
         // If the append fails, still adopt the leader's log start: on a full disk only deletion frees space.
         append(log, records, leader_epoch, now).inspect_err(|_| drop(start.adopt(log)))?;
@@ -159,11 +187,14 @@ fn follow(
             return Err(without_effect("no record was appended"));
         }
     }
-    adopt(log, leader, start).map(|()| position(log))
+
+    adopt(log, leader, start)?;
+    Ok(position(log))
 }
 
-/// Compares the `last` batch of a log from an abandoned history with the leader's `records` at that offset. If both are
-/// the same, one leader has written them, and the logs are equal up to there.
+/// Compares the `last` batch of a log from an abandoned history with the leader's `records` at that
+/// offset. If both are the same, one leader has written them, and the logs are equal up to there.
+/// Otherwise the batch is cut, with its whole epoch if the leader has used that for other records.
 fn confirm(
     log: &mut Log,
     last: &BatchHeader,
@@ -172,27 +203,28 @@ fn confirm(
     history: History,
     now: Millis,
 ) -> Result<Position, Error> {
-    let other = split(records).next().and_then(Result::ok).map(|batch| *batch.header());
+    let leader_batch = split(records).next().and_then(Result::ok).map(|batch| *batch.header());
     let epoch = last.partition_leader_epoch;
-    let offset = match other.filter(|other| other.partition_leader_epoch == epoch) {
-        Some(other) if is_same_batch(last, &other, log.settings().compact) => {
-            return log.trust().map(|()| position(log));
+    let mut cut_from = last.base_offset;
+    match leader_batch {
+        Some(leader_batch) if leader_batch.partition_leader_epoch == epoch => {
+            if is_same_batch(last, &leader_batch, log.settings().compact) {
+                log.trust()?;
+                return Ok(position(log));
+            }
+            // Two leaders have used the epoch.
+            if let Some(entry) =
+                log.view().epochs().entries().iter().find(|entry| entry.epoch == epoch)
+            {
+                cut_from = cut_from.min(entry.start_offset);
+            }
         }
-        // Two leaders have used the epoch.
-        Some(_) => log
-            .view()
-            .epochs()
-            .entries()
-            .iter()
-            .find(|it| it.epoch == epoch)
-            .map(|it| it.start_offset),
         // The response had no room for this partition.
-        None if other.is_none() && leader.high_watermark > last.base_offset => {
-            return Ok(position(log));
-        }
-        None => None,
-    };
-    truncate(log, offset.unwrap_or(last.base_offset).min(last.base_offset), history, now)?;
+        None if leader.high_watermark > last.base_offset => return Ok(position(log)),
+        _ => {}
+    }
+
+    truncate(log, cut_from, history, now)?;
     Ok(position(log))
 }
 
@@ -207,7 +239,7 @@ fn cut_doubtful(
         "records are damaged or missing: fetching everything from there again");
     // Retention may have removed all records from the damaged offset on in the meantime.
     if before.end < log.log_end_offset() {
-        history.keeping(log, (before.end, Cut::Refetch), now, |log| {
+        history.keep_and_cut(log, before.end, Cut::Refetch, now, |log| {
             if before.end == before.start {
                 // Avoids searching for the start offset in a batch that may be damaged.
                 log.truncate_fully_and_start_at(before.start, now)
@@ -252,11 +284,13 @@ fn has_unproven_tail(
     if log.view().high_watermark() >= end {
         return false;
     }
+
     let first = split(records).next().and_then(Result::ok);
     let skips_offsets = first.as_ref().is_some_and(|batch| batch.header().base_offset > end);
     if !log.settings().compact && !skips_offsets {
         return false;
     }
+
     let next_epoch = first.map_or(leader_epoch, |batch| batch.header().partition_leader_epoch);
     // A leader that has just started has an old high watermark. But a follower cannot get in sync before it has reached
     // the leader's epoch. Only the first answer counts: later ones would cut the same records for ever.
@@ -272,7 +306,7 @@ fn cut_unproven_tail(log: &mut Log, history: History, now: Millis) -> Result<Pos
     let offset = log.view().high_watermark();
     tracing::info!(partition = %log.topic_partition(), offset, end = log.log_end_offset(),
         "fetching the uncommitted records of a compacted log again");
-    match history.keeping(log, (offset, Cut::Refetch), now, |log| cut(log, offset, now)) {
+    match history.keep_and_cut(log, offset, Cut::Refetch, now, |log| cut(log, offset, now)) {
         Err(Error::Corrupt(_)) if !log.is_failed() => cut_last_segment(log, history, now),
         done => done.map(|()| position(log)),
     }
@@ -290,7 +324,12 @@ fn gap_in(
     let end = log.log_end_offset();
     // Compaction removes only committed records.
     let has_committed = history.is_complete && end >= leader.high_watermark;
-    let gaps_end = end_of_gaps(records, end).filter(|_| !has_committed)?;
+
+    let gaps_end = end_of_gaps(records, end)?;
+    if has_committed {
+        return None;
+    }
+
     let first_copy = log.first_copy().filter(|(epoch, _)| *epoch == leader_epoch);
     Some(Gap {
         end,
@@ -298,7 +337,9 @@ fn gap_in(
         compacted_to: log.view().compacted_to(),
         open_before_leader: log.open_before_leader(leader_epoch),
         complete_from: leader.complete_from,
-        is_stored: leader.removals.is_some_and(|it| log.settings().compact || it.compacted_to > 0),
+        is_stored: leader
+            .removals
+            .is_some_and(|removals| log.settings().compact || removals.compacted_to > 0),
         high_watermark: leader.high_watermark,
         copied_ms: first_copy.map(|(_, began)| now - began),
         age_ms: log.age_of_next(now),
@@ -317,15 +358,18 @@ fn fetch_again(
         // It may be elected. But it lacks committed records, so the metadata is about to change.
         return Err(without_effect("the replica is in sync, and may have missed tombstones"));
     }
+
     let start = log.log_start_offset();
     if from > start {
-        history.keeping(log, (from, Cut::Refetch), now, |log| cut(log, from, now))?;
+        history.keep_and_cut(log, from, Cut::Refetch, now, |log| cut(log, from, now))?;
         return Ok(position(log));
     }
+
     tracing::warn!(partition = %log.topic_partition(), end = log.log_end_offset(),
         "the leader may have removed tombstones or markers that this replica has not seen: copying the log anew");
-    let all = (start, Cut::Compacted);
-    history.keeping(log, all, now, |log| log.truncate_fully_and_start_at(start, now))?;
+    history.keep_and_cut(log, start, Cut::Compacted, now, |log| {
+        log.truncate_fully_and_start_at(start, now)
+    })?;
     Ok(position(log))
 }
 
@@ -357,6 +401,7 @@ fn repair(log: &mut Log, task: Task, before: &Position, start: LeaderStart) -> R
     }
 }
 
+/// Empties the log, and lets it begin after a remote segment.
 fn begin(log: &mut Log, beginning: Beginning, now: Millis) -> Result<(), Error> {
     let Beginning { log_start, offset, epochs, producers } = beginning;
     tracing::info!(partition = %log.topic_partition(), end = log.log_end_offset(), offset, log_start,
@@ -369,6 +414,7 @@ fn without_effect(what: &str) -> Error {
     ApiError::new(ErrorCode::UnknownServerError, text).into()
 }
 
+/// Appends the leader's batches. If every append must be synced, the sync is left to the caller.
 fn append(
     log: &mut Log,
     records: &Bytes,
@@ -385,38 +431,43 @@ fn append(
     {
         log.truncate_fully_and_start_at(first.header().base_offset, now)?;
     }
-    match log.settings().syncs_each() {
-        true => log.append_unsynced(records, leader_epoch, now).map(drop),
-        false => log.append_as_follower(records, leader_epoch, now).map(drop),
+
+    if log.settings().syncs_each() {
+        log.append_unsynced(records, leader_epoch, now)?;
+    } else {
+        log.append_as_follower(records, leader_epoch, now)?;
     }
+    Ok(())
 }
 
 /// Adopts the leader's high watermark and log start offset, as far as this log reaches.
 fn adopt(log: &mut Log, leader: LeaderOffsets, start: LeaderStart) -> Result<(), Error> {
-    let known = log.view().high_watermark();
+    let current = log.view().high_watermark();
     let committed = leader.high_watermark.min(log.log_end_offset());
     // A new leader may report a lower high watermark for a while. Records that were committed stay committed.
-    if committed > known {
+    if committed > current {
         log.set_high_watermark(committed);
     }
     start.adopt(log)
 }
 
-/// The offset at which a log that ends at `end` is cut, so that it agrees with a leader in which `diverging` is the end
-/// of the largest epoch that is not above the follower's last (KIP-279, KIP-595).
+/// Returns the offset at which a log that ends at `end` must be cut to agree with its leader.
+/// `diverging` is where, in the leader's log, the largest epoch ends that is not above the
+/// follower's last one (KIP-279, KIP-595).
 pub(crate) fn truncation(epochs: &Epochs, end: Offset, diverging: EpochEnd) -> Offset {
     let offset = match epochs.end_offset_for(diverging.epoch, end) {
         // Both logs have the epoch: they agree up to the end of the shorter one.
-        Some((epoch, own)) if epoch == diverging.epoch => own.min(diverging.end),
+        Some((epoch, own_end)) if epoch == diverging.epoch => own_end.min(diverging.end),
         // Only the leader has the epoch. The next fetch names the previous epoch, and the leader compares again.
-        Some((_, own)) => own,
+        Some((_, own_end)) => own_end,
         None => diverging.end,
     };
     offset.min(end)
 }
 
+/// Cuts the records from `offset` on, which the leader lacks, and keeps a copy of them.
 fn truncate(log: &mut Log, offset: Offset, history: History, now: Millis) -> Result<(), Error> {
-    history.keeping(log, (offset, Cut::Diverged), now, |log| cut(log, offset, now))
+    history.keep_and_cut(log, offset, Cut::Diverged, now, |log| cut(log, offset, now))
 }
 
 fn cut(log: &mut Log, offset: Offset, now: Millis) -> Result<(), Error> {
@@ -440,7 +491,8 @@ pub(crate) fn cut_last_segment(
     for offset in bases.filter(|base| *base < end) {
         tracing::warn!(partition = %log.topic_partition(), offset, end,
             "a damaged batch blocks a truncation: truncating further, and fetching those records again");
-        match history.keeping(log, (offset, Cut::Refetch), now, |log| log.truncate_to(offset, now))
+        match history
+            .keep_and_cut(log, offset, Cut::Refetch, now, |log| log.truncate_to(offset, now))
         {
             // The damage is in an earlier segment.
             Err(Error::Corrupt(_)) if !log.is_failed() => {}

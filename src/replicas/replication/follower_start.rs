@@ -21,8 +21,9 @@ pub(super) struct LeaderStart {
 }
 
 impl LeaderStart {
-    /// The start that a task names. That of other tasks is 0, which moves nothing.
-    pub(super) const fn of(task: &Task, history: History, now: Millis) -> Self {
+    /// The leader's start that `task` names. For a task that names none it is 0, which moves
+    /// nothing.
+    pub(super) const fn from_task(task: &Task, history: History, now: Millis) -> Self {
         let (offset, reasons, end) = match task {
             Task::Append { leader, .. } => (leader.start, leader.removals, leader.high_watermark),
             Task::Realign(leader) => (leader.start, leader.removals, leader.end),
@@ -41,17 +42,21 @@ impl LeaderStart {
             match log.keep_outside(start, Offset::MAX, kind, self.now) {
                 // On a full disk only deletion frees space.
                 Err(error) if kind == Kind::Tail && error.is_disk_full() => {}
-                kept => drop(kept?),
+                Err(error) => return Err(error),
+                Ok(_) => {}
             }
         }
         self.move_to(log, start)
     }
 
+    /// Moves the log's start to `start`, and records how much of that a command has ordered.
     fn move_to(self, log: &mut Log, start: Offset) -> Result<(), Error> {
         // If this replica leads next, its followers must get the same reasons.
-        let is_ordered = !log.settings().only_compacts();
-        let ordered =
-            self.reasons.map_or(if is_ordered { start } else { 0 }, |it| it.ordered_start);
+        let ordered = match self.reasons {
+            Some(reasons) => reasons.ordered_start,
+            None if log.settings().only_compacts() => 0,
+            None => start,
+        };
         log.delete_records(ordered.min(start))?;
         log.advance_start(start)
     }
@@ -62,17 +67,19 @@ impl LeaderStart {
         self.begin_anew(log, why)
     }
 
-    /// Ends the doubt of a log that lacks its oldest records: it is emptied if the leader has any of them.
+    /// Handles the leader's answer for a log that lacks its oldest records. If the leader has any
+    /// of them, the log is emptied and copied anew. Otherwise it takes over the leader's reasons
+    /// for its start.
     pub(super) fn settle(self, log: &mut Log) -> Result<(), Error> {
-        let own = log.view().removals();
-        if (0..own.start).contains(&self.offset) && !self.history.is_complete {
-            tracing::warn!(partition = %log.topic_partition(), from = self.offset, start = own.start,
+        let removals = log.view().removals();
+        if (0..removals.start).contains(&self.offset) && !self.history.is_complete {
+            tracing::warn!(partition = %log.topic_partition(), from = self.offset, start = removals.start,
                 "the leader has the records that are missing before the start: copying the log anew");
             self.begin_anew(log, Cut::Whole(Kind::Tail))?;
         } else {
             log.explain_start(explained_start(
-                own.start,
-                own.explained_start,
+                removals.start,
+                removals.explained_start,
                 self.offset,
                 self.reasons,
             ))?;
@@ -84,23 +91,16 @@ impl LeaderStart {
     /// Makes the log an empty one that begins at the start, for the same reasons as the leader's.
     pub(super) fn begin_anew(self, log: &mut Log, why: Cut) -> Result<(), Error> {
         let empty = |log: &mut Log| log.truncate_fully_and_start_at(self.offset, self.now);
-        self.history.keeping(log, (log.log_start_offset(), why), self.now, empty)?;
+        self.history.keep_and_cut(log, log.log_start_offset(), why, self.now, empty)?;
         self.move_to(log, self.offset)?;
         log.explain_start(adopted_start(self.offset, self.reasons))
     }
 
-    /// The kind of folder that keeps the records before `end`; none if they may be deleted.
+    /// Returns the kind of folder that keeps the records before `end`, or `None` if they may be
+    /// deleted.
     fn kind_for(self, log: &Log, end: Offset) -> Option<Kind> {
-        let own = || match log.would_retain(end, self.end, self.now) {
-            // A mirror follows its source's start, and its leader keeps what needs keeping.
-            _ if self.history.is_mirrored => OwnRules::Delete,
-            false => OwnRules::Delete,
-            true if log.settings().only_compacts() => OwnRules::KeepAll,
-            true if log.settings().tier.is_some_and(|tier| tier.is_copying) => OwnRules::KeepTiered,
-            true => OwnRules::Keep,
-        };
         let partition = log.topic_partition();
-        match fate(end, self.reasons, own) {
+        match fate(end, self.reasons, || self.own_rules(log, end)) {
             Fate::Deleted => None,
             Fate::Delayed => {
                 tracing::warn!(%partition, start = self.offset,
@@ -112,6 +112,21 @@ impl LeaderStart {
                     "the leader lacks its oldest records for no known reason, so they are set aside: see docs/recovery.md");
                 Some(Kind::Aside)
             }
+        }
+    }
+
+    /// What the follower's own settings would do with its records before `end`.
+    fn own_rules(self, log: &Log, end: Offset) -> OwnRules {
+        let would_retain = log.would_retain(end, self.end, self.now);
+        // A mirror follows its source's start, and its leader keeps what needs keeping.
+        if !would_retain || self.history.is_mirrored {
+            OwnRules::Delete
+        } else if log.settings().only_compacts() {
+            OwnRules::KeepAll
+        } else if log.settings().tier.is_some_and(|tier| tier.is_copying) {
+            OwnRules::KeepTiered
+        } else {
+            OwnRules::Keep
         }
     }
 }

@@ -96,7 +96,7 @@ impl Cluster {
     /// Any replica may lead, whatever it lacks.
     fn elect(&mut self, leader: usize) {
         self.leader = leader;
-        self.epoch = self.epoch + 1;
+        self.epoch += 1;
         for (at, broker) in self.brokers.iter_mut().enumerate() {
             let leads = at == leader;
             broker.log.view().set_leader(leads, self.epoch);
@@ -142,7 +142,7 @@ impl Cluster {
             };
             machine.done(job.id, job.leader_epoch, result, 0, now);
         }
-        for (id, followed) in machine.take_astray() {
+        for (id, followed) in machine.take_out_of_range() {
             let range = LeaderRange {
                 start: view.log_start_offset(),
                 end: view.log_end_offset(),

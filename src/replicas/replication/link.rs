@@ -42,6 +42,7 @@ pub(super) enum Step {
     Rested,
 }
 
+/// An operation of a link that has not ended yet.
 type Stepping = Pin<Box<dyn Future<Output = Step>>>;
 
 /// The age at which a request is abandoned for a new partition. It doubles while none is answered: the leader may be
@@ -61,13 +62,14 @@ pub(super) struct Link {
     pub follower: Follower,
     address: String,
     connection: Option<Arc<Connection>>,
+    /// The operation that the link waits for: connecting, the oldest request, or a backoff.
     stepping: Option<Stepping>,
     /// The time of the request under way.
     asked_at: Option<Millis>,
     /// The later requests of a stream, with their times. The timeout of each begins when it is the oldest.
     behind: VecDeque<(Stepping, Millis)>,
     /// Whether the leader can stream.
-    is_able: bool,
+    leader_can_stream: bool,
     pace: Pace,
     /// Failures since the last answer.
     failures: u32,
@@ -83,33 +85,28 @@ impl Link {
         broker_epoch: Arc<dyn Fn() -> i64 + Send + Sync>,
         route: Route,
     ) -> Self {
-        let follower = Follower::of(&config.load());
-        let address = String::new();
-        let connection = None;
-        let stepping = None;
-        let asked_at = None;
-        let failures = 0;
+        let follower = Follower::from_config(&config.load());
         Self {
             id,
             config,
             broker_epoch,
             route,
             follower,
-            address,
-            connection,
-            stepping,
-            asked_at,
+            address: String::new(),
+            connection: None,
+            stepping: None,
+            asked_at: None,
             behind: VecDeque::new(),
-            is_able: false,
+            leader_can_stream: false,
             pace: Pace::default(),
-            failures,
+            failures: 0,
             overtaken: 0,
         }
     }
 
     /// Switches to the target's address, unless that is the current one.
     pub(crate) fn turn_to(&mut self, target: &Target, machine: &mut Machine) {
-        self.is_able = target.streams;
+        self.leader_can_stream = target.streams;
         if self.address != target.address {
             self.address.clone_from(&target.address);
             self.failures = 0;
@@ -131,6 +128,7 @@ impl Link {
         machine.unanswered();
     }
 
+    /// The number of requests that the leader has not answered yet.
     fn under_way(&self) -> usize {
         usize::from(self.asked_at.is_some()) + self.behind.len()
     }
@@ -138,21 +136,26 @@ impl Link {
     /// The round trip from which the link streams; none if it never does.
     fn stream_min_ms(&self) -> Option<Millis> {
         let min_ms = self.config.load().replica_stream_min_round_trip_ms();
-        (self.is_able && min_ms >= 0).then_some(min_ms.into())
+        (self.leader_can_stream && min_ms >= 0).then_some(min_ms.into())
     }
 
-    fn open(&self) -> Option<Arc<Connection>> {
-        self.connection.as_ref().filter(|one| one.is_open() && !one.is_late()).cloned()
+    /// The connection, if it can take another request.
+    fn usable_connection(&self) -> Option<Arc<Connection>> {
+        self.connection
+            .as_ref()
+            .filter(|connection| connection.is_open() && !connection.is_late())
+            .cloned()
     }
 
     /// Ends a stream that must not go on.
-    fn review(&mut self, machine: &mut Machine, now: Millis) {
-        let is_unfit = || !self.pace.is_long(self.stream_min_ms()) || self.open().is_none();
-        let doubt = machine.take_doubt();
-        if doubt.is_some() || (machine.streams() && is_unfit()) {
-            self.pace.doubted(now);
+    fn end_unfit_stream(&mut self, machine: &mut Machine, now: Millis) {
+        let is_unfit =
+            || !self.pace.is_long(self.stream_min_ms()) || self.usable_connection().is_none();
+        let stop_reason = machine.take_stop_reason();
+        if stop_reason.is_some() || (machine.streams() && is_unfit()) {
+            self.pace.interrupted(now);
             if machine.streams() {
-                let why = doubt.unwrap_or("the connection is closed, late, or fast enough");
+                let why = stop_reason.unwrap_or("the connection is closed, late, or fast enough");
                 tracing::debug!(leader = self.id.0, why, "ending the stream of a leader");
                 self.give_up(machine);
             }
@@ -175,17 +178,21 @@ impl Link {
 
     /// The time at which the request under way is given up; none if there is no new partition.
     fn overtaken_at(&self, machine: &Machine) -> Option<Millis> {
-        let asked_at = self.asked_at.filter(|_| machine.has_new())?;
+        let asked_at = self.asked_at?;
+        if !machine.has_new() {
+            return None;
+        }
         Some(asked_at + overtaken_after_ms(machine.partition_count(), self.overtaken))
     }
 
     /// Begins the link's next operation (connect, fetch or backoff), unless one is pending.
     pub(crate) fn proceed(&mut self, machine: &mut Machine, now: Millis) {
-        self.review(machine, now);
+        self.end_unfit_stream(machine, now);
         if self.overtaken_at(machine).is_some_and(|deadline| deadline <= now) {
             self.overtaken += 1;
             self.disconnect(machine);
         }
+
         let waits = if machine.streams() {
             self.deadline(machine).is_none_or(|due| now < due)
         } else {
@@ -194,7 +201,8 @@ impl Link {
         if waits {
             return;
         }
-        let Some(connection) = self.open() else {
+
+        let Some(connection) = self.usable_connection() else {
             self.disconnect(machine);
             let address = self.address.clone();
             let settings = self.settings();
@@ -203,6 +211,7 @@ impl Link {
             }));
             return;
         };
+
         if (machine.streams() || machine.may_fetch(now))
             && let Err(error) = self.fetch(&connection, machine, now)
         {
@@ -211,6 +220,8 @@ impl Link {
         }
     }
 
+    /// Sends the next fetch request: an ordinary one, a probe of the round trip, or a part of a
+    /// stream.
     fn fetch(
         &mut self,
         connection: &Connection,
@@ -221,9 +232,10 @@ impl Link {
         if broker_epoch < 0 {
             // Without a broker epoch, the leader could not tell this incarnation of the broker from an earlier one.
             self.give_up(machine);
-            self.rest(REGISTRATION_MS);
+            self.back_off(REGISTRATION_MS);
             return Ok(());
         }
+
         let version = connection.version_up_to::<FetchRequest>(FETCH_VERSION_MAX)?;
         let mut wait_ms = Millis::from(self.follower.max_wait_ms);
         if !machine.streams() {
@@ -234,43 +246,49 @@ impl Link {
                 Next::Stream => machine.begin_stream(),
             }
         }
+
         let mut request = self.follower.fetch(machine.request(), wait_ms, broker_epoch, version);
         if machine.streams() {
             request.max_bytes = request.max_bytes.min(RESPONSE_BYTES_MAX);
             stream::join(&mut request, u8::try_from(self.under_way()).unwrap_or(u8::MAX));
         }
+
         let answer = connection.start(&request, version)?;
         let answered: Stepping = Box::pin(async move { Step::Answered(answer.wait().await) });
         self.pace.asked(now);
-        match self.stepping {
-            Some(_) => self.behind.push_back((answered, now)),
-            None => (self.stepping, self.asked_at) = (Some(answered), Some(now)),
+        if self.stepping.is_some() {
+            self.behind.push_back((answered, now));
+        } else {
+            self.stepping = Some(answered);
+            self.asked_at = Some(now);
         }
         Ok(())
     }
 
+    /// The settings of a new connection to the leader.
     fn settings(&self) -> vltava_client::Settings {
         let config = self.config.load();
         let timeout_ms = config.replica_socket_timeout_ms();
+        // Unless configured, let the OS size the buffer: Kafka's 64 KiB allows only 64 MB/s at 1 ms
+        // RTT.
+        let receive = if config.originals().contains_key("replica.socket.receive.buffer.bytes") {
+            u32::try_from(config.replica_socket_receive_buffer_bytes()).ok()
+        } else {
+            None
+        };
         vltava_client::Settings {
             client_id: format!("broker-{}-fetcher-{}", config.node_id(), self.id.1),
             connect_timeout_ms: CONNECT_MS,
             in_flight_max: UNDER_WAY_MAX,
             request_timeout_ms: u64::try_from(timeout_ms).unwrap_or(30_000),
-            buffers: Buffers {
-                // Unless configured, let the OS size the buffer: Kafka's 64 KiB allows only 64 MB/s at 1 ms RTT.
-                receive: u32::try_from(config.replica_socket_receive_buffer_bytes()).ok().filter(
-                    |_| config.originals().contains_key("replica.socket.receive.buffer.bytes"),
-                ),
-                ..Buffers::default()
-            },
+            buffers: Buffers { receive, ..Buffers::default() },
             route: self.route.clone(),
             is_local: true,
             ..vltava_client::Settings::default()
         }
     }
 
-    fn rest(&mut self, pause_ms: Millis) {
+    fn back_off(&mut self, pause_ms: Millis) {
         let pause = Duration::from_millis(pause_ms.unsigned_abs());
         self.stepping = Some(Box::pin(async move {
             tokio::time::sleep(pause).await;
@@ -281,12 +299,15 @@ impl Link {
     /// Backs off after a failure: the next attempt may fail at once for the same reason.
     fn failed(&mut self, why: &str) {
         let (leader, number) = self.id;
-        match self.failures {
-            0 => tracing::info!(leader, number, why, "cannot fetch from a leader; retrying"),
-            _ => tracing::debug!(leader, number, why, "cannot fetch from a leader; retrying"),
+        if self.failures == 0 {
+            tracing::info!(leader, number, why, "cannot fetch from a leader; retrying");
+        } else {
+            tracing::debug!(leader, number, why, "cannot fetch from a leader; retrying");
         }
         let longest_ms = Millis::from(self.config.load().replica_fetch_backoff_ms());
-        self.rest(Backoff::new(FIRST_PAUSE_MS, longest_ms).after(self.failures.min(10)).delay_ms());
+        self.back_off(
+            Backoff::new(FIRST_PAUSE_MS, longest_ms).after(self.failures.min(10)).delay_ms(),
+        );
         self.failures += 1;
     }
 
@@ -302,6 +323,7 @@ impl Link {
     pub(crate) fn stepped(&mut self, step: Step, machine: &mut Machine, now: Millis) -> bool {
         let asked_at = self.asked_at;
         (self.stepping, self.asked_at) = self.behind.pop_front().unzip();
+
         match step {
             Step::Rested => {}
             Step::Connected(Ok(connection)) => self.connection = Some(connection),
@@ -312,9 +334,11 @@ impl Link {
             }
             Step::Answered(Ok(response)) => {
                 self.overtaken = 0;
-                asked_at.inspect(|asked_at| self.pace.answered(now - asked_at));
+                if let Some(asked_at) = asked_at {
+                    self.pace.answered(now - asked_at);
+                }
                 let answered = machine.answered(response, now);
-                self.review(machine, now);
+                self.end_unfit_stream(machine, now);
                 match answered {
                     Ok(()) => self.failures = 0,
                     // The session is gone: the next request begins another.

@@ -33,7 +33,7 @@ use super::position::{
 use super::session::{Asked, Outline, Session};
 use vltava_protocol::backoff::Backoff;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{LeaderEpoch, Millis, Offset, TopicIdPartition};
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset, TopicId, TopicIdPartition};
 use vltava_protocol::wire::messages::fetch::{
     FetchResponse, FetchableTopicResponse, PartitionData,
 };
@@ -76,6 +76,7 @@ enum Phase {
     Outdated,
 }
 
+/// A partition that the fetcher follows.
 #[derive(Debug)]
 struct Partition {
     followed: Followed,
@@ -100,18 +101,23 @@ pub(super) struct Machine {
     session: Session,
     /// The partitions that may differ from those that the session knows.
     changed: BTreeSet<TopicIdPartition>,
+    /// The partitions in [`Phase::Delayed`], by the time of their retry.
     delayed: BTreeSet<(Millis, TopicIdPartition)>,
     jobs: Vec<Job>,
     /// The partitions whose range the leader must be asked for.
-    astray: Vec<TopicIdPartition>,
+    out_of_range: Vec<TopicIdPartition>,
     /// The partitions whose next records are in remote storage.
     moved: Vec<Moved>,
+    /// The number of requests that have been sent.
     round: Round,
-    /// The number of busy or writing partitions. `awaited` counts those that became so since the last fetch request.
+    /// The number of busy or writing partitions.
     busy: usize,
+    /// How many of them became so since the last fetch request. The next one waits a moment for
+    /// these.
     awaited: usize,
     /// The number of partitions that are appending records, by the fetch request that brought the records.
     writing: BTreeMap<Round, usize>,
+    /// The number of partitions in [`Phase::Ready`].
     ready: usize,
     /// Whether a new partition has become ready since the last request.
     has_new: bool,
@@ -124,7 +130,7 @@ pub(super) struct Machine {
     backoff_ms: Millis,
     stream: Option<stream::Stream>,
     /// The first event that rules out a stream.
-    doubt: stream::Doubt,
+    stop_reason: stream::StopReason,
 }
 
 impl Machine {
@@ -135,19 +141,20 @@ impl Machine {
 
     /// Follows exactly these partitions from now on. A partition with another leader epoch starts over.
     pub(crate) fn assign(&mut self, assignment: &Assignment, now: Millis) {
-        let known = self.partitions.keys().copied();
-        let gone: Vec<_> = known.filter(|id| !assignment.contains_key(id)).collect();
+        let gone: Vec<_> =
+            self.partitions.keys().copied().filter(|id| !assignment.contains_key(id)).collect();
         for id in gone {
             self.enter(id, Phase::Outdated);
             self.partitions.remove(&id);
         }
+
         for (&id, followed) in assignment {
             match self.partitions.get_mut(&id) {
-                Some(known) if known.followed == *followed => continue,
-                Some(known) => {
-                    known.followed = followed.clone();
-                    known.errors = 0;
-                    known.is_new = true;
+                Some(partition) if partition.followed == *followed => continue,
+                Some(partition) => {
+                    partition.followed = followed.clone();
+                    partition.errors = 0;
+                    partition.is_new = true;
                 }
                 None => self.add(id, followed.clone()),
             }
@@ -156,15 +163,16 @@ impl Machine {
     }
 
     fn add(&mut self, id: TopicIdPartition, followed: Followed) {
-        let phase = Phase::Outdated;
-        let position = Position::default();
-        let lag = None;
-        let errors = 0;
-        let is_new = true;
-        let turn = self.next_turn;
-        let locates_next = false;
-        let partition =
-            Partition { followed, phase, position, lag, errors, is_new, turn, locates_next };
+        let partition = Partition {
+            followed,
+            phase: Phase::Outdated,
+            position: Position::default(),
+            lag: None,
+            errors: 0,
+            is_new: true,
+            turn: self.next_turn,
+            locates_next: false,
+        };
         self.next_turn += 1;
         self.partitions.insert(id, partition);
     }
@@ -173,8 +181,10 @@ impl Machine {
     fn enter(&mut self, id: TopicIdPartition, phase: Phase) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         let waits = matches!(phase, Phase::Delayed(_) | Phase::Moved | Phase::Outdated);
-        self.doubt.note(waits, "a partition waits");
+        self.stop_reason.note(waits, "a partition waits");
         self.has_new |= partition.is_new && phase == Phase::Ready;
+
+        // Uncount the old phase, and count the new one.
         match std::mem::replace(&mut partition.phase, phase) {
             Phase::Busy(round) => self.end_job(round),
             Phase::Writing(round) => {
@@ -187,7 +197,9 @@ impl Machine {
                 }
             }
             Phase::Ready => self.ready -= 1,
-            Phase::Delayed(until) => drop(self.delayed.remove(&(until, id))),
+            Phase::Delayed(until) => {
+                self.delayed.remove(&(until, id));
+            }
             Phase::Moved | Phase::Outdated => {}
         }
         match phase {
@@ -197,7 +209,9 @@ impl Machine {
                 *self.writing.entry(round).or_default() += 1;
             }
             Phase::Ready => self.ready += 1,
-            Phase::Delayed(until) => drop(self.delayed.insert((until, id))),
+            Phase::Delayed(until) => {
+                self.delayed.insert((until, id));
+            }
             Phase::Moved | Phase::Outdated => {}
         }
         self.changed.insert(id);
@@ -208,6 +222,7 @@ impl Machine {
         if !cfg!(debug_assertions) {
             return;
         }
+
         let mut rounds = Vec::new();
         let mut writing = BTreeMap::new();
         let mut ready = 0;
@@ -220,10 +235,13 @@ impl Machine {
                     *writing.entry(round).or_default() += 1;
                 }
                 Phase::Ready => ready += 1,
-                Phase::Delayed(until) => drop(delayed.insert((until, *id))),
+                Phase::Delayed(until) => {
+                    delayed.insert((until, *id));
+                }
                 Phase::Moved | Phase::Outdated => {}
             }
         }
+
         let awaited = rounds.iter().filter(|round| **round == self.round).count();
         assert_eq!((self.busy, self.awaited, self.ready), (rounds.len(), awaited, ready));
         assert_eq!((&self.writing, &self.delayed), (&writing, &delayed));
@@ -246,13 +264,14 @@ impl Machine {
         self.enter(id, phase(self.round));
     }
 
+    /// Queues a task for the partition's log, and marks the partition as busy until it is done.
     fn hand_out(&mut self, id: TopicIdPartition, task: Task, now: Millis) {
         let Some(partition) = self.partitions.get(&id) else { return };
         let leader_epoch = partition.followed.leader_epoch;
         let errors = partition.errors;
         let has_records = matches!(&task, Task::Append { records, .. } if !records.is_empty());
         let is_usual = matches!(&task, Task::Append { after, .. } if !after.is_doubtful);
-        self.doubt.note(!is_usual, "a log must be checked");
+        self.stop_reason.note(!is_usual, "a log must be checked");
         self.enter_busy(id, if has_records { Phase::Writing } else { Phase::Busy }, now);
         self.jobs.push(Job { id, leader_epoch, task, errors });
     }
@@ -268,13 +287,17 @@ impl Machine {
     /// Makes all logs report their positions again, because some may have failed. Otherwise a leader without new
     /// records would still count a replica as in sync whose log is gone.
     pub(crate) fn locate_all(&mut self, now: Millis) {
-        self.doubt.note(true, "a log may have failed");
+        self.stop_reason.note(true, "a log may have failed");
         let mut ready = Vec::new();
         for (id, partition) in &mut self.partitions {
             partition.locates_next = partition.is_busy();
-            ready.extend((partition.phase == Phase::Ready).then_some(*id));
+            if partition.phase == Phase::Ready {
+                ready.push(*id);
+            }
         }
-        ready.into_iter().for_each(|id| self.hand_out(id, Task::Locate, now));
+        for id in ready {
+            self.hand_out(id, Task::Locate, now);
+        }
     }
 
     /// Takes the log jobs queued since the last call.
@@ -283,9 +306,11 @@ impl Machine {
     }
 
     /// The partitions whose range the leader must be asked for, with their topics and leader epochs.
-    pub(crate) fn take_astray(&mut self) -> Vec<(TopicIdPartition, Followed)> {
-        let astray = std::mem::take(&mut self.astray).into_iter();
-        astray.filter_map(|id| Some((id, self.partitions.get(&id)?.followed.clone()))).collect()
+    pub(crate) fn take_out_of_range(&mut self) -> Vec<(TopicIdPartition, Followed)> {
+        std::mem::take(&mut self.out_of_range)
+            .into_iter()
+            .filter_map(|id| Some((id, self.partitions.get(&id)?.followed.clone())))
+            .collect()
     }
 
     /// The partitions whose next records are in remote storage, since the last call.
@@ -311,14 +336,17 @@ impl Machine {
 
     /// Stops counting the pending appends of logs whose disk is stuck. These get no more records, so memory is bounded.
     pub(crate) fn discount(&mut self, is_stuck: impl Fn(&TopicIdPartition) -> bool) {
-        let stuck = self.partitions.iter().filter_map(|(id, partition)| match partition.phase {
-            Phase::Writing(round) if is_stuck(id) => Some((*id, round)),
-            _ => None,
-        });
-        stuck
-            .collect::<Vec<_>>()
-            .into_iter()
-            .for_each(|(id, round)| self.enter(id, Phase::Busy(round)));
+        let stuck: Vec<_> = self
+            .partitions
+            .iter()
+            .filter_map(|(id, partition)| match partition.phase {
+                Phase::Writing(round) if is_stuck(id) => Some((*id, round)),
+                _ => None,
+            })
+            .collect();
+        for (id, round) in stuck {
+            self.enter(id, Phase::Busy(round));
+        }
     }
 
     /// Retries the partitions whose backoff has ended.
@@ -335,12 +363,19 @@ impl Machine {
             let since = if self.awaited > 0 { self.busy_since } else { self.late_since };
             wait_max_ms = wait_max_ms.min((now - since).max(GRACE_MS));
         }
-        let soon = self.delayed.iter().take_while(|(until, _)| *until < now + wait_max_ms);
+
         let is_urgent = |id| {
             self.partitions.get(id).is_some_and(|partition| partition.errors <= URGENT_ERRORS_MAX)
         };
-        let urgent = soon.filter(|(_, id)| is_urgent(id)).map(|(until, _)| *until - now).next();
-        urgent.map_or(wait_max_ms, |due_in| due_in.max(FIRST_DELAY_MS).min(wait_max_ms))
+        let next_retry = self
+            .delayed
+            .iter()
+            .take_while(|(until, _)| *until < now + wait_max_ms)
+            .find(|(_, id)| is_urgent(id));
+        match next_retry {
+            Some((until, _)) => (until - now).max(FIRST_DELAY_MS).min(wait_max_ms),
+            None => wait_max_ms,
+        }
     }
 
     /// Whether a new partition is ready, and the request under way does not include it.
@@ -354,7 +389,9 @@ impl Machine {
         self.ready > 0 && !self.is_full() && grace_end.is_none_or(|end| end <= now)
     }
 
-    /// Builds the session part of the next fetch request.
+    /// Builds the session part of the next fetch request: all partitions for a full request,
+    /// otherwise those that have changed. Outside a stream, a partition that is not ready is left
+    /// out of the session.
     pub(crate) fn request(&mut self) -> Outline {
         self.assert_invariants();
         if std::mem::take(&mut self.awaited) > 0 {
@@ -362,6 +399,7 @@ impl Machine {
         }
         self.round += 1;
         self.has_new = false;
+
         let changed = std::mem::take(&mut self.changed);
         let mut ids: Vec<_> = if self.session.is_full() {
             self.partitions.keys().copied().collect()
@@ -373,11 +411,13 @@ impl Machine {
                 partition.is_new &= partition.phase != Phase::Ready;
             }
         }
+
         let partitions = &self.partitions;
         ids.sort_by_cached_key(|id| partitions.get(id).map_or(0, |partition| partition.turn));
         let streams = self.streams();
         let outline = self.session.next(ids.into_iter().map(|id| {
-            let partition = partitions.get(&id).filter(|one| streams || one.phase == Phase::Ready);
+            let partition =
+                partitions.get(&id).filter(|partition| streams || partition.phase == Phase::Ready);
             (id, partition.map(Partition::asked))
         }));
         self.stream_requested();
@@ -399,40 +439,40 @@ impl Machine {
         response: FetchResponse,
         now: Millis,
     ) -> Result<(), ErrorCode> {
-        if let Some(code) = error_of(response.error_code) {
-            self.doubt.note(true, "a fetch has failed");
+        if let Some(code) = parse_error(response.error_code) {
+            self.stop_reason.note(true, "a fetch has failed");
             // The session of a broken stream may still exist, and the next request must end it.
-            self.session.failed(Some(code).filter(|_| !self.streams()));
+            self.session.failed(if self.streams() { None } else { Some(code) });
             return Err(code);
         }
+
         if !self.streams() {
             self.session.answered(response.session_id);
         }
         self.busy_since = now;
         for topic in response.responses {
-            let id_of = self.ids_of(&topic);
-            for partition in topic.partitions {
-                if let Some(id) = id_of(partition.partition_index) {
-                    self.fetched(id, partition, now);
-                }
+            let Some(topic_id) = self.topic_id(&topic) else { continue };
+            for data in topic.partitions {
+                let id = TopicIdPartition { topic_id, partition: data.partition_index };
+                self.fetched(id, data, now);
             }
         }
         Ok(())
     }
 
-    /// Maps a response topic's partition indexes to ids. Before version 13 it has the topic's name instead of its id.
-    fn ids_of(
-        &self,
-        topic: &FetchableTopicResponse,
-    ) -> impl Fn(i32) -> Option<TopicIdPartition> + use<> {
-        let by_name = || {
-            let mut all = self.partitions.iter();
-            all.find(|(_, one)| *one.followed.topic == *topic.topic).map(|(id, _)| id.topic_id)
-        };
-        let topic_id = if topic.topic_id.is_zero() { by_name() } else { Some(topic.topic_id) };
-        move |partition| Some(TopicIdPartition { topic_id: topic_id?, partition })
+    /// The id of a topic in a response. Before version 13 that has the topic's name instead.
+    fn topic_id(&self, topic: &FetchableTopicResponse) -> Option<TopicId> {
+        if !topic.topic_id.is_zero() {
+            return Some(topic.topic_id);
+        }
+        self.partitions
+            .iter()
+            .find(|(_, partition)| *partition.followed.topic == *topic.topic)
+            .map(|(id, _)| id.topic_id)
     }
 
+    /// Handles the leader's answer for one partition, unless the partition has changed since the
+    /// request.
     fn fetched(&mut self, id: TopicIdPartition, data: PartitionData, now: Millis) {
         if self.streams() {
             return self.streamed(id, data, now);
@@ -446,15 +486,16 @@ impl Machine {
         }
     }
 
-    /// Handles the leader's answer for a partition's present position.
+    /// Handles the leader's answer for a partition's present position: an error, a truncation, or
+    /// records and offsets for the log.
     fn apply(&mut self, id: TopicIdPartition, data: PartitionData, now: Millis) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
-        match error_of(data.error_code) {
+        match parse_error(data.error_code) {
             None => {}
             Some(ErrorCode::FencedLeaderEpoch) => return self.enter(id, Phase::Outdated),
             Some(ErrorCode::OffsetOutOfRange) => {
                 self.enter_busy(id, Phase::Busy, now);
-                return self.astray.push(id);
+                return self.out_of_range.push(id);
             }
             Some(ErrorCode::OffsetMovedToTieredStorage) => {
                 let followed = partition.followed.clone();
@@ -463,23 +504,26 @@ impl Machine {
                 return self.enter(id, Phase::Moved);
             }
             Some(code) => {
-                report(partition, id, code);
+                log_rejection(partition, id, code);
                 return self.delay(id, now);
             }
         }
+
         let diverging =
             EpochEnd { epoch: data.diverging_epoch.epoch, end: data.diverging_epoch.end_offset };
         if diverging.epoch >= 0 {
             return self.hand_out(id, Task::Truncate(diverging), now);
         }
-        let leader = LeaderOffsets::of(&data);
+
+        let leader = LeaderOffsets::from_response(&data);
         let after = partition.position;
         let records = data.records.unwrap_or_default();
         partition.lag = Some((leader.high_watermark - after.end).max(0));
         // Only a replica that lags can be throttled.
-        self.doubt.note(leader.high_watermark > after.end, "a replica lags");
-        let changes = adopts(&after, &leader) || after.is_apart(&leader) || after.is_doubtful;
-        if records.is_empty() && !changes {
+        self.stop_reason.note(leader.high_watermark > after.end, "a replica lags");
+
+        let needs_log = adopts(&after, &leader) || after.is_apart(&leader) || after.is_doubtful;
+        if records.is_empty() && !needs_log {
             partition.errors = 0;
             return;
         }
@@ -499,6 +543,7 @@ impl Machine {
         if !partition.is_busy() || partition.followed.leader_epoch != leader_epoch {
             return;
         }
+
         match result {
             Ok(position) => {
                 if position.end > partition.position.end {
@@ -509,6 +554,7 @@ impl Machine {
                 let appended = position.end - partition.position.end;
                 partition.lag = partition.lag.map(|lag| (lag - appended.max(0)).max(0));
                 partition.position = position;
+
                 if std::mem::take(&mut partition.locates_next) {
                     return self.hand_out(id, Task::Locate, now);
                 }
@@ -536,19 +582,20 @@ impl Machine {
         if !partition.is_busy() || partition.followed.leader_epoch != leader_epoch {
             return;
         }
-        self.go_on(id, range.map(Task::Realign), now);
+        self.continue_with(id, range.map(Task::Realign), now);
     }
 
     /// Resumes, with `task`, a partition whose next records are in remote storage.
     pub(crate) fn resume(&mut self, moved: &Moved, task: Result<Task, ErrorCode>, now: Millis) {
-        let is_waiting =
-            |one: &Partition| one.phase == Phase::Moved && one.followed == moved.followed;
+        let is_waiting = |partition: &Partition| {
+            partition.phase == Phase::Moved && partition.followed == moved.followed
+        };
         if self.partitions.get(&moved.id).is_some_and(is_waiting) {
-            self.go_on(moved.id, task, now);
+            self.continue_with(moved.id, task, now);
         }
     }
 
-    fn go_on(&mut self, id: TopicIdPartition, task: Result<Task, ErrorCode>, now: Millis) {
+    fn continue_with(&mut self, id: TopicIdPartition, task: Result<Task, ErrorCode>, now: Millis) {
         match task {
             Ok(task) => self.hand_out(id, task, now),
             Err(ErrorCode::FencedLeaderEpoch) => self.enter(id, Phase::Outdated),
@@ -558,17 +605,20 @@ impl Machine {
 
     /// The committed records that each partition lacks, once the leader has answered.
     pub(crate) fn lags(&self) -> impl Iterator<Item = (&TopicIdPartition, &Followed, Offset)> {
-        self.partitions.iter().filter_map(|(id, one)| Some((id, &one.followed, one.lag?)))
+        self.partitions
+            .iter()
+            .filter_map(|(id, partition)| Some((id, &partition.followed, partition.lag?)))
     }
 
-    /// The number of partitions that it follows.
+    /// The number of partitions that the fetcher follows.
     pub(crate) fn partition_count(&self) -> usize {
         self.partitions.len()
     }
 
     /// The number of partitions that get no records because of errors.
     pub(crate) fn failed(&self) -> usize {
-        let is_failed = |one: &&Partition| one.errors > 0 || one.phase == Phase::Outdated;
+        let is_failed =
+            |partition: &&Partition| partition.errors > 0 || partition.phase == Phase::Outdated;
         self.partitions.values().filter(is_failed).count()
     }
 }
@@ -597,7 +647,7 @@ pub(super) fn adopts(position: &Position, leader: &LeaderOffsets) -> bool {
 
 /// Logs an error of the leader: the first of a series, unless it is usual after a change of leader; and one that
 /// persists.
-fn report(partition: &Partition, id: TopicIdPartition, code: ErrorCode) {
+fn log_rejection(partition: &Partition, id: TopicIdPartition, code: ErrorCode) {
     let is_usual = matches!(
         code,
         ErrorCode::NotLeaderOrFollower
@@ -614,7 +664,7 @@ fn report(partition: &Partition, id: TopicIdPartition, code: ErrorCode) {
     }
 }
 
-fn error_of(code: i16) -> Option<ErrorCode> {
+fn parse_error(code: i16) -> Option<ErrorCode> {
     match code {
         0 => None,
         code => Some(ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)),

@@ -82,36 +82,52 @@ impl FetcherManager {
     /// A manager without fetchers.
     pub fn new(spec: ManagerSpec, watch: DeathWatch) -> Self {
         let plan = Plan::new(spec.node_id);
-        let fetchers = BTreeMap::new();
-        let leaving = BTreeSet::new();
-        Self { spec, plan, quota: Arc::default(), fetchers, leaving, watch }
+        Self {
+            spec,
+            plan,
+            quota: Arc::default(),
+            fetchers: BTreeMap::new(),
+            leaving: BTreeSet::new(),
+            watch,
+        }
     }
 
+    /// Gives the running fetchers their partitions in `image`, stops the idle ones and starts new
+    /// ones.
     fn follow(&mut self, image: &Arc<Image>, ctx: &mut Context<Self>) {
         let config = self.spec.config.load();
         let fetchers = usize::try_from(config.num_replica_fetchers()).unwrap_or(1);
         let listener = config.inter_broker_listener_name();
         self.plan.update(image, &listener, fetchers);
+
         let targets = self.plan.targets();
         let idle: Vec<_> =
             self.fetchers.keys().filter(|id| !targets.contains_key(id)).copied().collect();
         let mut new = Vec::new();
         for (id, target) in targets {
             match self.fetchers.get(id) {
-                Some(fetcher) => drop(fetcher.send_if_modified(|known| {
-                    let is_new = known != target;
-                    known.clone_from(target);
-                    is_new
-                })),
+                Some(fetcher) => {
+                    fetcher.send_if_modified(|current| {
+                        let is_new = current != target;
+                        current.clone_from(target);
+                        is_new
+                    });
+                }
                 None if !self.leaving.contains(id) => new.push((*id, target.clone())),
                 // The old fetcher has to stop first.
                 None => {}
             }
         }
-        idle.into_iter().for_each(|id| self.remove(id, ctx));
-        new.into_iter().for_each(|(id, target)| self.add(id, target, ctx));
+
+        for id in idle {
+            self.remove(id, ctx);
+        }
+        for (id, target) in new {
+            self.add(id, target, ctx);
+        }
     }
 
+    /// Has the supervisor start a fetcher.
     fn add(&mut self, id: FetcherId, target: Target, ctx: &mut Context<Self>) {
         let Some(supervisor) = self.watch.supervisor() else { return };
         let target = Arc::new(watch::Sender::new(target));
@@ -140,6 +156,8 @@ impl FetcherManager {
         }));
     }
 
+    /// Describes a fetcher to the supervisor. `manager` is told if the supervisor gives the fetcher
+    /// up.
     fn child(
         &self,
         id: FetcherId,
@@ -158,6 +176,7 @@ impl FetcherManager {
             quota: self.quota.clone(),
             metrics: self.spec.metrics.clone(),
         };
+
         let (leader, number) = id;
         let thread = (leader.unsigned_abs() as usize + number) % self.spec.threads.len().max(1);
         let arbiter = self.spec.threads[thread].clone();
@@ -176,7 +195,7 @@ impl FetcherManager {
     }
 }
 
-/// The leader's node and the fetcher's number.
+/// The name of a fetcher in the supervisor: the leader's node and the fetcher's number.
 fn name((leader, number): FetcherId) -> String {
     format!("{leader}-{number}")
 }

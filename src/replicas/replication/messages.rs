@@ -43,7 +43,7 @@ pub(super) struct Follower {
 
 impl Follower {
     /// Reads the follower's identity and fetch limits from the configuration.
-    pub(crate) fn of(config: &Config) -> Self {
+    pub(crate) fn from_config(config: &Config) -> Self {
         Self {
             node_id: config.node_id(),
             max_wait_ms: config.replica_fetch_wait_max_ms(),
@@ -62,14 +62,20 @@ impl Follower {
         broker_epoch: i64,
         version: i16,
     ) -> FetchRequest {
-        let (replica_id, replica_state) = match version {
-            ..15 => (self.node_id, ReplicaState::default()),
-            _ => {
-                let replica_id = self.node_id;
-                let replica_epoch = broker_epoch;
-                (-1, ReplicaState { replica_id, replica_epoch, ..Default::default() })
-            }
+        // From version 15 on, the follower's id is in `replica_state`.
+        let (replica_id, replica_state) = if version < 15 {
+            (self.node_id, ReplicaState::default())
+        } else {
+            (
+                -1,
+                ReplicaState {
+                    replica_id: self.node_id,
+                    replica_epoch: broker_epoch,
+                    ..Default::default()
+                },
+            )
         };
+
         let mut topics: Vec<FetchTopic> = Vec::new();
         for (id, asked) in outline.asked {
             let partition = FetchPartition {
@@ -92,6 +98,7 @@ impl Follower {
                 }),
             }
         }
+
         let mut forgotten: Vec<ForgottenTopic> = Vec::new();
         for (id, name) in outline.forgotten {
             match forgotten.last_mut().filter(|last| last.topic_id == id.topic_id) {
@@ -104,6 +111,7 @@ impl Follower {
                 }),
             }
         }
+
         FetchRequest {
             replica_id,
             replica_state,
@@ -133,16 +141,16 @@ impl Follower {
                 ..Default::default()
             });
         }
-        let topic = |(name, partitions): (&str, _)| ListOffsetsTopic {
-            name: name.to_owned(),
-            partitions,
-            ..Default::default()
-        };
-        ListOffsetsRequest {
-            replica_id: self.node_id,
-            topics: topics.into_iter().map(topic).collect(),
-            ..Default::default()
-        }
+
+        let topics = topics
+            .into_iter()
+            .map(|(name, partitions)| ListOffsetsTopic {
+                name: name.to_owned(),
+                partitions,
+                ..Default::default()
+            })
+            .collect();
+        ListOffsetsRequest { replica_id: self.node_id, topics, ..Default::default() }
     }
 }
 
@@ -154,20 +162,20 @@ fn partition_in<'a>(
     let topic = response.topics.iter().find(|topic| *topic.name == *followed.topic);
     let mut partitions = topic.into_iter().flat_map(|topic| &topic.partitions);
     partitions
-        .find(|one| one.partition_index == id.partition)
+        .find(|partition| partition.partition_index == id.partition)
         .ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
 /// The offset of one partition in a response to [`Follower::list_offsets`], with its leader epoch.
-pub(super) fn found_in(
+pub(super) fn read_offset(
     response: &ListOffsetsResponse,
     id: &TopicIdPartition,
     followed: &Followed,
 ) -> Result<EpochEntry, ErrorCode> {
-    let found = partition_in(response, id, followed)?;
-    match found.error_code {
-        0 if found.offset >= 0 => {
-            Ok(EpochEntry { epoch: found.leader_epoch, start_offset: found.offset })
+    let partition = partition_in(response, id, followed)?;
+    match partition.error_code {
+        0 if partition.offset >= 0 => {
+            Ok(EpochEntry { epoch: partition.leader_epoch, start_offset: partition.offset })
         }
         0 => Err(ErrorCode::UnknownServerError),
         code => Err(ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)),
@@ -175,15 +183,16 @@ pub(super) fn found_in(
 }
 
 /// The offset range of one partition, from the responses for its earliest and latest offsets.
-pub(crate) fn range_of(
-    (earliest, latest): (&ListOffsetsResponse, &ListOffsetsResponse),
+pub(crate) fn read_range(
+    earliest: &ListOffsetsResponse,
+    latest: &ListOffsetsResponse,
     id: &TopicIdPartition,
     followed: &Followed,
 ) -> Result<LeaderRange, ErrorCode> {
-    let start = found_in(earliest, id, followed)?.start_offset;
+    let start = read_offset(earliest, id, followed)?.start_offset;
     let removals = partition_in(earliest, id, followed)?
         .unknown_tags
         .get(tag::REMOVALS)
         .and_then(Removals::decode);
-    Ok(LeaderRange { start, end: found_in(latest, id, followed)?.start_offset, removals })
+    Ok(LeaderRange { start, end: read_offset(latest, id, followed)?.start_offset, removals })
 }

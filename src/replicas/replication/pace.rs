@@ -13,7 +13,8 @@ pub(super) const UNDER_WAY_MAX: usize = 2 * DEPTH;
 pub(super) const RESPONSE_BYTES_MAX: i32 = 2 << 20;
 /// The requests of a stream in one round trip, at most. The rest of [`DEPTH`] covers the time of the writes.
 const PER_ROUND_TRIP: Millis = 20;
-/// The time without a doubt before a stream begins. Each end of one costs a full request.
+/// How long nothing must have ruled out a stream before one begins. Each end of a stream costs a
+/// full request.
 const CALM_MS: Millis = 250;
 /// For so many partitions, that time grows by a millisecond.
 const PARTITIONS_PER_MS: usize = 10;
@@ -36,14 +37,17 @@ pub(super) enum Next {
 pub(super) struct Pace {
     /// The shortest time that any request has taken.
     round_trip_ms: Option<Millis>,
+    /// The number of probes that have been sent.
     probes: u32,
-    doubted_at: Millis,
+    /// When something last ruled out a stream.
+    interrupted_at: Millis,
+    /// When the last request was sent.
     asked_at: Millis,
 }
 
 impl Pace {
-    pub(super) const fn doubted(&mut self, now: Millis) {
-        self.doubted_at = now;
+    pub(super) const fn interrupted(&mut self, now: Millis) {
+        self.interrupted_at = now;
     }
 
     pub(super) const fn asked(&mut self, now: Millis) {
@@ -51,7 +55,8 @@ impl Pace {
     }
 
     pub(super) fn answered(&mut self, took_ms: Millis) {
-        self.round_trip_ms = Some(self.round_trip_ms.map_or(took_ms, |known| known.min(took_ms)));
+        self.round_trip_ms =
+            Some(self.round_trip_ms.map_or(took_ms, |shortest| shortest.min(took_ms)));
     }
 
     /// Whether the round trip takes `min_ms` or more. None stands for no streams at all.
@@ -59,9 +64,11 @@ impl Pace {
         min_ms.is_some() && self.round_trip_ms >= min_ms
     }
 
+    /// Decides how the next request leaves while there is no stream. `min_ms` is as for
+    /// [`Pace::is_long`].
     pub(super) fn next(&mut self, min_ms: Option<Millis>, partitions: usize, now: Millis) -> Next {
         let calm_ms = CALM_MS + (partitions / PARTITIONS_PER_MS) as Millis;
-        if !self.is_long(min_ms) || now - self.doubted_at < calm_ms {
+        if !self.is_long(min_ms) || now - self.interrupted_at < calm_ms {
             Next::Fetch
         } else if self.probes < PROBES {
             self.probes += 1;
@@ -73,11 +80,13 @@ impl Pace {
 
     /// The time of a stream's next request; none until something else has happened.
     pub(super) fn due_at(&self, machine: &Machine, under_way: usize) -> Option<Millis> {
-        let wanted = match (machine.has_progress(), machine.is_busy()) {
-            (true, _) => UNDER_WAY_MAX,
+        let wanted = if machine.has_progress() {
+            UNDER_WAY_MAX
+        } else if machine.is_busy() {
             // A confirmation will soon need a request anyway.
-            (false, true) => DEPTH / 2,
-            (false, false) => DEPTH,
+            DEPTH / 2
+        } else {
+            DEPTH
         };
         let spacing_ms = (self.round_trip_ms.unwrap_or(0) + PER_ROUND_TRIP / 2) / PER_ROUND_TRIP;
         (under_way < wanted && !machine.is_full()).then_some(self.asked_at + spacing_ms.max(1))
@@ -95,7 +104,7 @@ mod tests {
         assert_eq!(pace.next(None, 1, 1_000), Next::Fetch);
         assert!((0..PROBES).all(|_| pace.next(Some(3), 1, 1_000) == Next::Probe));
         assert_eq!(pace.next(Some(3), 1, 1_000), Next::Stream);
-        pace.doubted(1_000);
+        pace.interrupted(1_000);
         assert_eq!(
             [1_249, 1_250].map(|now| pace.next(Some(3), 1, now)),
             [Next::Fetch, Next::Stream]

@@ -66,18 +66,19 @@ pub(super) struct LeaderOffsets {
     /// The offset from which on the leader has all tombstones and markers. Kafka does not tell, and our leaders do only
     /// if the follower lags.
     pub complete_from: Option<Offset>,
-    /// Leaders from 0.4.0 on tell these with `complete_from`, and whenever their start matters.
+    /// The reasons for the leader's start, and how far it has compacted. Leaders from 0.4.0 on send
+    /// these with `complete_from`, and whenever their start matters.
     pub removals: Option<Removals>,
 }
 
 impl LeaderOffsets {
     /// The offsets in a partition of a response.
-    pub(super) fn of(data: &PartitionData) -> Self {
+    pub(super) fn from_response(data: &PartitionData) -> Self {
         let complete_from =
-            data.unknown_tags.get(tag::COMPLETE_FROM).and_then(|it| it.try_into().ok());
+            data.unknown_tags.get(tag::COMPLETE_FROM).and_then(|bytes| bytes.try_into().ok());
         let removals = data.unknown_tags.get(tag::REMOVALS).and_then(Removals::decode);
         Self {
-            start: removals.map_or(data.log_start_offset, |it| it.start),
+            start: removals.map_or(data.log_start_offset, |removals| removals.start),
             removals,
             high_watermark: data.high_watermark,
             complete_from: complete_from.map(Offset::from_be_bytes),
@@ -161,7 +162,8 @@ pub(super) enum Task {
 impl Task {
     /// Whether the task may move the log's start.
     pub(crate) fn deletes(&self) -> bool {
-        matches!(self, Self::Append { after, leader, .. } if adopted_start(leader.start, leader.removals) > after.start)
+        let Self::Append { after, leader, .. } = self else { return false };
+        adopted_start(leader.start, leader.removals) > after.start
     }
 
     /// Whether the task removes records at the log's end.

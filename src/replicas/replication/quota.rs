@@ -26,13 +26,12 @@ impl ReplicationQuota {
 
 /// Whether a topic's list names the replica of `partition` on `broker`: `*`, or `0:101,1:102`.
 pub fn names(throttled: &[String], partition: PartitionId, broker: NodeId) -> bool {
-    throttled.iter().any(|one| {
-        let named =
-            one.split_once(':').map(|(partition, broker)| (partition.trim(), broker.trim()));
-        one == "*"
-            || named.is_some_and(|named| {
-                (named.0.parse(), named.1.parse()) == (Ok(partition), Ok(broker))
-            })
+    throttled.iter().any(|entry| {
+        if entry == "*" {
+            return true;
+        }
+        let Some((named_partition, named_broker)) = entry.split_once(':') else { return false };
+        named_partition.trim().parse() == Ok(partition) && named_broker.trim().parse() == Ok(broker)
     })
 }
 

@@ -63,8 +63,9 @@ impl Session {
         self.known.get(id)
     }
 
-    /// The next request. `wanted` has all partitions to fetch if the session is full, otherwise all that may have
-    /// changed, with none for those that are not to be fetched.
+    /// Builds the next request, and remembers what it tells the leader. For a full request,
+    /// `wanted` has all partitions to fetch. Otherwise it has all that may have changed, with
+    /// `None` for those that the leader shall forget.
     pub fn next(
         &mut self,
         wanted: impl Iterator<Item = (TopicIdPartition, Option<Asked>)>,
@@ -72,6 +73,7 @@ impl Session {
         if self.is_full() {
             self.known.clear();
         }
+
         let mut outline =
             Outline { session_id: self.id, session_epoch: self.epoch, ..Default::default() };
         for (id, asked) in wanted {

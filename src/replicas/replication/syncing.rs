@@ -15,10 +15,13 @@ use vltava_protocol::types::Millis;
 pub(super) struct DueSync(Option<Ticket>);
 
 impl DueSync {
+    /// Begins the sync that an append has made due, if any. Called in the partition's actor.
     pub(super) fn begin(log: &mut Log, now: Millis) -> Option<Self> {
-        (log.settings().syncs_each() && log.is_flush_due(now)).then(|| Self(journal(log)))
+        let is_due = log.settings().syncs_each() && log.is_flush_due(now);
+        if is_due { Some(Self(journal(log))) } else { None }
     }
 
+    /// Waits for the journal. If that has not made the records durable, syncs the log's own files.
     pub(super) async fn finish(self, replica: &Arc<Replica>, now: Millis) -> Result<(), Error> {
         if let Some(ticket) = self.0
             && ticket.await

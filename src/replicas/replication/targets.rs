@@ -29,7 +29,7 @@ pub(super) struct Target {
 }
 
 /// The number of the fetcher for a partition, out of `fetchers`.
-fn number(topic: &str, partition: PartitionId, fetchers: usize) -> usize {
+fn fetcher_number(topic: &str, partition: PartitionId, fetchers: usize) -> usize {
     let hash = java::hash_code(topic).wrapping_mul(31).wrapping_add(partition);
     // Like Kafka, map `i32::MIN` to 0, because it has no positive counterpart.
     hash.checked_abs().unwrap_or(0).unsigned_abs() as usize % fetchers.max(1)
@@ -51,10 +51,13 @@ pub(super) struct Plan {
 impl Plan {
     /// The plan of the broker `node_id` before the first image.
     pub(crate) fn new(node_id: NodeId) -> Self {
-        let image = Arc::default();
-        let addresses = BTreeMap::new();
-        let targets = BTreeMap::new();
-        Self { node_id, image, addresses, fetchers: 0, targets }
+        Self {
+            node_id,
+            image: Arc::default(),
+            addresses: BTreeMap::new(),
+            fetchers: 0,
+            targets: BTreeMap::new(),
+        }
     }
 
     /// The work of each fetcher that has some.
@@ -67,18 +70,23 @@ impl Plan {
     pub(crate) fn update(&mut self, image: &Arc<Image>, listener: &str, fetchers: usize) {
         let before = std::mem::replace(&mut self.image, image.clone());
         let addresses = self.addresses_in(image, listener);
-        if (&addresses, fetchers) != (&self.addresses, self.fetchers) {
+        if addresses != self.addresses || fetchers != self.fetchers {
+            // Any partition may belong to another fetcher, so plan everything anew.
             self.addresses = addresses;
             self.fetchers = fetchers;
             self.targets.clear();
-            image.topics.iter().for_each(|topic| self.add(topic));
+            for topic in image.topics.iter() {
+                self.add(topic);
+            }
             return;
         }
         if image.topics.is_same(&before.topics) {
             return;
         }
+
+        // A changed topic is removed as it was, and added as it is.
         for topic in before.topics.unlike(&image.topics) {
-            if image.topics.by_id(topic.id).is_none_or(|now| !Arc::ptr_eq(now, topic)) {
+            if image.topics.by_id(topic.id).is_none_or(|new| !Arc::ptr_eq(new, topic)) {
                 self.remove(topic);
             }
         }
@@ -91,8 +99,10 @@ impl Plan {
     }
 
     fn addresses_in(&self, image: &Image, listener: &str) -> BTreeMap<NodeId, (String, bool)> {
-        let others = image.cluster.alive_brokers().filter(|broker| broker.id != self.node_id);
-        others
+        image
+            .cluster
+            .alive_brokers()
+            .filter(|broker| broker.id != self.node_id)
             .filter_map(|broker| Some((broker.id, broker.endpoint(listener)?)))
             .map(|(id, endpoint)| {
                 (id, (host_port(&endpoint.host, endpoint.port), STREAM.is_on_broker(image, id)))
@@ -109,15 +119,17 @@ impl Plan {
     ) -> Option<FetcherId> {
         let is_followed = registration.is_replica(self.node_id)
             && self.addresses.contains_key(&registration.leader);
-        is_followed.then(|| (registration.leader, number(&topic.name, partition, self.fetchers)))
+        is_followed
+            .then(|| (registration.leader, fetcher_number(&topic.name, partition, self.fetchers)))
     }
 
     fn add(&mut self, topic: &TopicImage) {
         for (id, registration) in topic.registrations() {
             let Some(fetcher) = self.fetcher(topic, id.partition, registration) else { continue };
-            let address = self.addresses.get(&fetcher.0).cloned().unwrap_or_default();
+            let (address, streams) = self.addresses.get(&fetcher.0).cloned().unwrap_or_default();
             let target = self.targets.entry(fetcher).or_default();
-            (target.address, target.streams) = address;
+            target.address = address;
+            target.streams = streams;
             let followed =
                 Followed { topic: topic.name.clone(), leader_epoch: registration.leader_epoch };
             target.partitions.insert(id, followed);

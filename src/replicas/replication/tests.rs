@@ -195,9 +195,9 @@ impl goldenscript::Runner for Fetcher {
             writeln!(text, "{} epoch {}: {task}", name_of(&job.id), job.leader_epoch)?;
         }
         if command.name == "doubt" {
-            writeln!(text, "doubt: {}", self.machine.take_doubt().is_some())?;
+            writeln!(text, "doubt: {}", self.machine.take_stop_reason().is_some())?;
         }
-        for (id, _) in self.machine.take_astray() {
+        for (id, _) in self.machine.take_out_of_range() {
             writeln!(text, "{}: ask the leader for its range", name_of(&id))?;
         }
         match command.name.as_str() {

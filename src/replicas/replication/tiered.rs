@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use super::fetcher_actor::FetcherSpec;
-use super::messages::{EARLIEST, Follower, found_in};
+use super::messages::{EARLIEST, Follower, read_offset};
 use super::position::{Beginning, Followed, LeaderOffsets, Moved, Task};
 use crate::remote_log::Tier;
 use crate::remote_read::{Remote, store_error};
@@ -41,22 +41,24 @@ const LASTING_ERRORS: u32 = 35;
 pub(super) struct Target {
     /// The leader's log start offset.
     log_start: Offset,
-    /// The offset, and its leader epoch.
-    at: EpochEntry,
+    /// The first offset that the follower wants from the leader, and its leader epoch.
+    wanted: EpochEntry,
     /// The leader epoch of the record before the target offset.
     epoch_before: LeaderEpoch,
     /// The end of the offset's epoch, if the leader has told it.
     epoch_end: Option<Offset>,
 }
 
-/// Asks the leader for the targets of these partitions. `skips_copied` is the setting of KIP-1023.
+/// Asks the leader from where each of the `moved` partitions can be fetched, and for the leader
+/// epochs around that offset. `skips_copied` is the setting of KIP-1023: an empty log then begins
+/// after the last remote segment.
 pub(super) async fn ask_targets(
     follower: Follower,
     connection: Arc<Connection>,
     moved: Vec<Moved>,
     skips_copied: bool,
 ) -> Vec<(Moved, Result<Target, ErrorCode>)> {
-    let partitions: Vec<_> = moved.iter().map(|one| (one.id, one.followed.clone())).collect();
+    let partitions: Vec<_> = moved.iter().map(|moved| (moved.id, moved.followed.clone())).collect();
     let ask = async |timestamp| {
         let request = follower.list_offsets(&partitions, timestamp);
         connection.ask(&request).await.map_err(ErrorCode::from)
@@ -65,53 +67,65 @@ pub(super) async fn ask_targets(
         async { if skips_copied { Some(ask(EARLIEST_PENDING_UPLOAD).await) } else { None } };
     // Send the ListOffsets requests together, because each response may wait behind a fetch.
     let (start, local, pending) = tokio::join!(biased; ask(EARLIEST), ask(EARLIEST_LOCAL), pending);
-    let target_of = |one: &Moved| {
-        let found = |response: &Result<ListOffsetsResponse, ErrorCode>| {
-            found_in(response.as_ref().map_err(|code| *code)?, &one.id, &one.followed)
+
+    let find_target = |moved: &Moved| {
+        let offset_in = |response: &Result<ListOffsetsResponse, ErrorCode>| {
+            read_offset(response.as_ref().map_err(|code| *code)?, &moved.id, &moved.followed)
         };
-        let is_empty = one.position.start == one.position.end;
-        let at = match pending.as_ref().filter(|_| is_empty).map(found) {
-            None | Some(Err(ErrorCode::UnsupportedVersion)) => found(&local)?,
-            Some(pending) => pending?,
+        let is_empty = moved.position.start == moved.position.end;
+        let wanted = match &pending {
+            Some(pending) if is_empty => match offset_in(pending) {
+                Err(ErrorCode::UnsupportedVersion) => offset_in(&local)?,
+                offset => offset?,
+            },
+            _ => offset_in(&local)?,
         };
-        let log_start = found(&start)?.start_offset;
-        Ok(Target { log_start, at, epoch_before: at.epoch, epoch_end: None })
+        let log_start = offset_in(&start)?.start_offset;
+        Ok(Target { log_start, wanted, epoch_before: wanted.epoch, epoch_end: None })
     };
-    let mut targets: Vec<_> = moved.into_iter().map(|one| (target_of(&one), one)).collect();
+    let mut targets: Vec<_> = moved.into_iter().map(|moved| (find_target(&moved), moved)).collect();
+
+    // Ask where each target's epoch ends, and where the epoch before it does.
     let ask_ends = async |request: OffsetForLeaderEpochRequest| {
         if request.topics.is_empty() {
             return Ok(OffsetForLeaderEpochResponse::default());
         }
         connection.ask(&request).await.map_err(ErrorCode::from)
     };
-    let earlier = epoch_ends(follower, &targets, 1);
-    let own = epoch_ends(follower, &targets, 0);
-    let (earlier, own) = tokio::join!(biased; ask_ends(earlier), ask_ends(own));
-    for (target, one) in &mut targets {
-        let epoch_end = end_in(&own, one).ok().map(|(_, end)| end).filter(|end| *end >= 0);
-        *target = target
-            .and_then(|target| with_epoch_before(Target { epoch_end, ..target }, one, &earlier));
+    let earlier_request = epoch_ends_request(follower, &targets, 1);
+    let own_request = epoch_ends_request(follower, &targets, 0);
+    let (earlier_ends, own_ends) =
+        tokio::join!(biased; ask_ends(earlier_request), ask_ends(own_request));
+
+    for (target, moved) in &mut targets {
+        let epoch_end =
+            read_epoch_end(&own_ends, moved).ok().map(|(_, end)| end).filter(|end| *end >= 0);
+        *target = target.and_then(|target| {
+            with_epoch_before(Target { epoch_end, ..target }, moved, &earlier_ends)
+        });
     }
-    targets.into_iter().map(|(target, one)| (one, target)).collect()
+    targets.into_iter().map(|(target, moved)| (moved, target)).collect()
 }
 
 /// Builds the request for the end offsets of the leader epochs that lie `back` before the targets' epochs.
-fn epoch_ends(
+fn epoch_ends_request(
     follower: Follower,
     targets: &[(Result<Target, ErrorCode>, Moved)],
     back: LeaderEpoch,
 ) -> OffsetForLeaderEpochRequest {
     let mut topics: Vec<OffsetForLeaderTopic> = Vec::new();
     for (target, Moved { id, followed, .. }) in targets {
-        let Some(target) = target.ok().filter(|target| target.at.epoch >= back) else { continue };
+        let Some(target) = target.ok().filter(|target| target.wanted.epoch >= back) else {
+            continue;
+        };
         let partition = OffsetForLeaderPartition {
             partition: id.partition,
             current_leader_epoch: followed.leader_epoch,
-            leader_epoch: target.at.epoch - back,
+            leader_epoch: target.wanted.epoch - back,
             ..Default::default()
         };
-        match topics.iter_mut().rfind(|known| *known.topic == *followed.topic) {
-            Some(known) => known.partitions.push(partition),
+        match topics.iter_mut().rfind(|topic| *topic.topic == *followed.topic) {
+            Some(topic) => topic.partitions.push(partition),
             None => topics.push(OffsetForLeaderTopic {
                 topic: followed.topic.to_string(),
                 partitions: vec![partition],
@@ -128,23 +142,26 @@ fn with_epoch_before(
     moved: &Moved,
     response: &Result<OffsetForLeaderEpochResponse, ErrorCode>,
 ) -> Result<Target, ErrorCode> {
-    if target.at.epoch <= 0 {
+    if target.wanted.epoch <= 0 {
         return Ok(target);
     }
-    let (epoch_before, end) = end_in(response, moved)?;
-    Ok(if end >= target.at.start_offset { Target { epoch_before, ..target } } else { target })
+    let (epoch_before, end) = read_epoch_end(response, moved)?;
+    Ok(if end >= target.wanted.start_offset { Target { epoch_before, ..target } } else { target })
 }
 
 /// The epoch and its end that the leader has answered for a partition.
-fn end_in(
+fn read_epoch_end(
     response: &Result<OffsetForLeaderEpochResponse, ErrorCode>,
     Moved { id, followed, .. }: &Moved,
 ) -> Result<(LeaderEpoch, Offset), ErrorCode> {
-    let topics = response.as_ref().map_err(|code| *code)?.topics.iter();
-    let mut ends =
-        topics.filter(|one| *one.topic == *followed.topic).flat_map(|one| &one.partitions);
-    let end =
-        ends.find(|one| one.partition == id.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let response = response.as_ref().map_err(|code| *code)?;
+    let end = response
+        .topics
+        .iter()
+        .filter(|topic| *topic.topic == *followed.topic)
+        .flat_map(|topic| &topic.partitions)
+        .find(|end| end.partition == id.partition)
+        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
     match end.error_code {
         0 => Ok((end.leader_epoch, end.end_offset)),
         code => Err(ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)),
@@ -172,6 +189,9 @@ let partition = id.partition;
     })
 }
 
+/// Returns the task for a follower whose next records are only in remote storage. A log under
+/// repair gets the batches that it needs from there. Any other log begins anew after a remote
+/// segment.
 async fn try_next_task(spec: &FetcherSpec, moved: &Moved, target: Target) -> Result<Task, Error> {
     let id = &moved.id;
     let after = moved.position;
@@ -185,6 +205,7 @@ async fn try_next_task(spec: &FetcherSpec, moved: &Moved, target: Target) -> Res
             "this node's metadata does not show remote storage enabled for the topic",
         ));
     }
+
     if after.is_doubtful && replica.with_log(|log| log.repair_offset().is_some()).await? {
         let remote = Remote::new(&spec.table, &replica, &replica.view().await?)?;
         let records = remote.batches((after.end, Offset::MAX), REPAIR_BYTES).await?;
@@ -195,32 +216,36 @@ async fn try_next_task(spec: &FetcherSpec, moved: &Moved, target: Target) -> Res
         };
         return Ok(Task::Append { after, records, leader });
     }
-    if target.at.start_offset <= target.log_start.max(after.end) {
+
+    if target.wanted.start_offset <= target.log_start.max(after.end) {
         return Err(not_yet("the leader's log has changed since its answer"));
     }
     spec.metrics.tiering.count(&moved.followed.topic, RemoteEvent::BuildRequest, 1);
     Ok(Task::Begin { after, beginning: Box::new(beginning(tier, id, target).await?) })
 }
 
-/// The state of the log at the end of the remote segment that has the record before the target.
+/// Downloads the state of the log at the end of the remote segment that has the record before the
+/// target: its leader epochs and its producers.
 async fn beginning(tier: &Tier, id: &TopicIdPartition, target: Target) -> Result<Beginning, Error> {
-    let Target { log_start, at, epoch_before, epoch_end } = target;
-    let copies =
+    let Target { log_start, wanted, epoch_before, epoch_end } = target;
+    let segments =
         tier.copies(id).ok_or_else(|| not_yet("the remote log metadata is not loaded yet"))?;
-    let copy = copies.for_follower(at, epoch_before, epoch_end).ok_or_else(|| {
+    let segment = segments.for_follower(wanted, epoch_before, epoch_end).ok_or_else(|| {
         not_yet(&format!(
             "no remote segment has the offset {} of epoch {epoch_before}",
-            at.start_offset - 1
+            wanted.start_offset - 1
         ))
     })?;
-    let key = copies.key(copy);
-    let offset = copy.end_offset.saturating_add(1);
-    let last_epoch = copy.epochs().filter(|entry| entry.start_offset < offset).last();
+    let key = segments.key(segment);
+    let offset = segment.end_offset.saturating_add(1);
+    let last_epoch = segment.epochs().filter(|entry| entry.start_offset < offset).last();
+
     let index = async |kind| {
         tier.storage.index(&key, kind).await.map(Option::unwrap_or_default).map_err(store_error)
     };
     let text = index(IndexKind::LeaderEpochs).await?;
     let producers = index(IndexKind::Producers).await?;
+
     let checked =
         snapshot::decode(&producers).and_then(|_| epochs::decode(&text)).and_then(|epochs| {
             let fits = epochs.epoch_for_offset(offset - 1) == last_epoch.map(|entry| entry.epoch);

@@ -57,9 +57,16 @@ impl Uncommitted {
         if cfg!(debug_assertions) {
             assert!(self.written <= log_end, "offset {} is not in the log", self.written);
             // A repeated batch has the offsets of its first attempt.
-            let new = self.waiting.iter().map(|it| it.appended).filter(|it| !it.duplicate);
-            assert!(new.is_sorted_by_key(|it| it.last_offset), "waiting appends are out of order");
-            let last = self.waiting.back().map(|it| it.appended.last_offset);
+            let new = self
+                .waiting
+                .iter()
+                .map(|waiting| waiting.appended)
+                .filter(|appended| !appended.duplicate);
+            assert!(
+                new.is_sorted_by_key(|appended| appended.last_offset),
+                "waiting appends are out of order"
+            );
+            let last = self.waiting.back().map(|waiting| waiting.appended.last_offset);
             assert!(last < Some(log_end), "an append waits for offset {last:?}, beyond the log");
         }
     }
@@ -82,7 +89,11 @@ impl Uncommitted {
 }
 
 impl PartitionActor {
-    /// Detects a new leader epoch, which starts at the log end. Returns whether this node leads, and the epoch.
+    /// Catches up with the replica's leadership before records are written or committed. Refuses
+    /// the waiting appends if the log was truncated, and starts a new leader epoch at the log's
+    /// end.
+    ///
+    /// Returns whether this node may act as the leader, and the leader epoch.
     pub(in crate::partition) fn enter_epoch(
         &mut self,
         ctx: &mut Context<Self>,
@@ -93,6 +104,7 @@ impl PartitionActor {
         if leads && let Err(error) = log.trust() {
             tracing::warn!(partition = %self.spec.replica.name, %error, "the log will be compared once more");
         }
+
         // The first leader of a restored topic may have failed before this replica got its markers.
         if leads
             && epoch != uncommitted.epoch
@@ -109,6 +121,7 @@ impl PartitionActor {
             self.check_log(ctx);
             return (false, epoch);
         }
+
         let end = log.log_end_offset();
         let truncations = log.truncations();
         if truncations != uncommitted.truncations {
@@ -116,6 +129,7 @@ impl PartitionActor {
             uncommitted.truncations = truncations;
             uncommitted.refuse_all();
         }
+
         if leads && epoch != uncommitted.epoch {
             uncommitted.epoch = epoch;
             uncommitted.written = end;
@@ -133,14 +147,18 @@ impl PartitionActor {
         (leads, epoch)
     }
 
-    /// Marks a group of appends as written, and answers those that wait for no other replica.
+    /// Marks a group of appends as written, and answers those that wait for no other replica. The
+    /// rest are answered when the high watermark passes them.
     pub(in crate::partition) fn publish(&mut self, group: Written, ctx: &mut Context<Self>) {
         let State::Open(log) = &mut self.state else { return };
         if log.truncations() != group.truncations {
             // These appends were truncated while this node followed another leader, so refuse them.
-            let refusals = group.answers.into_iter();
-            return refusals.for_each(|answer| answer.refuse(ErrorCode::NotLeaderOrFollower));
+            for answer in group.answers {
+                answer.refuse(ErrorCode::NotLeaderOrFollower);
+            }
+            return;
         }
+
         self.uncommitted.written = group.end;
         if self.spec.replica.is_alone() && self.uncommitted.waiting.is_empty() {
             log.advance(group.end, || group.answers.into_iter().for_each(Answer::send));
@@ -184,6 +202,7 @@ impl PartitionActor {
         if !leads {
             return self.uncommitted.refuse_all();
         }
+
         let now = self.spec.clock.monotonic();
         let Some((high_watermark, has_enough)) =
             replica.commit(log, &self.spec.table, epoch, self.uncommitted.written, now)

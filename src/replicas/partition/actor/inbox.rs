@@ -25,6 +25,7 @@ pub(in crate::partition) struct Inbox(Mutex<Queue>);
 #[derive(Debug, Default)]
 struct Queue {
     appends: Vec<Append>,
+    /// The number of live [`Hold`]s.
     holds: usize,
 }
 
@@ -40,7 +41,7 @@ impl Inbox {
     }
 
     /// Removes the appends of clients.
-    pub(in crate::partition) fn take_of_clients(&self) -> Vec<Append> {
+    pub(in crate::partition) fn take_from_clients(&self) -> Vec<Append> {
         self.0.lock().appends.extract_if(.., |append| append.origin == Origin::Client).collect()
     }
 
@@ -52,7 +53,10 @@ impl Inbox {
     /// Removes all appends, unless they are held for the next actor.
     fn abandon(&self) -> Option<Vec<Append>> {
         let mut queue = self.0.lock();
-        (queue.holds == 0).then(|| std::mem::take(&mut queue.appends))
+        if queue.holds > 0 {
+            return None;
+        }
+        Some(std::mem::take(&mut queue.appends))
     }
 }
 

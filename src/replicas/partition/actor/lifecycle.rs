@@ -13,7 +13,9 @@ use vltava_protocol::types::Offset;
 use vltava_runtime::supervision::Stop;
 
 impl PartitionActor {
-    /// True if the log is open, or could not be opened. Otherwise begins to open it; the mailbox waits meanwhile.
+    /// Returns `true` if the log is open, or could not be opened. Otherwise begins to open it and
+    /// returns `false`. The mailbox waits meanwhile, and the caller sends its message to itself
+    /// again.
     pub(in crate::partition) fn ensure_open(&mut self, ctx: &mut Context<Self>) -> bool {
         if !matches!(self.state, State::AtRest) {
             return true;
@@ -23,6 +25,7 @@ impl PartitionActor {
             self.state = State::Failed(ErrorCode::KafkaStorageError);
             return true;
         }
+
         let spec = self.spec.clone();
         // The end of the log before it failed; 0 if it was not open yet.
         let end_before = spec.replica.shared_view().log_end_offset();
@@ -36,26 +39,10 @@ impl PartitionActor {
         };
         ctx.wait(wrap_future::<_, Self>(opening).map(move |opened, actor, ctx| match opened {
             Ok(Ok(log)) => {
-                actor.opened(log, end_before, ctx);
-                actor.wait_for_flush(ctx);
-            }
-            Ok(Err(error)) => {
-                actor.state = State::Failed(error.code());
-                let is_first = !std::mem::replace(&mut actor.has_failed_to_open, true);
-                if is_first || !error.is_shortage() {
-                    tracing::error!(partition = %actor.spec.replica.name, %error, "the log cannot be opened");
-                }
-                // Retry rather than go offline: no other replica may have the log, least of all a new one.
-                if error.is_shortage() || (is_first && matches!(error, Error::Io(_))) {
-                    actor.spec.replica.note_failed_write();
-                    // The first message after the backoff opens the log again.
-                    ctx.run_later(SHORTAGE_RETRY, |actor, _| actor.state = State::AtRest);
-                } else if error.code() == ErrorCode::CorruptMessage {
-                    actor.spec.go_offline(Cause::Unusable);
-                } else {
-                    actor.spec.go_offline(Cause::LogFailing);
-                }
-            }
+actor.on_opened(log, end_before, ctx);
+actor.wait_for_flush(ctx);
+}
+Ok(Err(error)) => actor.on_open_failed(&error, ctx),
             Err(panicked) => {
                 tracing::error!(partition = %actor.spec.replica.name, error = %panicked, "opening the log panicked");
                 actor.fail(ctx);
@@ -64,7 +51,30 @@ impl PartitionActor {
         false
     }
 
-    fn opened(&mut self, mut log: Log, end_before: Offset, ctx: &mut Context<Self>) {
+    /// Schedules another attempt to open the log if `error` may pass. Otherwise the replica goes
+    /// offline.
+    fn on_open_failed(&mut self, error: &Error, ctx: &mut Context<Self>) {
+        self.state = State::Failed(error.code());
+        let is_first = !std::mem::replace(&mut self.has_failed_to_open, true);
+        if is_first || !error.is_shortage() {
+            tracing::error!(partition = %self.spec.replica.name, %error, "the log cannot be opened");
+        }
+
+        // Retry rather than go offline: no other replica may have the log, least of all a new one.
+        if error.is_shortage() || (is_first && matches!(error, Error::Io(_))) {
+            self.spec.replica.note_failed_write();
+            // The first message after the backoff opens the log again.
+            ctx.run_later(SHORTAGE_RETRY, |actor, _| actor.state = State::AtRest);
+        } else if error.code() == ErrorCode::CorruptMessage {
+            self.spec.go_offline(Cause::Unusable);
+        } else {
+            self.spec.go_offline(Cause::LogFailing);
+        }
+    }
+
+    /// Starts to serve with the opened log, unless it has lost records that others rely on.
+    /// `end_before` is where the log ended before it failed.
+    fn on_opened(&mut self, mut log: Log, end_before: Offset, ctx: &mut Context<Self>) {
         if self.spec.replica.is_offline() {
             // The directory has failed in the meantime.
             self.state = State::Failed(ErrorCode::KafkaStorageError);
@@ -78,6 +88,7 @@ impl PartitionActor {
             self.state = State::Failed(ErrorCode::KafkaStorageError);
             return self.spec.go_offline(Cause::Unusable);
         }
+
         self.has_failed_to_open = false;
         self.spec.replica.set_open(true);
         // The settings may have changed while the log was being opened. Later changes are sent to the open log.
@@ -144,7 +155,7 @@ impl Handler<Stop> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
-        Self::alone(ctx, Self::stop);
+        Self::run_exclusively(ctx, Self::stop);
     }
 }
 
@@ -160,6 +171,7 @@ impl PartitionActor {
         let State::Open(log) = std::mem::replace(&mut self.state, State::AtRest) else {
             return ctx.stop();
         };
+
         let spec = self.spec.clone();
         let closing = async move {
             let permit = spec.closing.permit(spec.replica.log_dir()).await;

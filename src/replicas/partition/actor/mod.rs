@@ -91,6 +91,7 @@ impl PartitionSpec {
     }
 }
 
+/// The state of the actor's log.
 pub(super) enum State {
     /// No message has needed the log yet; or another task has it (`Exchange`) while the mailbox waits.
     AtRest,
@@ -101,6 +102,7 @@ pub(super) enum State {
     Failed(ErrorCode),
 }
 
+/// The actor that owns the log of one replica, and is its only writer.
 #[doc(alias = "Partition")]
 pub(super) struct PartitionActor {
     pub(super) spec: PartitionSpec,
@@ -135,6 +137,7 @@ pub(super) struct Written {
     pub(super) truncations: u64,
 }
 
+/// The result of one append, which may still have to wait for a sync or for other replicas.
 pub(super) struct Answer {
     pub(super) reply: oneshot::Sender<AppendResult>,
     pub(super) result: AppendResult,
@@ -146,7 +149,7 @@ type Channels = (oneshot::Sender<AppendResult>, Acks, Option<oneshot::Sender<App
 
 impl Answer {
     /// The answer to an append that the log has accepted or rejected. Reports the offsets at once.
-    fn new(((reply, acks, written), append): (Channels, PendingAppend)) -> Self {
+    fn new((reply, acks, written): Channels, append: PendingAppend) -> Self {
         let result = append.result.unwrap_or(Err(ErrorCode::KafkaStorageError.into()));
         if let (Some(written), Ok(appended)) = (written, &result) {
             // An error means that the caller is gone.
@@ -192,35 +195,41 @@ impl PartitionActor {
         }
     }
 
-    /// Writes a group of appends to the log together.
+    /// Writes a group of appends to the log together. Appends that this node must not take are
+    /// refused, and those that begin a transaction wait for its verification. The others are
+    /// answered after the sync and the replication that they need.
     fn write(&mut self, appends: Vec<Append>, ctx: &mut Context<Self>) {
         let (leads, epoch) = self.enter_epoch(ctx);
         let log = match &mut self.state {
             State::Open(log) => log,
             State::AtRest => return,
             State::Failed(code) => {
-                let code = *code;
-                return appends.into_iter().for_each(|append| append.refuse(code));
+                for append in appends {
+                    append.refuse(*code);
+                }
+                return;
             }
         };
+
         let mut group = SmallVec::<[_; 1]>::with_capacity(appends.len());
         let mut replies = SmallVec::<[_; 1]>::with_capacity(appends.len());
         let now = self.spec.clock.now();
-        let mut questions = Vec::new();
+        let mut verifications = Vec::new();
         let replica = &self.spec.replica;
         let has_enough = replica.has_enough_in_sync();
         let (is_mirrored, is_fenced) = prepare_mirror(replica, log);
         for append in appends {
             // Checked now, because the leadership may have changed while the append waited.
-            let checked = replica.check_leader(append.leader_epoch);
-            let takes = leads && !(is_fenced && append.origin == Origin::Client);
-            let taken = takes.then_some(()).ok_or(ErrorCode::NotLeaderOrFollower);
-            if let Err(code) = checked.and(taken) {
+            if let Err(code) = replica.check_leader(append.leader_epoch) {
                 append.refuse(code);
                 continue;
             }
+            if !leads || (is_fenced && append.origin == Origin::Client) {
+                append.refuse(ErrorCode::NotLeaderOrFollower);
+                continue;
+            }
             if is_mirrored && !vltava_runtime::faults::is_planted("mirror-takes-writes") {
-                append.turn_away(log.log_end_offset(), log.log_start_offset());
+                append.refuse_as_mirrored(log.log_end_offset(), log.log_start_offset());
                 continue;
             }
             if append.acks == Acks::All && !has_enough {
@@ -237,18 +246,21 @@ impl PartitionActor {
                     });
                     replies.push((append.reply, append.acks, append.written));
                 }
-                Admission::Waits(question) => questions.extend(question),
+                Admission::Waits(verification) => verifications.extend(verification),
             }
         }
+
         // Cleared before the write: if the log rejects the batch, the producer's retry must be verified again.
         self.verifying.written();
         #[cfg(debug_assertions)]
         vltava_runtime::faults::pass("append", &self.spec.replica.name.topic);
+
         // Without appends, the log must not record an epoch in which this node may not be the leader.
         if !group.is_empty() {
-            let time = match log.settings().log_append_time {
-                true => self.spec.table.deletions().stamp(&self.spec.clock),
-                false => now,
+            let time = if log.settings().log_append_time {
+                self.spec.table.deletions().stamp(&self.spec.clock)
+            } else {
+                now
             };
             before_copying(group.iter().map(|append| append.records.len()).sum());
             let written = log.append_as_leader(&mut group, epoch, time);
@@ -257,17 +269,24 @@ impl PartitionActor {
                 replica.note_failed_write();
             }
         }
-        let answers = replies.into_iter().zip(group).map(Answer::new).collect();
+
+        let answers = replies
+            .into_iter()
+            .zip(group)
+            .map(|(channels, append)| Answer::new(channels, append))
+            .collect();
         let end = log.log_end_offset();
         let truncations = log.truncations();
         let written = Written { answers, end, truncations };
         self.publish_or_sync(written, now, ctx);
-        questions.into_iter().for_each(|question| self.ask(question, ctx));
+        for verification in verifications {
+            self.verify(verification, ctx);
+        }
     }
 
     /// Sends a verification to a transaction coordinator. Other messages are handled meanwhile.
-    fn ask(&self, question: VerificationRequest, ctx: &mut Context<Self>) {
-        let VerificationRequest { key, guard, ended_by, ask } = question;
+    fn verify(&self, request: VerificationRequest, ctx: &mut Context<Self>) {
+        let VerificationRequest { key, guard, ended_by, ask } = request;
         ctx.spawn(wrap_future::<_, Self>(ask(ended_by)).map(move |answer, actor, ctx| {
             let mut appends = actor.verifying.answered(key, guard, &answer);
             if !appends.is_empty() {
@@ -279,8 +298,8 @@ impl PartitionActor {
     }
 }
 
-/// Makes the leader of a stopped mirror forget the producers of its source. Tells whether the topic is still
-/// mirrored, and whether it is fenced.
+/// Makes the leader of a stopped mirror forget the producers of its source. Returns whether the
+/// topic is still mirrored, and whether it is fenced.
 fn prepare_mirror(replica: &Replica, log: &mut Log) -> (bool, bool) {
     let settings = replica.settings();
     let ends = settings.mirrored_ends.as_ref();
@@ -371,7 +390,7 @@ impl Handler<Exchange> for PartitionActor {
             ctx.notify(Exchange(work));
             return;
         }
-        Self::alone(ctx, |actor, ctx| actor.exchange(work, Self::after_work, ctx));
+        Self::run_exclusively(ctx, |actor, ctx| actor.exchange(work, Self::after_work, ctx));
     }
 }
 
@@ -384,7 +403,7 @@ impl PartitionActor {
 
     /// Runs `work` before anything else. After a handler calls `ctx.wait`, one spawned future may still run; it could
     /// open the log again that the handler has taken.
-    pub(super) fn alone(
+    pub(super) fn run_exclusively(
         ctx: &mut Context<Self>,
         work: impl FnOnce(&mut Self, &mut Context<Self>) + 'static,
     ) {
@@ -393,6 +412,7 @@ impl PartitionActor {
     }
 
     /// Runs `work` on the log on the blocking pool, while the mailbox waits; then runs `next` here.
+    /// If the log is not open, `work` is dropped. If it fails, so does the actor.
     pub(super) fn exchange(
         &mut self,
         work: ExchangeWork,
@@ -407,6 +427,7 @@ impl PartitionActor {
                 return;
             }
         };
+
         let working = vltava_runtime::blocking::spawn_blocking(move || work(log));
         ctx.wait(wrap_future::<_, Self>(working).map(move |done, actor, ctx| match done {
             Ok(Ok(log)) => {

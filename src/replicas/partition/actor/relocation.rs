@@ -40,10 +40,11 @@ impl PartitionActor {
     /// Ends this actor if its log has moved. The supervisor starts the next one on the right thread.
     pub(super) fn follow_move(&self, ctx: &mut Context<Self>) {
         if self.may_hand_over() {
-            Self::alone(ctx, Self::hand_over);
+            Self::run_exclusively(ctx, Self::hand_over);
         }
     }
 
+    /// Leaves the open log and the waiting appends with the replica for the next actor, and stops.
     fn hand_over(&mut self, ctx: &mut Context<Self>) {
         if !self.may_hand_over() {
             return;

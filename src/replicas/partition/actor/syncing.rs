@@ -16,7 +16,7 @@ use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{AsyncContext, Context};
 use tokio::time::Instant;
 
-use super::{Answer, ExchangeWork, PartitionActor, SHORTAGE_RETRY, State, Written};
+use super::{ExchangeWork, PartitionActor, SHORTAGE_RETRY, State, Written};
 use vltava_log::Log;
 use vltava_log::flush::FlushTask;
 use vltava_log::journal::{Job, Ticket};
@@ -25,7 +25,7 @@ use vltava_protocol::random;
 use vltava_protocol::types::Millis;
 
 /// How long the timer for `flush.ms` sleeps at most, because the setting may change.
-const FLUSH_LOOK_MS: Millis = 10_000;
+const FLUSH_TIMER_MAX_MS: Millis = 10_000;
 
 /// The shortest time between two syncs of a busy journal. A fast disk would otherwise sync for nearly every record.
 const JOURNAL_PACE: Duration = Duration::from_millis(2);
@@ -43,10 +43,14 @@ impl PartitionActor {
         if due && log.is_failed() {
             // Batches written before a segment roll may be in the log. They are committed once the actor's next
             // incarnation has synced them.
-            let errors = written.answers.into_iter().filter(|answer| answer.result.is_err());
-            errors.for_each(Answer::send);
+            for answer in written.answers {
+                if answer.result.is_err() {
+                    answer.send();
+                }
+            }
             return self.fail(ctx);
         }
+
         if !due && !self.syncing {
             return self.publish(written, ctx);
         }
@@ -64,16 +68,14 @@ impl PartitionActor {
         }
         let Some(due_in) = log.flush_due_in(self.spec.clock.now()) else { return };
         self.flush_timer = true;
-        ctx.run_later(
-            Duration::from_millis(due_in.min(FLUSH_LOOK_MS).unsigned_abs()),
-            |actor, ctx| {
-                actor.flush_timer = false;
-                match &actor.state {
-                    State::Open(log) if log.is_flush_due(actor.spec.clock.now()) => actor.sync(ctx),
-                    _ => actor.wait_for_flush(ctx),
-                }
-            },
-        );
+        let delay = Duration::from_millis(due_in.min(FLUSH_TIMER_MAX_MS).unsigned_abs());
+        ctx.run_later(delay, |actor, ctx| {
+            actor.flush_timer = false;
+            match &actor.state {
+                State::Open(log) if log.is_flush_due(actor.spec.clock.now()) => actor.sync(ctx),
+                _ => actor.wait_for_flush(ctx),
+            }
+        });
     }
 
     /// After any work on the log: if it has failed, ends this incarnation of the actor, so that the next one reopens
@@ -88,7 +90,8 @@ impl PartitionActor {
         }
     }
 
-    /// Starts a sync of all that is written, unless one is under way.
+    /// Starts a sync of all that is written, unless one is under way. The groups that have waited
+    /// for it are published when it ends.
     pub(super) fn sync(&mut self, ctx: &mut Context<Self>) {
         if self.syncing {
             return;
@@ -99,16 +102,18 @@ impl PartitionActor {
         if let Some(ticket) = journal(log) {
             return self.await_journal(ticket, groups, ctx);
         }
+
         // There is no flush task if `upkeep_actor` has synced the log meanwhile.
         let task = match log.prepare_flush(end) {
             Ok(Some(task)) => task,
-            Ok(None) => return groups.into_iter().for_each(|written| self.publish(written, ctx)),
+            Ok(None) => return self.publish_all(groups, ctx),
             Err(error) if error.is_shortage() => {
                 self.syncing = true;
                 return self.sync_later(&error, groups, ctx);
             }
-            Err(error) => return self.not_synced(&error, ctx),
+            Err(error) => return self.on_sync_failed(&error, ctx),
         };
+
         self.syncing = true;
         let metrics = self.spec.metrics.clone();
         let clock = self.spec.clock.clone();
@@ -119,20 +124,22 @@ impl PartitionActor {
             (synced, task)
         });
         ctx.spawn(wrap_future::<_, Self>(syncing).map(move |synced, actor, ctx| match synced {
-            Ok((Ok(()), task)) => actor.synced(Some(&task), groups, ctx),
+            Ok((Ok(()), task)) => actor.on_synced(Some(&task), groups, ctx),
             Ok((Err(error), _)) if error.is_shortage() => actor.sync_later(&error, groups, ctx),
-            Ok((Err(error), _)) => actor.not_synced(&error, ctx),
+            Ok((Err(error), _)) => actor.on_sync_failed(&error, ctx),
             Err(_) => actor.fail(ctx),
         }));
     }
 
+    /// Publishes `groups` when the journal has made them durable. If it fails to, they are synced
+    /// again.
     fn await_journal(&mut self, ticket: Ticket, mut groups: Vec<Written>, ctx: &mut Context<Self>) {
         self.syncing = true;
         let begun = self.spec.clock.now();
         ctx.spawn(wrap_future::<_, Self>(ticket).map(move |is_durable, actor, ctx| {
             if is_durable {
                 actor.spec.metrics.logs.flushed(actor.spec.clock.now() - begun);
-                return actor.synced(None, groups, ctx);
+                return actor.on_synced(None, groups, ctx);
             }
             groups.append(&mut actor.unsynced);
             actor.unsynced = groups;
@@ -141,22 +148,34 @@ impl PartitionActor {
     }
 
     /// Publishes the append groups that a sync covered. Later ones are synced next, or published if no sync is due.
-    fn synced(&mut self, task: Option<&FlushTask>, groups: Vec<Written>, ctx: &mut Context<Self>) {
+    fn on_synced(
+        &mut self,
+        task: Option<&FlushTask>,
+        groups: Vec<Written>,
+        ctx: &mut Context<Self>,
+    ) {
         self.syncing = false;
         self.is_short = false;
         let State::Open(log) = &mut self.state else { return };
         if let Some(task) = task {
             log.flushed(task, self.spec.clock.now());
         }
+
         // No sync moves the recovery point past a gap, so syncs would otherwise repeat without end.
         let is_in_vain = log.gap().is_some() && self.unsynced.is_empty();
         let due = !is_in_vain && log.is_flush_due(self.spec.clock.now());
-        groups.into_iter().for_each(|written| self.publish(written, ctx));
+        self.publish_all(groups, ctx);
         if due {
             self.sync(ctx);
         } else {
             let rest = std::mem::take(&mut self.unsynced);
-            rest.into_iter().for_each(|written| self.publish(written, ctx));
+            self.publish_all(rest, ctx);
+        }
+    }
+
+    fn publish_all(&mut self, groups: Vec<Written>, ctx: &mut Context<Self>) {
+        for group in groups {
+            self.publish(group, ctx);
         }
     }
 
@@ -170,10 +189,9 @@ impl PartitionActor {
         self.unsynced.extend(merge(groups));
         ctx.run_later(SHORTAGE_RETRY, |actor, ctx| match &actor.state {
             State::Open(log) if log.needs_rewriting() => {
-                let work = |actor: &mut Self, ctx: &mut Context<Self>| {
-                    actor.exchange(rewrite_unsynced(), Self::sync_again, ctx);
-                };
-                Self::alone(ctx, work);
+                Self::run_exclusively(ctx, |actor, ctx| {
+                    actor.exchange(rewrite_unsynced(), Self::sync_again, ctx)
+                });
             }
             _ => actor.sync_again(ctx),
         });
@@ -185,7 +203,7 @@ impl PartitionActor {
     }
 
     /// Handles a failed sync by reopening the log: the kernel may have dropped the data that it could not write.
-    fn not_synced(&mut self, error: &Error, ctx: &mut Context<Self>) {
+    fn on_sync_failed(&mut self, error: &Error, ctx: &mut Context<Self>) {
         tracing::error!(partition = %self.spec.replica.name, %error, "the log cannot be synced");
         self.fail(ctx);
     }
@@ -203,6 +221,7 @@ pub(crate) fn journal(log: &mut Log) -> Option<Ticket> {
     ticket
 }
 
+/// Runs a job of the journal, with at least [`JOURNAL_PACE`] between two of its syncs.
 fn run_paced(job: Job) {
     let mut begun = Instant::now();
     job.run(|| {
@@ -224,7 +243,9 @@ fn merge(groups: Vec<Written>) -> Option<Written> {
         if group.truncations == truncations {
             answers.extend(waiting);
         } else {
-            waiting.for_each(|answer| answer.refuse(ErrorCode::NotLeaderOrFollower));
+            for answer in waiting {
+                answer.refuse(ErrorCode::NotLeaderOrFollower);
+            }
         }
     }
     Some(Written { answers, end, truncations })
@@ -244,6 +265,7 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
+    use crate::partition::actor::Answer;
     use crate::partition::append::Acks;
     use vltava_log::append::Appended;
 

@@ -64,6 +64,7 @@ impl Verifying {
         let Some(transaction) = append.transaction.take() else { return Admission::Now(append) };
         let beginning = transaction.beginning;
         let key = (beginning.producer_id, beginning.producer_epoch);
+
         if let Some(waiting) = self.waiting.get_mut(&key) {
             waiting.push(append);
             return Admission::Waits(None);
@@ -72,6 +73,7 @@ impl Verifying {
             append.verification_guard = with_guard(append.verification_guard, *guard);
             return Admission::Now(append);
         }
+
         match log.verify(&beginning, now) {
             Ok(None) => Admission::Now(append),
             Ok(Some(guard)) => {
@@ -108,7 +110,9 @@ impl Verifying {
                 waiting
             }
             Err(error) => {
-                waiting.into_iter().for_each(|append| append.refuse(error.clone()));
+                for append in waiting {
+                    append.refuse(error.clone());
+                }
                 Vec::new()
             }
         }

@@ -7,7 +7,7 @@ use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{Actor, AsyncContext, Context};
 use arc_swap::ArcSwap;
 
-use super::machine::{LOOK_EVERY, Machine};
+use super::machine::{CHECK_INTERVAL, Machine};
 use crate::partition::fitness::watch::Watch;
 use crate::partition::reports::Placed;
 use crate::partition::table::PartitionTable;
@@ -52,29 +52,37 @@ impl DiskWatch {
         Self { spec, disks, replicas: Watch::default(), _watch: watch }
     }
 
-    fn look(&mut self, ctx: &mut Context<Self>) {
+    /// Judges all disks, starts the probes that they need, and applies the results to the devices
+    /// and the replicas.
+    fn check(&mut self, ctx: &mut Context<Self>) {
         let config = self.spec.config.load_full();
         let logs = self.spec.logs.clone();
         let timeout =
             u64::try_from(config.log_dir_response_timeout_ms()).ok().map(Duration::from_millis);
+
         let mut blocked = Vec::with_capacity(self.disks.len());
-        for (at, dir) in logs.dirs().iter().enumerate() {
+        for (log_dir, dir) in logs.dirs().iter().enumerate() {
             let waits = dir.device().waits();
-            let before = self.disks[at].health();
-            if self.disks[at].look(waits, timeout.filter(|_| !dir.is_offline())) {
-                let probing = wrap_future::<_, Self>(probe(logs.clone(), at));
-                ctx.spawn(probing.map(move |(), watch, _| watch.disks[at].probed()));
+            let before = self.disks[log_dir].health();
+            // A directory that has failed is not watched.
+            let timeout = if dir.is_offline() { None } else { timeout };
+            if self.disks[log_dir].check(waits, timeout) {
+                let probing = wrap_future::<_, Self>(probe(logs.clone(), log_dir));
+                ctx.spawn(probing.map(move |(), watch, _| watch.disks[log_dir].probed()));
             }
-            blocked.push(self.disks[at].is_blocked(waits));
-            if self.disks[at].health() != before {
-                self.announce(at);
+            blocked.push(self.disks[log_dir].is_blocked(waits));
+            if self.disks[log_dir].health() != before {
+                self.announce(log_dir);
             }
         }
+
+        // A blocked disk counts as stalled only if it hangs, or if another disk of this node works.
         let has_working = blocked.contains(&true) && {
-            let own = config.log_dirs();
-            let mut dirs = logs.dirs().iter().zip(&blocked);
-            dirs.any(|(dir, is_blocked)| {
-                !is_blocked && !dir.is_offline() && own.iter().any(|one| one == dir.path())
+            let data_dirs = config.log_dirs();
+            logs.dirs().iter().zip(&blocked).any(|(dir, is_blocked)| {
+                !is_blocked
+                    && !dir.is_offline()
+                    && data_dirs.iter().any(|data_dir| data_dir == dir.path())
             })
         };
         for ((disk, device), is_blocked) in
@@ -88,10 +96,11 @@ impl DiskWatch {
                 self.spec.table.count_log_failure();
             }
         }
+
         if logs.devices().iter().any(|device| device.is_stalled()) {
             self.refuse_appends();
         }
-        self.replicas.look(&self.spec, LOOK_EVERY);
+        self.replicas.check(&self.spec, CHECK_INTERVAL);
     }
 
     fn announce(&self, log_dir: usize) {
@@ -112,8 +121,11 @@ impl DiskWatch {
         let mut replicas = self.spec.table.filtered(|replica| replica.device().is_stalled());
         // Sort the replicas: the partition table's order is random, and a simulation must be repeatable.
         replicas.sort_unstable_by_key(|replica| replica.id);
-        let waiting = replicas.iter().flat_map(|replica| replica.inbox().take_of_clients());
-        waiting.for_each(|append| append.refuse(ErrorCode::KafkaStorageError));
+        for replica in &replicas {
+            for append in replica.inbox().take_from_clients() {
+                append.refuse(ErrorCode::KafkaStorageError);
+            }
+        }
     }
 }
 
@@ -128,10 +140,12 @@ impl Actor for DiskWatch {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        ctx.run_later(LOOK_EVERY, |watch, ctx| {
+        ctx.run_later(CHECK_INTERVAL, |watch, ctx| {
             // Creates the files of the probes while the disks are idle.
-            for at in (0..watch.disks.len()).filter(|at| watch.spec.logs.is_working(*at)) {
-                ctx.spawn(wrap_future(probe(watch.spec.logs.clone(), at)));
+            for log_dir in
+                (0..watch.disks.len()).filter(|log_dir| watch.spec.logs.is_working(*log_dir))
+            {
+                ctx.spawn(wrap_future(probe(watch.spec.logs.clone(), log_dir)));
             }
             watch.tick(ctx);
         });
@@ -139,11 +153,11 @@ impl Actor for DiskWatch {
 }
 
 impl DiskWatch {
-    /// Schedules the next check. Not an interval timer, which would make up for the checks missed while the process was
-    /// paused.
+    /// Checks the disks, and schedules the next check. This is not an interval timer, which would
+    /// make up for the checks that were missed while the process was paused.
     fn tick(&mut self, ctx: &mut Context<Self>) {
-        self.look(ctx);
-        ctx.run_later(LOOK_EVERY, Self::tick);
+        self.check(ctx);
+        ctx.run_later(CHECK_INTERVAL, Self::tick);
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use vltava_runtime::device::{Health, Waits};
 
 /// The time between two checks.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(500);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A call that waits this long starts a probe.
 const SUSPICIOUS: Duration = Duration::from_secs(1);
 /// A write that waits this long marks the disk as stalled.
@@ -40,26 +40,33 @@ impl Machine {
 
     /// Whether a write has been waiting for seconds.
     pub(super) fn is_blocked(&self, waits: Waits) -> bool {
-        waits.write >= STALLED && self.blocked > LOOK_EVERY
+        waits.write >= STALLED && self.blocked > CHECK_INTERVAL
     }
 
-    /// Checks the disk once. True if a probe must be started. Without a `timeout` every disk counts as healthy.
-    pub(super) fn look(&mut self, waits: Waits, timeout: Option<Duration>) -> bool {
+    /// Advances the disk's health by one check, given how long its calls have been waiting. Returns
+    /// `true` if a probe must be started. Without a `timeout` every disk counts as healthy.
+    pub(super) fn check(&mut self, waits: Waits, timeout: Option<Duration>) -> bool {
         let Some(timeout) = timeout else {
             *self = Self { probe: self.probe, ..Self::default() };
             return false;
         };
+
         let wait = waits.read.max(waits.write);
-        self.blocked =
-            if wait >= LOOK_EVERY { wait.min(self.blocked + LOOK_EVERY) } else { Duration::ZERO };
-        self.probe = self.probe.map(|waited| waited + LOOK_EVERY);
-        self.age += LOOK_EVERY;
+        self.blocked = if wait >= CHECK_INTERVAL {
+            wait.min(self.blocked + CHECK_INTERVAL)
+        } else {
+            Duration::ZERO
+        };
+        self.probe = self.probe.map(|waited| waited + CHECK_INTERVAL);
+        self.age += CHECK_INTERVAL;
+
         // A disk may complete the probe, and still retry one bad sector for minutes.
         let hangs = self.probe.is_some_and(|waited| waited + SUSPICIOUS >= timeout)
             || self.blocked >= timeout.max(SUSPICIOUS) * 2;
         let answers = self.probe.is_none() && wait < SUSPICIOUS;
         match self.health {
             Health::Healthy | Health::Recovering if hangs => {
+                // The recovery time doubles with each hang.
                 let is_first = self.health == Health::Healthy && self.age >= FORGIVEN;
                 let doubled = if is_first { Duration::ZERO } else { self.recovery * 2 };
                 self.recovery = doubled.clamp(RECOVERY[0], RECOVERY[1]);
@@ -71,6 +78,7 @@ impl Machine {
             }
             _ => {}
         }
+
         let is_wanted = self.health == Health::Recovering || wait.max(waits.long) >= SUSPICIOUS;
         let starts = is_wanted && self.probe.is_none();
         if starts {
@@ -105,12 +113,12 @@ mod tests {
         waits: fn(Duration) -> Waits,
     ) -> Vec<(u128, Health)> {
         let mut changes = Vec::new();
-        for passed in (1..=seconds * 2).map(|looks| LOOK_EVERY * looks) {
+        for passed in (1..=seconds * 2).map(|looks| CHECK_INTERVAL * looks) {
             if answers_probes {
                 machine.probed();
             }
             let before = machine.health();
-            machine.look(waits(passed), TIMEOUT);
+            machine.check(waits(passed), TIMEOUT);
             changes.extend(
                 (machine.health() != before).then(|| (passed.as_millis(), machine.health())),
             );
@@ -148,7 +156,7 @@ mod tests {
     fn a_pause_of_the_process_is_not_held_against_the_disk() {
         let mut machine = Machine::default();
         let after_pause = write(Duration::from_secs(600));
-        assert!(machine.look(after_pause, TIMEOUT));
+        assert!(machine.check(after_pause, TIMEOUT));
         assert!(machine.health() == Health::Healthy && !machine.is_blocked(after_pause));
     }
 }

@@ -26,7 +26,7 @@ impl Replica {
         match self.device().health() {
             Health::Healthy => false,
             Health::Hung => true,
-            Health::Recovering => !self.may_be_elected() && self.standing().may_repair,
+            Health::Recovering => !self.may_be_elected() && self.redundancy().may_repair,
         }
     }
 }

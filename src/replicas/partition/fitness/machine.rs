@@ -60,8 +60,10 @@ pub(super) enum Role {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Facts {
     pub(super) obstacle: Obstacle,
+    /// How long the replica has had the obstacle.
     pub(super) lasted: Duration,
     pub(super) role: Role,
+    /// Whether the replica already yields.
     pub(super) yields: bool,
     /// Whether the metadata shows another replica with all committed records that could lead.
     pub(super) has_successor: bool,
@@ -80,7 +82,8 @@ pub(super) enum Step {
     Back,
 }
 
-/// The next step. `hears_others` tells whether another replica in sync still fetches from this leader.
+/// Decides the next step of a replica with an obstacle, or `None` if it stays as it is.
+/// `hears_others` tells whether another replica in sync still fetches from this leader.
 pub(super) fn decide(facts: Facts, hears_others: impl FnOnce() -> bool) -> Option<Step> {
     let Facts { obstacle, lasted, role, yields, .. } = facts;
     let delay = match (obstacle, role) {
@@ -90,15 +93,17 @@ pub(super) fn decide(facts: Facts, hears_others: impl FnOnce() -> bool) -> Optio
         (Obstacle::Waiting, _) | (_, Role::Leader) => OTHERS_NOTICE,
         _ => FETCHES_END,
     };
-    let steps = match role {
+
+    let should_yield = match role {
+        // A replica that can do a part of its work is better than no leader.
         Role::Leaderless => return (yields && obstacle.is_partial()).then_some(Step::Back),
         _ if lasted < delay || !facts.has_successor => false,
         Role::Leader => hears_others() || lasted >= facts.patience.max(OTHERS_NOTICE),
-        // One that has rejoined leaves again only if producers would wait for it.
+        // A replica that has rejoined leaves again only if producers would wait for it.
         Role::InSync => !yields || !obstacle.is_partial() || facts.fails_now,
         Role::OutOfSync => !yields,
     };
-    steps.then_some(Step::Yield)
+    should_yield.then_some(Step::Yield)
 }
 
 #[cfg(test)]

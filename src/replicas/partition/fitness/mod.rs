@@ -39,14 +39,23 @@ pub(super) struct Fitness {
     pub(super) is_waiting: AtomicBool,
     /// Whether the node's log has a line about records whose master key is missing.
     has_logged: AtomicBool,
-    /// The log's end when writes began to fail, and the times of the first and the last failure.
-    failing: Mutex<Option<Box<(Offset, Instant, Instant)>>>,
+    /// Set once a write has failed.
+    failing: Mutex<Option<Box<FailedWrites>>>,
+}
+
+/// A series of failed writes, during which the log has not grown.
+#[derive(Debug)]
+struct FailedWrites {
+    /// The log's end during the series.
+    end: Offset,
+    first: Instant,
+    last: Instant,
 }
 
 impl Fitness {
     /// Whether a write has failed within the last `period`.
     fn has_failed_within(&self, period: Duration) -> bool {
-        self.failing.lock().as_deref().is_some_and(|(_, _, last)| last.elapsed() < period)
+        self.failing.lock().as_deref().is_some_and(|failed| failed.last.elapsed() < period)
     }
 }
 
@@ -63,11 +72,12 @@ pub fn all_yield(partition: &PartitionRegistration) -> bool {
 impl Replica {
     /// The reason why this replica cannot serve, although it is not offline. Never waits for the disk.
     pub fn obstacle(&self, table: &PartitionTable, logs: &LogManager) -> Option<Obstacle> {
-        let is_failing = |&(end, first, last): &(Offset, Instant, Instant)| {
-            end == self.shared_view().log_end_offset()
-                && last - first >= FAILING_MIN
-                && last.elapsed() < FAILING_MAX
+        let is_failing = |failed: &FailedWrites| {
+            failed.end == self.shared_view().log_end_offset()
+                && failed.last - failed.first >= FAILING_MIN
+                && failed.last.elapsed() < FAILING_MAX
         };
+
         if self.is_offline() {
             None
         } else if self.stays_away() {
@@ -80,8 +90,10 @@ impl Replica {
             Some(Obstacle::Writes)
         } else if self.locked_by().is_some() {
             Some(Obstacle::OldKey)
+        } else if self.is_diskless() && table.diskless().is_none() {
+            Some(Obstacle::Store)
         } else {
-            (self.is_diskless() && table.diskless().is_none()).then_some(Obstacle::Store)
+            None
         }
     }
 
@@ -100,16 +112,19 @@ impl Replica {
         let end = self.shared_view().log_end_offset();
         let now = Instant::now();
         let mut failing = self.fitness.failing.lock();
-        let going_on = failing.as_deref().filter(|it| it.0 == end && now - it.2 < FAILING_MAX);
-        *failing = Some(Box::new((end, going_on.map_or(now, |it| it.1), now)));
+        let first = match failing.as_deref() {
+            Some(failed) if failed.end == end && now - failed.last < FAILING_MAX => failed.first,
+            _ => now,
+        };
+        *failing = Some(Box::new(FailedWrites { end, first, last: now }));
         self.device().flag();
     }
 
-    /// The error for a reader of intact records whose master key is missing: it is sent on while another replica may
-    /// have the key.
+    /// Returns the error for a reader of intact records whose master key is missing. The reader is
+    /// sent elsewhere while another replica may have the key.
     pub(super) fn report_locked(&self, error: &Error) -> ErrorCode {
         self.device().flag();
-        if self.standing().has_successor {
+        if self.redundancy().has_successor {
             return ErrorCode::NotLeaderOrFollower;
         }
         if !self.fitness.has_logged.swap(true, Ordering::AcqRel) {

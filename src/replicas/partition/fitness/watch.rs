@@ -25,6 +25,7 @@ pub(in crate::partition) struct Watch {
     searched: (Arc<Image>, u64),
 }
 
+/// The state of one replica with an obstacle.
 #[derive(Default)]
 struct Trouble {
     /// Counted in checks, so that a pause of the whole process does not count.
@@ -34,24 +35,33 @@ struct Trouble {
 }
 
 impl Watch {
-    /// Checks the replicas once. The next check follows after `interval`.
-    pub(in crate::partition) fn look(&mut self, spec: &DiskWatchSpec, interval: Duration) {
+    /// Finds new replicas with an obstacle, and takes the next step for each that has one. The next
+    /// check follows after `interval`.
+    pub(in crate::partition) fn check(&mut self, spec: &DiskWatchSpec, interval: Duration) {
         let image = spec.image.load_full();
         let keys = spec.logs.master_keys().changes();
         let (before, keys_before) = std::mem::replace(&mut self.searched, (image.clone(), keys));
-        let devices = spec.logs.devices().iter();
-        let suspect = devices.filter(|one| one.take_flag() || one.health() != Health::Healthy);
         let is_same =
             image.topics.is_same(&before.topics) && image.configs.is_same(&before.configs);
+        // `count` visits all devices, and so clears all their flags.
+        let suspect_disks = spec
+            .logs
+            .devices()
+            .iter()
+            .filter(|device| device.take_flag() || device.health() != Health::Healthy)
+            .count();
+
         let obstacle = |replica: &Replica| replica.obstacle(&spec.table, &spec.logs);
-        if suspect.count() > 0 || !is_same || keys != keys_before {
-            let is_troubled = |one: &Replica| {
-                one.status() == Status::Yielding || (!one.is_alone() && obstacle(one).is_some())
+        if suspect_disks > 0 || !is_same || keys != keys_before {
+            let is_troubled = |replica: &Replica| {
+                replica.status() == Status::Yielding
+                    || (!replica.is_alone() && obstacle(replica).is_some())
             };
             for replica in spec.table.filtered(is_troubled) {
                 self.troubled.entry(replica.id).or_default();
             }
         }
+
         self.troubled.retain(|id, trouble| {
             let Some(replica) = spec.table.get(id) else { return false };
             let Some(obstacle) = obstacle(&replica) else {
@@ -59,7 +69,7 @@ impl Watch {
                 return false;
             };
             if let Some(partition) = image.topics.partition_by_id(id.topic_id, id.partition) {
-                trouble.act(spec, (&image, partition), &replica, obstacle);
+                trouble.act(spec, &image, partition, &replica, obstacle);
             }
             trouble.lasted += interval;
             true
@@ -68,10 +78,12 @@ impl Watch {
 }
 
 impl Trouble {
+    /// Makes the replica yield, or serve again, if [`decide`] says so, and tells the controller.
     fn act(
         &mut self,
         spec: &DiskWatchSpec,
-        (image, partition): (&Image, &PartitionRegistration),
+        image: &Image,
+        partition: &PartitionRegistration,
         replica: &Replica,
         obstacle: Obstacle,
     ) {
@@ -88,6 +100,8 @@ impl Trouble {
             fails_now: replica.fitness.has_failed_within(FAILING_MIN),
             patience: Duration::from_millis(patience_ms.unsigned_abs().into()),
         };
+
+        // Only fetches count that came after followers with the same obstacle would have stopped.
         let recently = self.lasted.saturating_sub(FETCHES_END).min(FETCHES_END * 2);
         let since = spec.clock.monotonic() - recently.as_millis() as Millis;
         match decide(facts, || replica.hears_others(since)) {
@@ -102,6 +116,7 @@ impl Trouble {
             Some(Step::Back) => step_back(spec, replica),
             Some(Step::Yield) | None => {}
         }
+
         if facts.role == Role::Leaderless {
             // After the election the followers must go first again.
             *self = Self::default();
@@ -109,6 +124,7 @@ impl Trouble {
     }
 }
 
+/// Lets a replica that yields serve again.
 fn step_back(spec: &DiskWatchSpec, replica: &Replica) {
     if replica.set_yielding(false) {
         reporter(spec).report(replica, Occasion::Return);
@@ -133,12 +149,14 @@ fn role(partition: &PartitionRegistration, me: NodeId) -> Role {
     }
 }
 
+/// Whether the controller could elect another replica of `partition` than the one on node `me`.
 fn has_successor(image: &Image, partition: &PartitionRegistration, me: NodeId) -> bool {
     let could_lead = |id: NodeId| {
-        let found = image.cluster.broker(id).zip(partition.directory(id));
-        found.is_some_and(|(broker, directory)| {
-            broker.is_active() && broker.has_online_dir(directory)
-        })
+        let Some((broker, directory)) = image.cluster.broker(id).zip(partition.directory(id))
+        else {
+            return false;
+        };
+        broker.is_active() && broker.has_online_dir(directory)
     };
     // Eligible replicas are elected only when none is in sync.
     let next = if partition.isr == [me] { &partition.elr } else { &partition.isr };

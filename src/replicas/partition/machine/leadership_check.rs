@@ -25,11 +25,17 @@ pub(super) struct RoundTrips {
 }
 
 impl RoundTrips {
+    /// Counts a fetch if it proves that the follower has received the response to the last counted
+    /// one. `unanswered` is the number of earlier requests whose responses the follower did not
+    /// have yet.
     pub(super) fn fetched(&mut self, (id, number): SessionPlace, unanswered: u8) {
         let (last_id, last_number) = self.last;
-        if id == last_id && (1..=unanswered.into()).contains(&number.wrapping_sub(last_number)) {
+        let was_sent_before_response =
+            id == last_id && (1..=unanswered.into()).contains(&number.wrapping_sub(last_number));
+        if was_sent_before_response {
             return;
         }
+
         self.last = (id, number);
         let is_next = if number > 0 {
             id == last_id && number > last_number
@@ -68,12 +74,14 @@ impl Machine {
     /// Eligible replicas (KIP-966) are not awaited. They are down, and all reads would wait for their return.
     pub(in crate::partition) fn await_fetches(&mut self) -> Vec<(NodeId, u64)> {
         let electable: Vec<NodeId> = self.electable().collect();
-        let followers = self.followers.iter_mut().filter(|known| electable.contains(&known.id));
-        let wanted = followers.map(|follower| {
-            follower.round_trips.wanted = follower.round_trips.count + FETCHES_NEEDED;
-            (follower.id, follower.round_trips.wanted)
-        });
-        wanted.collect()
+        let mut wanted = Vec::new();
+        for follower in &mut self.followers {
+            if electable.contains(&follower.id) {
+                follower.round_trips.wanted = follower.round_trips.count + FETCHES_NEEDED;
+                wanted.push((follower.id, follower.round_trips.wanted));
+            }
+        }
+        wanted
     }
 
     /// Whether this node still led when the check began; none while that is undecided.
@@ -86,13 +94,13 @@ impl Machine {
             let follower = self.followers.iter().find(|follower| follower.id == *id);
             // A replica that the controller removed from the ISR while this node led need not answer.
             !electable.contains(id)
-                || follower.is_none_or(|known| known.round_trips.count >= *wanted)
+                || follower.is_none_or(|follower| follower.round_trips.count >= *wanted)
         };
         check.wanted.iter().all(has_answered).then_some(true)
     }
 
     /// Whether a leadership check waits for the next fetch of this follower.
-    pub(in crate::partition) fn awaits_fetch_of(&self, id: NodeId) -> bool {
+    pub(in crate::partition) fn awaits_fetch_from(&self, id: NodeId) -> bool {
         let follower = self.followers.iter().find(|follower| follower.id == id);
         follower.is_some_and(|follower| follower.round_trips.is_awaited())
     }

@@ -336,11 +336,11 @@ fn a_leader_knows_that_it_leads_when_its_followers_have_received_an_answer_since
     fetch(&mut machine, 3, (8, 3));
     assert!(
         machine.has_led_at(&check).is_none()
-            && machine.awaits_fetch_of(2)
-            && !machine.awaits_fetch_of(3)
+            && machine.awaits_fetch_from(2)
+            && !machine.awaits_fetch_from(3)
     );
     fetch(&mut machine, 2, (10, 3));
-    assert_eq!((machine.has_led_at(&check), machine.awaits_fetch_of(2)), (Some(true), false));
+    assert_eq!((machine.has_led_at(&check), machine.awaits_fetch_from(2)), (Some(true), false));
 
     let check = machine.check_leadership().unwrap();
     machine.update(1, 2, &partition(1, 6, &[1, 2]));

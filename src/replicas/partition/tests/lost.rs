@@ -91,7 +91,8 @@ fn the_directory_of_a_deleted_topic_is_not_taken_for_that_of_the_next_one() {
             if is_away {
                 let topic = image.topics.get_mut(replica.id.topic_id).unwrap();
                 let partition = topic.partitions.get_mut(0).unwrap();
-                (partition.isr, partition.directories[0]) = (vec![1], Uuid::from_bytes([9; 16]));
+                partition.isr = vec![1];
+                partition.directories[0] = Uuid::from_bytes([9; 16]);
             } else {
                 replica.set_log_dir(1);
                 drop(open_moved(&logs, &replica, NOW).unwrap());
@@ -146,7 +147,7 @@ fn a_new_minimum_of_replicas_in_sync_counts_for_a_damaged_one() {
             let key = "min.insync.replicas";
             image.configs.set(ResourceType::TOPIC, "t", key, Some(minimum));
             manager.apply_image(Arc::new(image.clone()));
-            assert_eq!(replica.standing().may_recopy, may_recopy, "{minimum}");
+            assert_eq!(replica.redundancy().may_recopy, may_recopy, "{minimum}");
         }
     });
 }
@@ -160,7 +161,8 @@ fn a_log_that_has_failed_is_kept_until_somebody_leads_and_the_controller_knows_o
             let table = table_with(&replica);
             replica.set_offline(Cause::Unusable);
             let image = changed(&replica, |partition| {
-                (partition.leader, partition.directories[0]) = (leader, directory);
+                partition.leader = leader;
+                partition.directories[0] = directory;
             });
             manager(&table).apply_image(Arc::new(image));
             // Without a supervisor, the new replica gets no place in the table.

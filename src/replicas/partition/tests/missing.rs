@@ -69,7 +69,8 @@ fn the_last_leader_does_not_restart_empty_while_nobody_leads() {
 #[test]
 fn metadata_from_before_the_registration_starts_no_replica() {
     System::new().block_on(async {
-        let (Fixture { logs, replica }, table) = (Fixture::new(MemoryFiles::new()), Arc::default());
+        let Fixture { logs, replica } = Fixture::new(MemoryFiles::new());
+        let table = Arc::default();
         let incarnation_id = Uuid::from_bytes([5; 16]);
         let spec = ManagerSpec { incarnation_id, ..manager_spec(&table, Arc::new(logs)) };
         let (placed, reports) = reports();
@@ -102,11 +103,13 @@ fn a_loss_is_reported_until_the_replica_is_neither_in_sync_nor_eligible() {
         (DIRECTORY_LOST, 2, vec![], 0),
     ];
     for (directory, leader, elr, count) in cases {
-        let (Fixture { logs, replica }, (placed, reports)) =
-            (Fixture::new(MemoryFiles::new()), reports());
+        let Fixture { logs, replica } = Fixture::new(MemoryFiles::new());
+        let (placed, reports) = reports();
         let table = table_with(&replica);
         let image = changed(&replica, |partition| {
-            (partition.directories[0], partition.leader, partition.elr) = (directory, leader, elr);
+            partition.directories[0] = directory;
+            partition.leader = leader;
+            partition.elr = elr;
             replica.update(1, 0, partition);
         });
         replica.set_offline(Cause::Unusable);
@@ -121,12 +124,15 @@ fn a_loss_is_reported_until_the_replica_is_neither_in_sync_nor_eligible() {
 #[test]
 fn a_replica_that_agreed_with_the_metadata_is_reported_when_either_changes() {
     let files = MemoryFiles::new();
-    let (own, _) = (format(&files, "/one", 1), format(&files, "/two", 2));
-    let (Fixture { logs, replica }, (placed, reports)) = (Fixture::new(files), reports());
+    let own = format(&files, "/one", 1);
+    let _ = format(&files, "/two", 2);
+    let Fixture { logs, replica } = Fixture::new(files);
+    let (placed, reports) = reports();
     let table = table_with(&replica);
     let naming = |directory| {
         changed(&replica, |partition| {
-            (partition.directories[0], partition.leader) = (directory, 2);
+            partition.directories[0] = directory;
+            partition.leader = 2;
             replica.update(1, 0, partition);
         })
     };
@@ -152,7 +158,9 @@ async fn start_with(files: &MemoryFiles, has_failed: bool, named: Uuid) -> (bool
     files.break_under(has_failed.then_some(Path::new("/two")));
     let Fixture { logs, replica } = Fixture::new(files);
     let image = changed(&replica, |partition| {
-        (partition.isr, partition.leader, partition.directories[0]) = (vec![1], 1, named);
+        partition.isr = vec![1];
+        partition.leader = 1;
+        partition.directories[0] = named;
     });
     let (placed, reports) = reports();
     let spec = ManagerSpec { placed, ..manager_spec(&Arc::default(), Arc::new(logs)) };
@@ -194,7 +202,8 @@ fn a_log_that_was_never_made_is_not_waited_for_when_the_disk_is_back() {
 fn a_new_replica_on_a_disk_that_fails_is_reported_with_that_disk() {
     let files = MemoryFiles::new();
     let id = format(&files, "/one", 9);
-    let (Fixture { logs, replica }, (placed, reports)) = (Fixture::new(files), reports());
+    let Fixture { logs, replica } = Fixture::new(files);
+    let (placed, reports) = reports();
     let table = table_with(&replica);
     let image = complete(&replica);
     replica.update(1, 0, image.topics.partition_by_id(replica.id.topic_id, 0).unwrap());

@@ -20,7 +20,7 @@ fn the_directory_of_another_topic_stays() {
         drop(open_moved(&logs, &other, NOW).unwrap());
         let top = supervisor().start();
         let ticket = NameQueue::default().join(&removed.name);
-        remove_replica(undo(logs), top, removed, (ticket, Arc::default()), Fate::Deleted).await;
+        remove_replica(undo(logs), top, removed, ticket, Arc::default(), Fate::Deleted).await;
         assert!(files.list(Path::new("/one/t-0")).is_ok());
     });
 }
@@ -37,7 +37,7 @@ fn truncated_records_outlast_a_reassignment_but_not_their_topic() {
             let top = supervisor().start();
             let ticket = NameQueue::default().join(&replica.name);
             tokio::time::pause();
-            remove_replica(undo(logs), top, replica, (ticket, Arc::default()), fate).await;
+            remove_replica(undo(logs), top, replica, ticket, Arc::default(), fate).await;
             tokio::time::resume();
             let mut left = files.list(Path::new("/one")).unwrap();
             left.retain(|entry| entry.name.ends_with("-stray"));

@@ -54,66 +54,77 @@ impl PartitionManager {
         Undo { logs, table, config, clock: self.spec.clock.clone() }
     }
 
-    /// Finds the changes of limits that can be undone now, and returns those that are new or have ended.
+    /// Updates the list of changes of retentions and policies that can still be undone. Returns
+    /// those that have entered or left the list.
     pub(super) fn update_limits(&mut self, before: &Image, image: &Image) -> Vec<Limits> {
         let window_ms = self.spec.config.load().undo_window_ms();
         let now = self.spec.table.deletions().expiry_time(&self.spec.clock);
-        let counts = |time: Millis| {
+        let is_in_window = |time: Millis| {
             window_ms > 0 && now.is_none_or(|now| now.saturating_sub(time) <= window_ms)
         };
-        let mut limits = self.limits.clone();
+
         unreadable::follow(&self.spec.table, before, image);
-        if window_ms > 0 && self.config.undo_window_ms() == 0 && !self.spec.table.is_empty() {
+        let was_switched_on = window_ms > 0 && self.config.undo_window_ms() == 0;
+        if was_switched_on && !self.spec.table.is_empty() {
             self.spec.table.undo_from.store(self.spec.clock.now(), Ordering::Relaxed);
         }
-        // A longer window lets earlier changes count again.
+
+        // Read the list anew if the metadata has changed. A longer window also lets earlier changes
+        // count again.
+        let mut current = self.limits.clone();
         if window_ms > self.config.undo_window_ms()
             || image.configs.copies_unlike(&before.configs).any(|key| key.starts_with(UNDO))
         {
-            limits =
-                Vec::from_iter(undo::acts(image, "limits").filter_map(
-                    |(key, act)| match act.change {
-                        Change::Limits(limits) => Some((key.clone(), act.time, limits)),
-                        _ => None,
-                    },
-                ));
-            limits.extend(unreadable::limits(image));
-            limits.sort_by_key(|(_, time, _)| *time);
+            current = undo::acts(image, "limits")
+                .filter_map(|(key, act)| match act.change {
+                    Change::Limits(limits) => Some((key.clone(), act.time, limits)),
+                    _ => None,
+                })
+                .collect();
+            current.extend(unreadable::limits(image));
+            current.sort_by_key(|(_, time, _)| *time);
         }
-        limits.retain(|(_, time, _)| counts(*time));
+        current.retain(|(_, time, _)| is_in_window(*time));
+
+        // A key that is in both lists cancels out.
         let mut changed = BTreeMap::new();
-        for (key, _, limits) in self.limits.iter().chain(&limits) {
+        for (key, _, limits) in self.limits.iter().chain(&current) {
             if changed.remove(key).is_none() {
                 changed.insert(key, limits);
             }
         }
         let changed = changed.into_values().cloned().collect();
-        self.limits = limits;
+        self.limits = current;
         changed
     }
 
-    /// The settings of a topic's logs, if they keep deleted records.
+    /// Returns the undo settings of a topic's logs, or `None` if they keep no deleted records.
     pub(super) fn undo_settings(&self, image: &Image, topic: &str) -> Option<Settings> {
         let is_off =
             self.spec.config.load().undo_window_ms() == 0 || topic.ends_with(TRANSIENT_SUFFIX);
         if is_off || undo::obstacle(image, topic).is_some() {
             return None;
         }
+
         let node = self.spec.node_id.to_string();
         let mut settings = Settings::default();
         let source = image.topics.id(topic).and_then(|id| undo::source(image, id));
         settings.restored_in = source.map(|source| source.epoch);
         settings.gaps_until = self.reused_names.gaps_until(topic);
+
         for (key, time, limits) in &self.limits {
             let changed = undo::applying(limits, image, topic, &node);
-            if !changed.is_empty() {
-                let mut policies = limits.values.iter().filter(|(key, _)| key.ends_with("policy"));
-                let had_it = policies.any(|(_, (before, _))| {
-                    before.as_ref().is_some_and(|it| it.contains("compact"))
-                });
-                settings.keeps_compacted |= changed.contains(&"cleanup.policy") && !had_it;
-                settings.limits = Some((key.clone(), *time));
+            if changed.is_empty() {
+                continue;
             }
+            let was_compacted =
+                limits.values.iter().filter(|(key, _)| key.ends_with("policy")).any(
+                    |(_, (before, _))| {
+                        before.as_ref().is_some_and(|policy| policy.contains("compact"))
+                    },
+                );
+            settings.keeps_compacted |= changed.contains(&"cleanup.policy") && !was_compacted;
+            settings.limits = Some((key.clone(), *time));
         }
         Some(settings)
     }
@@ -129,41 +140,43 @@ pub(super) struct Undo {
 }
 
 impl Undo {
-    /// Logs the end of a deleted topic's replica, and writes a note into its directory if that must stay.
+    /// Logs the end of a deleted topic's replica, and writes a note into its directory if that must
+    /// survive a restart: because the topic may be restored, or has a long `file.delete.delay.ms`.
     pub(super) async fn note_deletion(&self, replica: &Arc<Replica>) {
         let image = self.table.image.load();
         let topic_id = replica.id.topic_id;
         if image.topics.by_id(topic_id).is_some() {
             return;
         }
-        let returns = undo::may_return(&image, topic_id);
+
+        let may_return = undo::may_return(&image, topic_id);
         let delay_ms = replica.settings().config.file_delete_delay_ms;
-        let stays = returns
+        let must_stay = may_return
             || delay_ms > SHORT_DELAY_MS.min(self.config.load().log_segment_delete_delay_ms());
         let is_complete = replica.history().is_complete;
-        let epoch = (!returns).then_some(NONE);
+        let epoch = (!may_return).then_some(NONE);
         let whole = Whole { topic_id, epoch, is_complete, delay_ms, ..Whole::default() };
         let now = self.table.deletions().stamp(&self.clock);
+
         let note = move |log: &mut Log| {
             #[cfg(debug_assertions)]
             vltava_runtime::faults::pass("keep", &log.topic_partition().topic);
             let partition = log.topic_partition();
             let records = log.log_end_offset() - log.log_start_offset();
             if records > 0 {
-                tracing::info!(%partition, records, can_be_undone = returns, "deleting the records of a deleted topic");
+                tracing::info!(%partition, records, can_be_undone = may_return, "deleting the records of a deleted topic");
             }
-            if stays && let Err(error) = log.note_deletion(whole, now) {
+            if must_stay && let Err(error) = log.note_deletion(whole, now) {
                 tracing::warn!(%partition, %error, "a deleted topic's records cannot be kept");
             }
         };
-        let noted = if stays {
+
+        let noted = if must_stay {
             replica.with_log_blocking(note).await
         } else {
             replica.with_log(note).await
         };
-        if let Some(code) = noted.err()
-            && stays
-        {
+        if must_stay && let Err(code) = noted {
             tracing::warn!(partition = %replica.name, %code, "a deleted topic's records cannot be kept");
         }
     }
@@ -185,20 +198,10 @@ impl Undo {
         true
     }
 
-    /// Renames a directory that no replica uses: to be kept for undo if its topic is known as deleted, else as a stray.
+    /// Renames a directory that no replica uses. It is kept for undo if its topic is known to be
+    /// deleted, and becomes a stray otherwise.
     pub(super) fn retire(&self, log_dir: usize, name: &TopicPartition) {
-        let keep = || {
-            let topic_id = partition_metadata::read(
-                &**self.logs.files(),
-                &self.logs.path_of(log_dir, name).ok()?,
-            )
-            .ok()??;
-            undo::deleted(&self.table.image.load(), topic_id)?;
-            let whole = Whole { topic_id, ..Whole::default() };
-            let now = self.table.deletions().stamp(&self.clock);
-            self.logs.keep_deleted(log_dir, name, whole, now).ok()
-        };
-        match keep() {
+        match self.keep_if_deleted(log_dir, name) {
             Some(path) => {
                 tracing::info!(partition = %name, path = %path.display(), "the topic was deleted while this node was down")
             }
@@ -206,20 +209,35 @@ impl Undo {
         }
     }
 
-    /// Retires the directory of another topic that has a replica's name, unless it only seems to have it. Waits for the
-    /// disk.
+    /// Keeps a partition's directory for undo, and returns its new path. Returns `None` if the
+    /// metadata does not have the deletion of its topic, or if the disk fails.
+    fn keep_if_deleted(&self, log_dir: usize, name: &TopicPartition) -> Option<PathBuf> {
+        let dir = self.logs.path_of(log_dir, name).ok()?;
+        let topic_id = partition_metadata::read(&**self.logs.files(), &dir).ok()??;
+        undo::deleted(&self.table.image.load(), topic_id)?;
+
+        let whole = Whole { topic_id, ..Whole::default() };
+        let now = self.table.deletions().stamp(&self.clock);
+        self.logs.keep_deleted(log_dir, name, whole, now).ok()
+    }
+
+    /// Retires the directory of another topic that has a replica's name. If the names only match
+    /// because the volume ignores case, the replica goes offline instead. Waits for the disk.
     pub(super) fn make_way(&self, replica: &Replica) -> Result<(), Error> {
         let checked = self.logs.check_own_name(replica.log_dir(), &replica.name);
         if matches!(checked, Err(Error::Config(_))) {
             replica.set_offline(Cause::NameTaken);
         }
-        checked.map(|()| self.retire(replica.log_dir(), &replica.name))
+        checked?;
+        self.retire(replica.log_dir(), &replica.name);
+        Ok(())
     }
 
-    /// The kept log with which a new replica begins.
+    /// The kept log of a deleted topic with which a new replica of the restored topic begins, if
+    /// any.
     pub(super) fn whole_for(&self, replica: &Replica) -> Option<Kept> {
         let source = undo::source(&self.table.image.load(), replica.id.topic_id)
-            .filter(|it| it.since.is_none())?;
+            .filter(|source| source.since.is_none())?;
         self.logs
             .whole_of(&TopicPartition::new(source.topic, replica.name.partition), source.topic_id)
     }
@@ -241,37 +259,44 @@ impl Undo {
         Ok(())
     }
 
-    /// Gives a replica of a restored topic its kept records before its log is opened. Returns their note until the
-    /// log has been made ready. Waits for the disk.
+    /// Gives a replica of a restored topic its kept records before its log is opened. Returns their
+    /// note as long as [`LogManager::finish_restored`] has not run on the log. Waits for the disk.
+    ///
+    /// Fails if the replica would lead, and its kept records are gone.
     pub(super) fn restore(&self, replica: &Replica) -> Result<Option<(Note, Whole)>, Error> {
         let logs = &self.logs;
         let log_dir = replica.log_dir();
         let name = &replica.name;
         let id = replica.id.topic_id;
         let Some(source) = undo::source(&self.table.image.load(), id) else {
-            return self.check_without_source(replica).map(|()| None);
+            self.check_without_source(replica)?;
+            return Ok(None);
         };
         if logs.is_of_another(log_dir, name, id) {
             self.make_way(replica)?;
         }
+
         // Only the first replica is in sync before its log exists. After a crash it is not, but nobody else has led.
         let history = replica.history();
         let is_new = replica.leader_epoch() - 1 <= source.epoch;
         let leads = history.is_complete || (history.is_first_of_leaderless && is_new);
         replica.history.lock().restored_in = Some(source.epoch);
+
         let dir = logs.path_of(log_dir, name)?;
         let is_missing = || match logs.files().list(&dir) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(true),
             listed => listed.map(|_| false),
         };
         if replica.takes_stray.load(Ordering::Acquire) && is_missing()? {
-            let living = self
+            // The records come from the kept log of a deleted topic, or from the deleted start of a
+            // live one.
+            let live_source = self
                 .table
                 .find(&TopicPartition::new(&source.topic, name.partition))
-                .filter(|it| leads && it.id.topic_id == source.topic_id);
+                .filter(|other| leads && other.id.topic_id == source.topic_id);
             if let Some(kept) = self.whole_for(replica).filter(|kept| kept.log_dir == log_dir) {
                 logs.restore_whole(&kept, name, id, leads)?;
-            } else if let Some((since, from)) = source.since.zip(living) {
+            } else if let Some((since, from)) = source.since.zip(live_source) {
                 let offsets = from.open_view().map(|view| view.offsets());
                 logs.restore_front(
                     (from.log_dir(), &from.name, offsets),
@@ -281,6 +306,7 @@ impl Undo {
                 )?;
             }
         }
+
         // The other replicas would cut their copies. Later on, an operator may empty a single replica on purpose.
         let needs_records =
             leads && source.end(name.partition) > 0 && (is_new || !replica.is_alone());

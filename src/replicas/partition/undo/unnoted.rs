@@ -1,4 +1,5 @@
-//! Finds the replicas whose folders do not prove that an act has spared their partition.
+//! Finds the replicas that may have lost a note, so that a missing folder does not prove that no
+//! records of their partition were deleted.
 //!
 //! Only the leader notes a DeleteRecords. If its disk is lost, the only signs are a new replica, or one too few.
 
@@ -22,36 +23,54 @@ pub(super) fn find(
     undo_from: Millis,
 ) -> Vec<Unnoted> {
     let mut factors = BTreeMap::new();
-    let unnoted = |replica: &Arc<Replica>| {
+    let mut unnoted = Vec::new();
+    for replica in replicas {
         let name = &replica.name;
         let start = match replica.open_view() {
             Some(view) => Some(view.log_start_offset()),
             None => logs.offsets_at_rest(replica.log_dir(), name).log_start_offset,
         };
+        // A complete log that starts at 0 proves that nothing was deleted.
         let is_whole = start == Some(0) && !replica.is_offline() && replica.history().is_complete;
         if is_whole || undo::obstacle(image, &name.topic).is_some() {
-            return None;
+            continue;
         }
-        let topic = image.topics.by_id(replica.id.topic_id)?;
-        let assigned = &topic.partition(name.partition)?.replicas;
-        let replicas = assigned.iter().filter(|id| image.cluster.broker(**id).is_some()).count();
-        let is_short = replicas < *factors.entry(topic.id).or_insert_with(|| factor(topic));
-        let dir = logs.path_of(replica.log_dir(), name);
-        let noted = dir.and_then(|dir| noted_from(&**logs.files(), &dir)).ok();
-        let before = noted
-            .filter(|_| !is_short && !replica.is_offline())
-            .unwrap_or(Millis::MAX)
-            .max(undo_from);
-        let topic = name.topic.clone();
-        (before > since).then_some(Unnoted { topic, partition: name.partition, before, replicas })
-    };
-    replicas.iter().filter_map(unnoted).collect()
+
+        let Some(topic) = image.topics.by_id(replica.id.topic_id) else { continue };
+        let Some(partition) = topic.partition(name.partition) else { continue };
+        let registered =
+            partition.replicas.iter().filter(|id| image.cluster.broker(**id).is_some()).count();
+        let lacks_replica =
+            registered < *factors.entry(topic.id).or_insert_with(|| replication_factor(topic));
+
+        // The time before which notes may be missing.
+        let noted =
+            logs.path_of(replica.log_dir(), name).and_then(|dir| noted_from(&**logs.files(), &dir));
+        let before = match noted {
+            Ok(time) if !lacks_replica && !replica.is_offline() => time.max(undo_from),
+            _ => Millis::MAX,
+        };
+        if before > since {
+            let topic = name.topic.clone();
+            unnoted.push(Unnoted {
+                topic,
+                partition: name.partition,
+                before,
+                replicas: registered,
+            });
+        }
+    }
+    unnoted
 }
 
 /// The highest replication factor among the partitions of a topic.
-fn factor(topic: &TopicImage) -> usize {
-    let each = topic.partitions.iter();
-    each.map(|(_, it)| it.replicas.len().saturating_sub(it.adding_replicas.len()))
+fn replication_factor(topic: &TopicImage) -> usize {
+    topic
+        .partitions
+        .iter()
+        .map(|(_, partition)| {
+            partition.replicas.len().saturating_sub(partition.adding_replicas.len())
+        })
         .max()
         .unwrap_or(0)
 }

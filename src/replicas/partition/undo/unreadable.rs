@@ -24,7 +24,8 @@ pub(super) fn follow(table: &PartitionTable, before: &Image, image: &Image) {
     }
 }
 
-/// The changes of limits that cannot be read. They may have hit any topic, so each counts as one of all brokers.
+/// The changes of limits that cannot be read. They may have hit any topic, so each counts as a
+/// change of all brokers' settings.
 pub(super) fn limits(image: &Image) -> impl Iterator<Item = Limit> {
     mentioning(image, &format!("{UNDO}limits:"), "").into_iter().filter_map(|key| {
         // No topic has a value of its own under this name.

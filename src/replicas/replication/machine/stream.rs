@@ -1,8 +1,9 @@
 //! The partitions of a fetcher during a stream (`protocol::stream`), where records arrive while earlier ones are being
 //! written.
 //!
-//! A stream is only for the usual case: all partitions have caught up, and only append. Anything else is a doubt. The
-//! link then ends the stream, the records that wait here are dropped, and ordinary fetches compare the logs.
+//! A stream is only for the usual case: all partitions have caught up, and only append. Anything
+//! else is a reason to stop it. The link then ends the stream, the records that wait here are
+//! dropped, and ordinary fetches compare the logs.
 //!
 //! After each job, a log must end where the leader has gone on. So the next records were read for just that position.
 
@@ -18,11 +19,14 @@ const WAITING_BYTES_MAX: usize = 32 << 20;
 
 /// The reason why no stream may go on, in words for the log.
 #[derive(Debug, Default)]
-pub(super) struct Doubt(Option<&'static str>);
+pub(super) struct StopReason(Option<&'static str>);
 
-impl Doubt {
+impl StopReason {
+    /// Notes `why` if it `has_happened`, unless an earlier reason is noted already.
     pub(super) fn note(&mut self, has_happened: bool, why: &'static str) {
-        self.0 = self.0.or(has_happened.then_some(why));
+        if has_happened && self.0.is_none() {
+            self.0 = Some(why);
+        }
     }
 }
 
@@ -31,11 +35,13 @@ impl Doubt {
 pub(super) struct Stream {
     /// The partitions that have a job.
     busy: BTreeMap<TopicIdPartition, Busy>,
+    /// The bytes of the records in `busy`.
     waiting_bytes: usize,
     /// Whether a log has moved since the last request.
     has_progress: bool,
 }
 
+/// A partition whose log has a job, with the records that have arrived since.
 #[derive(Debug)]
 struct Busy {
     /// The position at which the job must leave the log.
@@ -47,9 +53,9 @@ struct Busy {
 }
 
 impl Machine {
-    /// The first unusual event since the last call.
-    pub(crate) fn take_doubt(&mut self) -> Option<&'static str> {
-        self.doubt.0.take()
+    /// Takes the first reason to stop a stream since the last call.
+    pub(crate) fn take_stop_reason(&mut self) -> Option<&'static str> {
+        self.stop_reason.0.take()
     }
 
     /// Begins a stream with the next request, if all partitions are in it. No request may be under way.
@@ -82,31 +88,37 @@ impl Machine {
         }
     }
 
-    /// Handles a partition of a response.
+    /// Handles a partition of a stream's response. Its records become a job at once if the log is
+    /// idle, and wait for the running job otherwise.
     pub(super) fn streamed(&mut self, id: TopicIdPartition, mut data: PartitionData, now: Millis) {
         let (Some(stream), Some(partition)) = (&mut self.stream, self.partitions.get(&id)) else {
             return;
         };
+
         let sent = Sent::of(&data);
         let has_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
-        self.doubt.note(data.error_code != 0, "a partition has an error");
-        self.doubt.note(data.diverging_epoch.epoch >= 0, "the logs diverge");
-        self.doubt.note(has_records != sent.is_some(), "records and position do not match");
-        if self.doubt.0.is_some() {
+        self.stop_reason.note(data.error_code != 0, "a partition has an error");
+        self.stop_reason.note(data.diverging_epoch.epoch >= 0, "the logs diverge");
+        self.stop_reason.note(has_records != sent.is_some(), "records and position do not match");
+        if self.stop_reason.0.is_some() {
             return;
         }
+
         let Some(busy) = stream.busy.get_mut(&id) else {
             let here = Sent { end: partition.position.end, epoch: partition.position.epoch };
             return self.write(id, data, sent.unwrap_or(here), now);
         };
+
         let records = data.records.take().unwrap_or_default();
         busy.records.extend_from_slice(&records);
         let before = busy.next.as_ref().map_or(busy.goal, |(_, sent)| *sent);
         busy.next = Some((data, sent.unwrap_or(before)));
         stream.waiting_bytes += records.len();
-        self.doubt.note(stream.waiting_bytes > WAITING_BYTES_MAX, "too many records wait");
+        self.stop_reason.note(stream.waiting_bytes > WAITING_BYTES_MAX, "too many records wait");
     }
 
+    /// Applies the leader's answer. If that starts a job, notes that the log must be at `goal`
+    /// afterwards.
     fn write(&mut self, id: TopicIdPartition, data: PartitionData, goal: Sent, now: Millis) {
         self.apply(id, data, now);
         if let Some(stream) = &mut self.stream
@@ -124,12 +136,12 @@ impl Machine {
         let Some(Busy { goal, next, records }) = stream.busy.remove(&id) else { return };
         stream.waiting_bytes -= records.len();
         stream.has_progress |= self.session.known(&id) != Some(&partition.asked());
-        self.doubt.note(
+        self.stop_reason.note(
             (partition.position.end, partition.position.epoch) != (goal.end, goal.epoch),
             "a log does not end where the leader expects",
         );
         if let Some((data, goal)) = next
-            && self.doubt.0.is_none()
+            && self.stop_reason.0.is_none()
         {
             self.write(id, PartitionData { records: Some(records.into()), ..data }, goal, now);
         }

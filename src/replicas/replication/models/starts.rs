@@ -101,10 +101,14 @@ impl World {
 
     /// Judges the fate of a follower's records before `end`.
     fn give_up(&self, own: Replica, end: Offset) {
-        let rules = || match self.only_compacts {
-            _ if end <= self.expired.max(own.start) => OwnRules::Delete,
-            true => OwnRules::KeepAll,
-            false => OwnRules::Keep,
+        let rules = || {
+            if end <= self.expired.max(own.start) {
+                OwnRules::Delete
+            } else if self.only_compacts {
+                OwnRules::KeepAll
+            } else {
+                OwnRules::Keep
+            }
         };
         let (limit, broken) = match fate(end, self.reasons(), rules) {
             Fate::Deleted => (self.unwanted, "a follower deletes records that should stay"),
