@@ -58,6 +58,8 @@ struct Pending {
 }
 
 impl Pending {
+    /// Replaces the pending report of a replica. A move that waits for another directory is
+    /// dropped.
     fn add(&mut self, Placed { id, directory }: Placed) {
         if self.placed.get(&id) != Some(&directory) {
             self.waiting.remove(&id);
@@ -70,6 +72,7 @@ impl Pending {
         }
     }
 
+    /// Adds the report of a move, which waits for the controller's answer.
     fn announce(&mut self, Announce { placed, stored }: Announce) {
         self.add(placed);
         let waiting = self.waiting.entry(placed.id).or_default();
@@ -84,7 +87,8 @@ impl Pending {
         lost.chain(placed.map(|(id, directory)| (*id, *directory))).take(REQUEST_MAX).collect()
     }
 
-    /// Removes the replicas of a request that was answered.
+    /// Removes the replicas of a request that was answered, and confirms the moves that waited for
+    /// those that the controller has not `refused`. A replica with a newer report stays.
     fn answered(
         &mut self,
         sent: &[(TopicIdPartition, Uuid)],
@@ -95,8 +99,11 @@ impl Pending {
                 self.lost.remove(id);
             } else if self.placed.get(id) == Some(directory) {
                 self.placed.remove(id);
-                let waiting = self.waiting.remove(id).filter(|_| !refused.contains(id));
-                waiting.into_iter().flatten().for_each(confirm);
+                if let Some(waiting) = self.waiting.remove(id)
+                    && !refused.contains(id)
+                {
+                    waiting.into_iter().for_each(confirm);
+                }
             }
         }
     }
@@ -140,25 +147,31 @@ impl Assignments {
         }
     }
 
-    /// Drops the replicas that are gone, and those whose directory the metadata shows by now.
+    /// Drops the reports of replicas that have left this node, and those whose directory the
+    /// metadata shows.
     fn forget_known(&mut self) {
         let image = self.spec.image.load_full();
         let node = self.spec.node_id;
         self.pending.retain(|id, directory| {
-            let known = image.topics.partition_by_id(id.topic_id, id.partition);
-            known.is_none_or(|known| {
-                let ends_eligibility =
-                    directory == DIRECTORY_LOST && known.is_eligible_beside_leader(node);
-                (known.is_replica(node) && known.directory(node) != Some(directory))
-                    || ends_eligibility
-            })
+            // A partition that the metadata lacks may be about to appear.
+            let Some(partition) = image.topics.partition_by_id(id.topic_id, id.partition) else {
+                return true;
+            };
+            let ends_eligibility =
+                directory == DIRECTORY_LOST && partition.is_eligible_beside_leader(node);
+            let differs =
+                partition.is_replica(node) && partition.directory(node) != Some(directory);
+            differs || ends_eligibility
         });
     }
 
+    /// Sends the pending reports to the controller, once the broker is running, and schedules the
+    /// next request when the answer has come.
     fn send(&mut self, ctx: &mut Context<Self>) {
         self.busy = false;
         self.forget_known();
         self.watch.detail(format!("{} replicas to report", self.pending.count()));
+
         let (state, broker_epoch) = *self.spec.standing.borrow();
         let supported = self.spec.image.load().features.metadata_version();
         if !supported.is_directory_assignment_supported() {
@@ -169,13 +182,14 @@ impl Assignments {
         if state != State::Running {
             return self.send_later(BACKOFF, ctx);
         }
+
         let sent = self.pending.next();
         if sent.is_empty() {
             return;
         }
         self.busy = true;
-        let request = request(self.spec.node_id, broker_epoch, &sent);
-        let asked = self.spec.controller.send(request);
+        let asked =
+            self.spec.controller.send(build_request(self.spec.node_id, broker_epoch, &sent));
         ctx.spawn(wrap_future::<_, Self>(asked).map(move |answer, actor, ctx| {
             actor.busy = false;
             let wait = match answer {
@@ -221,7 +235,8 @@ impl Assignments {
     }
 }
 
-fn request(
+/// Builds the request for these replicas, grouped by directory and then by topic.
+fn build_request(
     broker_id: NodeId,
     broker_epoch: i64,
     sent: &[(TopicIdPartition, Uuid)],
@@ -232,18 +247,22 @@ fn request(
         let topics = directories.entry(*directory).or_default();
         topics.entry(id.topic_id).or_default().push(partition);
     }
-    let topic = |(topic_id, partitions)| TopicData { topic_id, partitions, ..Default::default() };
-    let directory = |(id, topics): (Uuid, BTreeMap<Uuid, Vec<PartitionData>>)| DirectoryData {
-        id,
-        topics: topics.into_iter().map(topic).collect(),
-        ..Default::default()
-    };
-    AssignReplicasToDirsRequest {
-        broker_id,
-        broker_epoch,
-        directories: directories.into_iter().map(directory).collect(),
-        ..Default::default()
-    }
+
+    let directories = directories
+        .into_iter()
+        .map(|(id, topics)| {
+            let topics = topics
+                .into_iter()
+                .map(|(topic_id, partitions)| TopicData {
+                    topic_id,
+                    partitions,
+                    ..Default::default()
+                })
+                .collect();
+            DirectoryData { id, topics, ..Default::default() }
+        })
+        .collect();
+    AssignReplicasToDirsRequest { broker_id, broker_epoch, directories, ..Default::default() }
 }
 
 impl Actor for Assignments {
@@ -295,7 +314,8 @@ mod tests {
 
     #[test]
     fn a_move_continues_only_when_its_directory_is_the_last_one_the_controller_stored() {
-        let (id, [old, new]) = (id(1, 0), [8, 9].map(|byte| Uuid::from_bytes([byte; 16])));
+        let id = id(1, 0);
+        let [old, new] = [8, 9].map(|byte| Uuid::from_bytes([byte; 16]));
         let announce = |pending: &mut Pending| {
             let (stored, answer) = oneshot::channel();
             pending.announce(Announce { placed: Placed { id, directory: new }, stored });
@@ -328,13 +348,13 @@ mod tests {
         let one = Uuid::from_bytes([1; 16]);
         let two = Uuid::from_bytes([2; 16]);
         let sent = [(id(1, 0), one), (id(1, 1), two), (id(1, 2), one), (id(2, 0), one)];
-        let request = request(7, 9, &sent);
+        let build_request = build_request(7, 9, &sent);
         let shape = |data: &DirectoryData| {
             data.topics.iter().map(|topic| topic.partitions.len()).collect::<Vec<_>>()
         };
-        assert_eq!((request.broker_id, request.broker_epoch), (7, 9));
+        assert_eq!((build_request.broker_id, build_request.broker_epoch), (7, 9));
         assert_eq!(
-            request.directories.iter().map(shape).collect::<Vec<_>>(),
+            build_request.directories.iter().map(shape).collect::<Vec<_>>(),
             [vec![2, 1], vec![1]]
         );
     }

@@ -13,6 +13,7 @@ use vltava_protocol::wire::codec::UnknownTags;
 /// The longest report that is kept.
 const REPORT_BYTES_MAX: usize = 8 << 20;
 
+/// A broker's report of its load, as it arrived.
 #[derive(Debug)]
 struct Report {
     arrived: Millis,
@@ -50,8 +51,8 @@ impl HealerReports {
 
     /// Keeps the report in the tagged fields of a registered broker's heartbeat, if there is one.
     pub fn keep_report(&self, broker: NodeId, epoch: i64, tags: &UnknownTags, now: Millis) {
-        let found = tags.get(tag::LOAD).filter(|body| body.len() <= REPORT_BYTES_MAX);
-        if let Some(report) = found.and_then(|body| str::from_utf8(body).ok()) {
+        let body = tags.get(tag::LOAD).filter(|body| body.len() <= REPORT_BYTES_MAX);
+        if let Some(report) = body.and_then(|body| str::from_utf8(body).ok()) {
             self.reports
                 .lock()
                 .insert(broker, Report { arrived: now, epoch: Some(epoch), text: report.into() });
@@ -66,10 +67,10 @@ impl HealerReports {
         epoch_of: impl Fn(NodeId) -> Option<i64>,
     ) -> Vec<(NodeId, Arc<str>)> {
         let mut reports = self.reports.lock();
-        reports.retain(|id, one| {
-            one.arrived >= oldest && (one.epoch.is_none() || one.epoch == epoch_of(*id))
+        reports.retain(|id, report| {
+            report.arrived >= oldest && (report.epoch.is_none() || report.epoch == epoch_of(*id))
         });
-        reports.iter().map(|(id, one)| (*id, one.text.clone())).collect()
+        reports.iter().map(|(id, report)| (*id, report.text.clone())).collect()
     }
 }
 

@@ -70,6 +70,8 @@ impl InSync {
         Self { spec, pending: BTreeMap::new(), busy: false, watch }
     }
 
+    /// Has all leaders look for lagging followers, sends their proposals, and schedules the next
+    /// check.
     fn check_lags(&mut self, ctx: &mut Context<Self>) {
         let now = self.spec.clock.monotonic();
         for replica in self.spec.table.all() {
@@ -84,6 +86,7 @@ impl InSync {
         ctx.run_later(pause, Self::check_lags);
     }
 
+    /// Sends the proposals that leaders make between two lag checks, as they come.
     fn await_proposals(&self, ctx: &mut Context<Self>) {
         let table = self.spec.table.clone();
         let next = wrap_future::<_, Self>(async move { table.next_proposals().await });
@@ -101,6 +104,8 @@ impl InSync {
         }
     }
 
+    /// Sends the pending proposals in one request, and schedules the next one when the answer has
+    /// come.
     fn send(&mut self, ctx: &mut Context<Self>) {
         self.busy = false;
         let (_, broker_epoch) = *self.spec.standing.borrow();
@@ -114,6 +119,7 @@ impl InSync {
         if sent.is_empty() {
             return;
         }
+
         self.busy = true;
         self.watch.detail(format!("{} partitions with in-sync changes", sent.len()));
         let proposals = sent.iter().map(|(replica, proposal)| (replica.id, proposal));
@@ -127,11 +133,14 @@ impl InSync {
         }));
     }
 
+    /// Passes the controller's answers to the leaders, and queues the proposals that must be sent
+    /// again.
     fn answered(&mut self, sent: Sent, answer: Result<AlterPartitionResponse, ErrorCode>) {
         let answer = answer.and_then(|response| match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => Ok(response),
             code => Err(code.unwrap_or(ErrorCode::UnknownServerError)),
         });
+
         let mut refusals = 0;
         for (replica, proposal) in sent {
             let result = match &answer {
@@ -169,7 +178,8 @@ pub fn result_of(
     }
 }
 
-/// The request that proposes in-sync sets.
+/// Builds the request that proposes in-sync sets. The proposals lack the epoch of this broker
+/// itself, which is filled in here.
 pub fn request<'a>(
     broker_id: NodeId,
     broker_epoch: i64,
@@ -191,13 +201,12 @@ pub fn request<'a>(
             ..Default::default()
         });
     }
-    let topic = |(topic_id, partitions)| TopicData { topic_id, partitions, ..Default::default() };
-    AlterPartitionRequest {
-        broker_id,
-        broker_epoch,
-        topics: topics.into_iter().map(topic).collect(),
-        ..Default::default()
-    }
+
+    let topics = topics
+        .into_iter()
+        .map(|(topic_id, partitions)| TopicData { topic_id, partitions, ..Default::default() })
+        .collect();
+    AlterPartitionRequest { broker_id, broker_epoch, topics, ..Default::default() }
 }
 
 impl Actor for InSync {

@@ -227,7 +227,7 @@ impl Lifecycle {
         if self.registered { self.epoch } else { -1 }
     }
 
-    /// Handles one event.
+    /// Handles one event, and returns what the actor shall do.
     pub(crate) fn step(&mut self, event: Event, now: Millis) -> Vec<Effect> {
         let mut effects = Vec::new();
         match event {
@@ -236,19 +236,24 @@ impl Lifecycle {
                 self.enter(State::Starting, &mut effects);
                 self.urgent = true;
             }
-            Event::Registered(Ok(epoch)) => self.registered(epoch, now),
-            Event::Heard(Ok(standing)) => self.heard(standing, now, &mut effects),
-            Event::Registered(Err(code)) | Event::Heard(Err(code)) => self.failed(Some(code), now),
-            Event::Unanswered => self.failed(None, now),
+            Event::Registered(Ok(epoch)) => self.on_registered(epoch, now),
+            Event::Heard(Ok(status)) => self.on_heartbeat_response(status, now, &mut effects),
+            Event::Registered(Err(code)) | Event::Heard(Err(code)) => {
+                self.on_failure(Some(code), now)
+            }
+            Event::Unanswered => self.on_failure(None, now),
             Event::Published(offset) => self.publish(offset),
             Event::Awaited(is_awaited) => self.is_awaited = is_awaited,
-            Event::Ready => self.urgent |= !std::mem::replace(&mut self.ready, true),
+            Event::Ready => {
+                self.urgent |= !self.ready;
+                self.ready = true;
+            }
             Event::DirsFailed(dirs) => {
                 self.offline_dirs = dirs;
                 self.urgent = true;
             }
             Event::DirsCordoned(dirs) => {
-                self.urgent |= self.is_read_back() && dirs != self.cordoned_dirs;
+                self.urgent |= self.sees_own_registration() && dirs != self.cordoned_dirs;
                 self.cordoned_dirs = dirs;
             }
             Event::Surveyed => self.urgent |= self.registered,
@@ -259,7 +264,8 @@ impl Lifecycle {
             Event::Stop { controlled } => self.stop(controlled, now, &mut effects),
             Event::Tick => {}
         }
-        self.go_on(now, &mut effects);
+
+        self.advance(now, &mut effects);
         effects
     }
 
@@ -268,7 +274,7 @@ impl Lifecycle {
         effects.push(Effect::Enter(state));
     }
 
-    fn registered(&mut self, epoch: i64, now: Millis) {
+    fn on_registered(&mut self, epoch: i64, now: Millis) {
         self.in_flight = false;
         self.failures = 0;
         self.registered = true;
@@ -279,7 +285,7 @@ impl Lifecycle {
     }
 
     /// Whether the published metadata includes this registration, and so all earlier decisions.
-    const fn is_read_back(&self) -> bool {
+    const fn sees_own_registration(&self) -> bool {
         self.registered && self.published >= self.epoch
     }
 
@@ -292,20 +298,23 @@ impl Lifecycle {
         self.published = self.published.max(offset);
     }
 
-    fn heard(&mut self, standing: Standing, now: Millis, effects: &mut Vec<Effect>) {
+    /// Moves the broker on to the next state if the controller's response allows it.
+    fn on_heartbeat_response(&mut self, status: Standing, now: Millis, effects: &mut Vec<Effect>) {
         self.in_flight = false;
         self.failures = 0;
         self.next_at = now + self.settings.heartbeat_interval_ms;
-        if self.state == State::Starting && standing.caught_up {
+
+        if self.state == State::Starting && status.caught_up {
             self.enter(State::Recovery, effects);
         }
-        if self.state == State::Recovery && !standing.fenced {
+        if self.state == State::Recovery && !status.fenced {
             self.enter(State::Running, effects);
         }
+
         // If `urgent` is set, the heartbeat predates the shutdown request, so its response says nothing about it.
         if self.state == State::PendingControlledShutdown && !self.urgent {
             self.stops_alone_at = now + self.settings.heartbeat_timeout_ms();
-            if standing.should_shut_down {
+            if status.should_shut_down {
                 self.enter(State::ShuttingDown, effects);
             } else {
                 let backoff = Backoff::new(SHUTDOWN_RETRY_MS, self.settings.heartbeat_interval_ms);
@@ -315,7 +324,8 @@ impl Lifecycle {
         }
     }
 
-    fn failed(&mut self, code: Option<ErrorCode>, now: Millis) {
+    /// Backs off after a request was refused with `code`, or got no response.
+    fn on_failure(&mut self, code: Option<ErrorCode>, now: Millis) {
         self.in_flight = false;
         self.last_error = code;
         let first = if code.is_some() { BACKOFF_MS } else { UNANSWERED_BACKOFF_MS };
@@ -330,6 +340,7 @@ impl Lifecycle {
         self.urgent = false;
     }
 
+    /// Begins the shutdown. Only a running broker asks the controller first.
     fn stop(&mut self, controlled: bool, now: Millis, effects: &mut Vec<Effect>) {
         match self.state {
             State::Running if controlled => {
@@ -343,8 +354,9 @@ impl Lifecycle {
         }
     }
 
-    /// Sends the request that is due, unless another one is under way.
-    fn go_on(&mut self, now: Millis, effects: &mut Vec<Effect>) {
+    /// Ends the broker if a deadline has passed. Otherwise sends the request that is due, unless
+    /// another one is under way, or sets the timer for it.
+    fn advance(&mut self, now: Millis, effects: &mut Vec<Effect>) {
         if matches!(self.state, State::NotRunning | State::ShuttingDown) {
             return;
         }
@@ -360,6 +372,7 @@ impl Lifecycle {
             self.enter(State::ShuttingDown, effects);
             return;
         }
+
         if self.in_flight {
             return;
         }
@@ -368,19 +381,23 @@ impl Lifecycle {
             effects.push(Effect::WakeAt(wake_at));
             return;
         }
+
         self.in_flight = true;
-        effects.push(if self.registered {
-            Effect::Heartbeat {
-                epoch: self.epoch,
-                metadata_offset: self.published,
-                want_fence: !self.ready,
-                want_shut_down: self.state == State::PendingControlledShutdown,
-                offline_dirs: self.offline_dirs.clone(),
-                // Report no cordoned directories before the metadata has the registration: they may be stale.
-                cordoned_dirs: self.cordoned_dirs.clone().filter(|_| self.is_read_back()),
-            }
-        } else {
-            Effect::Register { previous_epoch: self.epoch }
+        if !self.registered {
+            effects.push(Effect::Register { previous_epoch: self.epoch });
+            return;
+        }
+        // Report no cordoned directories before the metadata has the registration: they may be
+        // stale.
+        let cordoned_dirs =
+            if self.sees_own_registration() { self.cordoned_dirs.clone() } else { None };
+        effects.push(Effect::Heartbeat {
+            epoch: self.epoch,
+            metadata_offset: self.published,
+            want_fence: !self.ready,
+            want_shut_down: self.state == State::PendingControlledShutdown,
+            offline_dirs: self.offline_dirs.clone(),
+            cordoned_dirs,
         });
     }
 }

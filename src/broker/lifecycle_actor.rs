@@ -78,7 +78,9 @@ pub struct BeginShutdown;
 pub struct LifecycleActor {
     spec: LifecycleSpec,
     machine: Lifecycle,
+    /// The timer for the state machine's next tick.
     wake: Option<SpawnHandle>,
+    /// Whether the state machine has been told that the partitions are started.
     ready: bool,
     /// The listeners of the latest registration.
     listeners: Vec<Listener>,
@@ -157,6 +159,7 @@ impl LifecycleActor {
         }
     }
 
+    /// Does what the state machine asks for.
     fn carry_out(&mut self, effect: Effect, ctx: &mut Context<Self>) {
         match effect {
             Effect::Register { previous_epoch } => self.register(previous_epoch, ctx),
@@ -168,6 +171,7 @@ impl LifecycleActor {
                 offline_dirs,
                 cordoned_dirs,
             } => {
+                // Others connect as soon as this heartbeat has unfenced the broker.
                 if !want_fence && metadata_offset >= epoch {
                     self.admit(Admission::Queue);
                 }
@@ -190,21 +194,22 @@ impl LifecycleActor {
             }
             Effect::Fail(code) => {
                 // The actor is not restarted: a new incarnation would only wait as long again.
-                self.spec.lost.send_replace(Some(unregistered(code)));
+                self.spec.lost.send_replace(Some(registration_failure_message(code)));
             }
-            Effect::WakeAt(at) => self.wake_at(at, ctx),
+            Effect::WakeAt(time) => self.wake_at(time, ctx),
         }
     }
 
-    fn wake_at(&mut self, at: Millis, ctx: &mut Context<Self>) {
+    fn wake_at(&mut self, time: Millis, ctx: &mut Context<Self>) {
         if let Some(earlier) = self.wake.take() {
             ctx.cancel_future(earlier);
         }
-        let delay_ms = (at - self.spec.clock.monotonic()).max(1);
+        let delay_ms = (time - self.spec.clock.monotonic()).max(1);
         let delay = Duration::from_millis(delay_ms.unsigned_abs());
         self.wake = Some(ctx.run_later(delay, |actor, ctx| actor.step(Event::Tick, ctx)));
     }
 
+    /// Sends a registration with the current listeners, and passes the answer to the state machine.
     fn register(&mut self, previous_broker_epoch: i64, ctx: &mut Context<Self>) {
         self.listeners = (self.spec.listeners)();
         let request = BrokerRegistrationRequest {
@@ -212,6 +217,7 @@ impl LifecycleActor {
             listeners: self.listeners.clone(),
             ..self.spec.registration.clone()
         };
+
         let asked = self.spec.controller.send(request);
         ctx.spawn(wrap_future::<_, Self>(asked).map(|answer, actor, ctx| {
             let event = match answer {
@@ -221,13 +227,14 @@ impl LifecycleActor {
                     Event::Unanswered
                 }
                 Ok(response) => {
-                    let registered = checked(response.error_code);
+                    let registered = check_error_code(response.error_code);
                     actor.note_registration(registered.err());
                     Event::Registered(registered.map(|()| response.broker_epoch))
                 }
             };
             let is_registered = matches!(event, Event::Registered(Ok(_)));
             actor.step(event, ctx);
+
             if is_registered && actor.refusal.take().is_some() {
                 // The broker has a new epoch without entering a new state.
                 actor.spec.standing.send_modify(|(_, epoch)| *epoch = actor.machine.epoch());
@@ -242,24 +249,29 @@ impl LifecycleActor {
     /// Warns once if registrations keep failing.
     fn note_registration(&mut self, error: Option<ErrorCode>) {
         let now = self.spec.clock.monotonic();
-        self.warn_at = error.map(|_| self.warn_at.unwrap_or(now + QUIET_MS));
-        if let Some(code) = error
-            && self.warn_at.is_some_and(|at| at <= now)
-        {
+        let Some(code) = error else {
+            self.warn_at = None;
+            return;
+        };
+        let warn_at = *self.warn_at.get_or_insert(now + QUIET_MS);
+        if warn_at <= now {
             tracing::warn!(%code, "the broker cannot register with the controller; trying again");
             self.warn_at = Some(Millis::MAX);
         }
     }
 
-    /// Renews the report on the logs without a leader.
+    /// Renews the report on the ends of the logs without a leader, in the background. A new end
+    /// makes the next heartbeat leave at once.
     fn survey(&mut self, ctx: &mut Context<Self>) {
         if self.is_surveying {
             return;
         }
         let replicas = self.spec.surveyor.leaderless();
         if replicas.is_empty() {
-            return self.log_ends = Arc::default();
+            self.log_ends = Arc::default();
+            return;
         }
+
         self.is_surveying = true;
         let surveyor = self.spec.surveyor.clone();
         let before = self.log_ends.clone();
@@ -278,27 +290,36 @@ impl LifecycleActor {
         }));
     }
 
-    /// Whether the replicas without a leader may be others than with the topics `before`. A survey looks at all.
+    /// Whether the set of replicas without a leader may have changed from the topics `before` to
+    /// `now`. This check is cheap, while a survey looks at all replicas.
     pub(crate) fn may_need_survey(&self, before: &TopicsImage, now: &TopicsImage) -> bool {
-        let mut changed = now.unlike(before).flat_map(|topic| topic.partitions.iter());
-        (!self.log_ends.is_empty() && !now.is_same(before))
-            || changed.any(|(_, it)| it.leader().is_none() && it.is_replica(self.spec.node_id))
+        if !self.log_ends.is_empty() && !now.is_same(before) {
+            return true;
+        }
+        now.unlike(before).flat_map(|topic| topic.partitions.iter()).any(|(_, partition)| {
+            partition.leader().is_none() && partition.is_replica(self.spec.node_id)
+        })
     }
 
+    /// Sends a heartbeat with the reports for the healer and for elections, and passes the answer
+    /// to the state machine.
     fn heartbeat(&self, mut request: BrokerHeartbeatRequest, ctx: &mut Context<Self>) {
         self.spec.healer.attach_report(&mut request.unknown_tags);
         log_ends::attach(&mut request.unknown_tags, &self.log_ends);
         let timeout =
             Duration::from_millis(self.spec.settings.heartbeat_timeout_ms().unsigned_abs());
         let asked = tokio::time::timeout(timeout, self.spec.controller.send(request));
+
         ctx.spawn(wrap_future::<_, Self>(asked).map(|answer, actor, ctx| {
             let event = match answer {
                 Err(_) | Ok(Err(_)) => Event::Unanswered,
-                Ok(Ok(response)) => Event::Heard(checked(response.error_code).map(|()| Standing {
-                    caught_up: response.is_caught_up,
-                    fenced: response.is_fenced,
-                    should_shut_down: response.should_shut_down,
-                })),
+                Ok(Ok(response)) => {
+                    Event::Heard(check_error_code(response.error_code).map(|()| Standing {
+                        caught_up: response.is_caught_up,
+                        fenced: response.is_fenced,
+                        should_shut_down: response.should_shut_down,
+                    }))
+                }
             };
             if let Event::Heard(heard) = &event {
                 actor.note_refusal(heard.err());
@@ -328,7 +349,7 @@ impl LifecycleActor {
 }
 
 /// The operator's error message for a broker that could not register.
-fn unregistered(code: Option<ErrorCode>) -> String {
+fn registration_failure_message(code: Option<ErrorCode>) -> String {
     let why = match code {
         Some(code) => format!("{code}: {}", code.message()),
         None => "no controller has answered".to_owned(),
@@ -336,7 +357,7 @@ fn unregistered(code: Option<ErrorCode>) -> String {
     format!("the broker could not register within initial.broker.registration.timeout.ms: {why}")
 }
 
-fn checked(code: i16) -> Result<(), ErrorCode> {
+fn check_error_code(code: i16) -> Result<(), ErrorCode> {
     match ErrorCode::from_code(code) {
         Some(ErrorCode::None) => Ok(()),
         Some(code) => Err(code),
@@ -363,6 +384,8 @@ impl Handler<Published> for LifecycleActor {
     fn handle(&mut self, published: Published, ctx: &mut Self::Context) {
         // Dynamic settings take effect before the image that contains them is published.
         self.step(Event::DirsCordoned((self.spec.cordoned_dirs)(&published.image)), ctx);
+
+        // Register again if the registration lacks something, or the controllers have lost it.
         let lacks_dirs = !self.dirs_told && self.lacks_dirs(&published.image);
         if lacks_dirs
             || self.is_forgotten(&published.image)
@@ -371,11 +394,13 @@ impl Handler<Published> for LifecycleActor {
             self.dirs_told |= lacks_dirs;
             self.step(Event::Changed, ctx);
         }
+
         self.step(Event::Awaited(self.is_awaited(&published.image)), ctx);
         let me = published.image.cluster.brokers.get(&self.spec.node_id);
         if me.is_some_and(|me| me.epoch == self.machine.epoch() && !me.fenced) {
             self.admit(Admission::Serve);
         }
+
         let topics = std::mem::replace(&mut self.topics, published.image.topics.clone());
         // The replicas start with the image that has the registration, in which no topic need have changed.
         if self.may_need_survey(&topics, &self.topics)
@@ -383,6 +408,7 @@ impl Handler<Published> for LifecycleActor {
         {
             self.survey(ctx);
         }
+
         let offset: Offset = published.image.provenance.offset;
         self.step(Event::Published(offset), ctx);
         if !self.ready {

@@ -97,38 +97,43 @@ type Change = (Arc<Image>, Arc<Changes>);
 struct Subscriber {
     port: Port<Published>,
     /// The last image that the subscriber received.
-    told: Option<Arc<Image>>,
+    last_sent: Option<Arc<Image>>,
+    /// Whether the subscriber has yet to get the latest image.
     behind: bool,
 }
 
 impl Subscriber {
     const fn new(port: Port<Published>) -> Self {
-        Self { port, told: None, behind: false }
+        Self { port, last_sent: None, behind: false }
     }
 
     /// Sends the image if the subscriber has missed the last one; false if it must be tried again.
     fn catch_up(&mut self, image: &Arc<Image>, latest: Option<&Change>) -> bool {
-        self.behind = self.behind && !self.send(image, latest);
+        if self.behind && self.send(image, latest) {
+            self.behind = false;
+        }
         !self.behind
     }
 
     /// Sends the image; false if it must be tried again. `latest` holds the changes since the image before.
     fn send(&mut self, image: &Arc<Image>, latest: Option<&Change>) -> bool {
-        let changes = match (&self.told, latest) {
-            (Some(told), Some((before, changes))) if Arc::ptr_eq(told, before) => changes.clone(),
+        let changes = match (&self.last_sent, latest) {
+            (Some(last_sent), Some((before, changes))) if Arc::ptr_eq(last_sent, before) => {
+                changes.clone()
+            }
             // The subscriber has missed images in between, so the two images are compared as a whole.
-            (Some(told), _) => Arc::new(Changes::between(told, image)),
+            (Some(last_sent), _) => Arc::new(Changes::between(last_sent, image)),
             (None, _) => Arc::new(Changes::between(&Image::default(), image)),
         };
         match self.port.try_send(Published { image: image.clone(), changes }) {
             Ok(()) => {
-                self.told = Some(image.clone());
+                self.last_sent = Some(image.clone());
                 true
             }
             Err(Refused::Full(_)) => false,
             Err(Refused::Down(_)) => {
                 // A restarted subscriber knows no image.
-                self.told = None;
+                self.last_sent = None;
                 false
             }
         }
@@ -151,16 +156,17 @@ pub struct Publisher {
     partitions: Option<Subscriber>,
     subscribers: Vec<Subscriber>,
     loader: Loader,
+    /// The place in the log up to which the loader has replayed.
     provenance: Provenance,
     /// Decides when the next snapshot is due.
     schedule: SnapshotSchedule,
     /// Whether a `Publish` message is on its way. It takes everything that is committed until then.
     due: bool,
     /// Whether a timer is set to try the subscribers with full mailboxes again.
-    tell_due: bool,
+    is_retry_due: bool,
     /// Whether the loaded state is older than the published image. The publisher then reads on, and publishes nothing
     /// until it has caught up.
-    returning: bool,
+    is_catching_up: bool,
     watch: DeathWatch,
 }
 
@@ -181,12 +187,14 @@ impl Publisher {
             provenance: Provenance::default(),
             schedule,
             due: false,
-            tell_due: false,
-            returning: false,
+            is_retry_due: false,
+            is_catching_up: false,
             watch,
         }
     }
 
+    /// Applies a committed batch to the loader, and counts it for the metrics and the next
+    /// snapshot.
     fn replay(&mut self, batch: &CommittedBatch) -> Result<(), Error> {
         #[cfg(debug_assertions)]
         for record in &batch.records {
@@ -195,6 +203,7 @@ impl Publisher {
             }
         }
         batch.records.iter().try_for_each(|record| self.loader.replay(record))?;
+
         let unclean = batch.records.iter().filter(|record| is_unclean_election(record)).count();
         self.spec.metrics.unclean_elections.fetch_add(unclean as u64, Ordering::Relaxed);
         self.provenance =
@@ -203,14 +212,15 @@ impl Publisher {
         Ok(())
     }
 
+    /// Takes the image with everything that was replayed so far, and begins to publish it.
     fn publish(&mut self, ctx: &mut Context<Self>) {
         self.due = false;
         match self.loader.take(self.provenance) {
-            Some((image, changes)) if !self.returning => {
-                report::tell(&image, &changes);
+            Some((image, changes)) if !self.is_catching_up => {
+                report::log_changes(&image, &changes);
                 self.prepare(Arc::new(image), changes, ctx);
             }
-            Some((image, _)) => self.return_to(image, ctx),
+            Some((image, _)) => self.publish_unless_older(image, ctx),
             // Records that change nothing visible move the offset too.
             None => self.announce(),
         }
@@ -224,13 +234,13 @@ impl Publisher {
             partitions.table.set_loaded_offset(image.provenance.offset);
         }
         self.loader.replace((*image).clone());
-        self.return_to(Arc::unwrap_or_clone(image), ctx);
+        self.publish_unless_older(Arc::unwrap_or_clone(image), ctx);
     }
 
     /// Publishes an image if it is at least as new as the published one.
-    fn return_to(&mut self, image: Image, ctx: &mut Context<Self>) {
-        self.returning = image.provenance.offset < self.latest.provenance.offset;
-        if !self.returning {
+    fn publish_unless_older(&mut self, image: Image, ctx: &mut Context<Self>) {
+        self.is_catching_up = image.provenance.offset < self.latest.provenance.offset;
+        if !self.is_catching_up {
             let changes = Changes::between(&self.latest, &image);
             self.prepare(Arc::new(image), changes, ctx);
         }
@@ -239,9 +249,11 @@ impl Publisher {
     /// Announces the offset of the published image.
     fn announce(&self) {
         let offset = self.provenance.offset;
-        self.spec
-            .shown
-            .send_if_modified(|shown| offset > std::mem::replace(shown, offset.max(*shown)));
+        self.spec.shown.send_if_modified(|shown| {
+            let is_newer = offset > *shown;
+            *shown = offset.max(*shown);
+            is_newer
+        });
     }
 
     /// Has the partitions apply the image, then publishes it. The mailbox waits meanwhile.
@@ -250,35 +262,41 @@ impl Publisher {
         if !changes.client_quotas.is_empty() {
             self.spec.quotas.update(&image.client_quotas);
         }
+
         let before = std::mem::replace(&mut self.latest, image);
         let node_id = self.spec.config.load().node_id();
         let counts = in_sync_changes::count(&before, &self.latest, &changes, node_id);
         let metrics = &self.spec.metrics;
         metrics.replication.in_sync_changed(counts.shrinks, counts.expansions);
         metrics.eligible_elections.fetch_add(counts.eligible, Ordering::Relaxed);
+
         let change = (before, Arc::new(changes));
-        let everybody = self.partitions.iter_mut().chain(&mut self.subscribers);
-        everybody.for_each(|subscriber| subscriber.behind = true);
+        for subscriber in self.partitions.iter_mut().chain(&mut self.subscribers) {
+            subscriber.behind = true;
+        }
         self.wait_for_partitions(change, Instant::now() + APPLY_TIMEOUT, ctx);
     }
 
-    /// Waits until the partitions have applied the image, at most until `end`.
-    fn wait_for_partitions(&mut self, change: Change, end: Instant, ctx: &mut Context<Self>) {
+    /// Sends the image to the partitions, waits until they have applied it or `deadline` has come,
+    /// and then publishes it.
+    fn wait_for_partitions(&mut self, change: Change, deadline: Instant, ctx: &mut Context<Self>) {
         let (Some(partitions), Some(spec)) = (&mut self.partitions, &self.spec.partitions) else {
             return self.show(&change, ctx);
         };
-        if !partitions.catch_up(&self.latest, Some(&change)) && Instant::now() < end {
+        if !partitions.catch_up(&self.latest, Some(&change)) && Instant::now() < deadline {
             // The partitions' manager is starting, for the first time or after a failure.
             let soon = wrap_future::<_, Self>(tokio::time::sleep(RETRY_AFTER));
-            return ctx.wait(
-                soon.map(move |(), publisher, ctx| publisher.wait_for_partitions(change, end, ctx)),
-            );
+            return ctx.wait(soon.map(move |(), publisher, ctx| {
+                publisher.wait_for_partitions(change, deadline, ctx)
+            }));
         }
+
         let table = spec.table.clone();
         let offset = self.latest.provenance.offset;
-        let following =
-            async move { tokio::time::timeout_at(end, table.until_applied(offset)).await.is_ok() };
-        ctx.wait(wrap_future::<_, Self>(following).map(move |in_time, publisher, ctx| {
+        let applied = async move {
+            tokio::time::timeout_at(deadline, table.until_applied(offset)).await.is_ok()
+        };
+        ctx.wait(wrap_future::<_, Self>(applied).map(move |in_time, publisher, ctx| {
             if !in_time {
                 tracing::warn!(
                     offset,
@@ -296,20 +314,21 @@ impl Publisher {
         if self.schedule.take(self.spec.clock.monotonic()) {
             self.spec.quorum.offer_image(self.latest.clone());
         }
-        self.send(Some(change), ctx);
+        self.notify_subscribers(Some(change), ctx);
         self.announce();
     }
 
-    fn send(&mut self, latest: Option<&Change>, ctx: &mut Context<Self>) {
-        let mut again = false;
+    /// Sends the latest image to all that lack it, and retries soon for those that cannot take it.
+    fn notify_subscribers(&mut self, latest: Option<&Change>, ctx: &mut Context<Self>) {
+        let mut must_retry = false;
         for subscriber in self.partitions.iter_mut().chain(&mut self.subscribers) {
-            again |= !subscriber.catch_up(&self.latest, latest);
+            must_retry |= !subscriber.catch_up(&self.latest, latest);
         }
-        if again && !self.tell_due {
-            self.tell_due = true;
+        if must_retry && !self.is_retry_due {
+            self.is_retry_due = true;
             ctx.run_later(RETRY_AFTER, |publisher, ctx| {
-                publisher.tell_due = false;
-                publisher.send(None, ctx);
+                publisher.is_retry_due = false;
+                publisher.notify_subscribers(None, ctx);
             });
         }
     }

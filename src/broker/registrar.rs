@@ -2,7 +2,7 @@
 //! its current registration. Pure: takes events and the time, returns effects.
 //!
 //! ```text
-//! the metadata lacks this life ──▶ Register ──▶ accepted, and waited for in the metadata
+//! the metadata lacks this run ───▶ Register ──▶ accepted, and waited for in the metadata
 //!                                     ╰──▶ refused or unanswered: again after 100 ms, 200 ms … 60 s
 //! ```
 
@@ -43,23 +43,26 @@ pub(crate) enum Effect {
 /// The state machine that decides when a controller registers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Registrar {
+    /// Whether the metadata supports registrations, and lacks the one of this incarnation.
     wanted: bool,
     in_flight: bool,
     /// Whether the registration was accepted while the metadata does not show it yet.
     accepted: bool,
     failures: u32,
+    /// The earliest time of the next attempt.
     next_at: Millis,
 }
 
 impl Event {
-    /// Whether `image` has the registration of the controller `id` with this incarnation id.
+    /// The event for a published `image`, seen by the controller `id` with this incarnation id.
     pub(crate) fn published(image: &Image, id: NodeId, incarnation_id: Uuid) -> Self {
         let registration = image.cluster.controllers.get(&id);
         let version = image.features.metadata_version;
         Self::Published {
             supported: version
                 .is_some_and(|version| version.is_controller_registration_supported()),
-            registered: registration.is_some_and(|known| known.incarnation_id == incarnation_id),
+            registered: registration
+                .is_some_and(|registration| registration.incarnation_id == incarnation_id),
         }
     }
 }
@@ -72,7 +75,11 @@ impl Registrar {
                 self.wanted = supported && !registered;
                 self.accepted &= self.wanted;
             }
-            Event::Accepted => (self.in_flight, self.accepted, self.failures) = (false, true, 0),
+            Event::Accepted => {
+                self.in_flight = false;
+                self.accepted = true;
+                self.failures = 0;
+            }
             Event::Failed => {
                 self.in_flight = false;
                 self.next_at = now + BACKOFF.after(self.failures).delay_ms();
@@ -80,6 +87,7 @@ impl Registrar {
             }
             Event::Tick => {}
         }
+
         if !self.wanted || self.in_flight || self.accepted {
             return None;
         }

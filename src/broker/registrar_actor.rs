@@ -55,13 +55,14 @@ impl RegistrarActor {
         match self.registrar.step(event, now) {
             None => {}
             Some(Effect::Register) => self.register(ctx),
-            Some(Effect::WakeAt(at)) => {
-                let wait = Duration::from_millis(u64::try_from(at - now).unwrap_or(0));
+            Some(Effect::WakeAt(time)) => {
+                let wait = Duration::from_millis(u64::try_from(time - now).unwrap_or(0));
                 self.wake = Some(ctx.run_later(wait, |actor, ctx| actor.step(Event::Tick, ctx)));
             }
         }
     }
 
+    /// Sends the registration, and passes the outcome to the state machine.
     fn register(&self, ctx: &mut Context<Self>) {
         let answer = self.spec.controller.send(self.spec.registration.clone());
         ctx.spawn(answer.into_actor(self).map(|answer, actor: &mut Self, ctx| {
@@ -82,6 +83,7 @@ impl RegistrarActor {
                     Event::Failed
                 }
             };
+
             let is_registered = matches!(event, Event::Accepted);
             actor.watch.detail(if is_registered { "registered" } else { "not registered" });
             actor.step(event, ctx);

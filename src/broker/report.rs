@@ -9,28 +9,30 @@ use vltava_metadata::configs::ResourceType;
 const NAMED_MAX: usize = 10;
 
 /// Logs one line for each kind of change. `image` is the metadata after the changes.
-pub(crate) fn tell(image: &Image, changes: &Changes) {
+pub(crate) fn log_changes(image: &Image, changes: &Changes) {
     let created = changes.created_topics.iter().filter_map(|id| image.topics.name(*id));
     let deleted = changes.deleted_topics.values().map(|topic| &*topic.name);
-    let configs = changes.configs.iter().filter(|one| one.kind == ResourceType::TOPIC);
-    let all = [
-        ("topics created", named(created)),
-        ("topics deleted", named(deleted)),
-        ("configurations changed", named(configs.map(|one| &one.name))),
+    let configs = changes.configs.iter().filter(|resource| resource.kind == ResourceType::TOPIC);
+    let kinds = [
+        ("topics created", summarize(created)),
+        ("topics deleted", summarize(deleted)),
+        ("configurations changed", summarize(configs.map(|resource| &resource.name))),
     ];
-    for (what, (count, names)) in all.into_iter().filter(|(_, (count, _))| *count > 0) {
-        tracing::info!(count, names, "{what}");
+    for (what, (count, names)) in kinds {
+        if count > 0 {
+            tracing::info!(count, names, "{what}");
+        }
     }
 }
 
-/// Formats the number of names, and the first few of them, for a log line.
-fn named(all: impl Iterator<Item = impl AsRef<str>>) -> (usize, String) {
+/// Returns the number of names, and the first few of them for a log line.
+fn summarize(all_names: impl Iterator<Item = impl AsRef<str>>) -> (usize, String) {
     let mut count = 0;
     let mut names = String::new();
-    for one in all {
+    for name in all_names {
         if count < NAMED_MAX {
             names.push_str(if count > 0 { ", " } else { "" });
-            names.push_str(one.as_ref());
+            names.push_str(name.as_ref());
         } else if count == NAMED_MAX {
             names.push_str(", …");
         }
@@ -41,13 +43,13 @@ fn named(all: impl Iterator<Item = impl AsRef<str>>) -> (usize, String) {
 
 #[cfg(test)]
 mod tests {
-    use super::named;
+    use super::summarize;
 
     #[test]
     fn only_the_first_names_are_listed() {
-        assert_eq!(named([""; 0].into_iter()), (0, String::new()));
-        assert_eq!(named(["a", "b"].into_iter()), (2, "a, b".to_owned()));
-        let (count, names) = named((0..12).map(|n| n.to_string()));
+        assert_eq!(summarize([""; 0].into_iter()), (0, String::new()));
+        assert_eq!(summarize(["a", "b"].into_iter()), (2, "a, b".to_owned()));
+        let (count, names) = summarize((0..12).map(|n| n.to_string()));
         assert_eq!((count, names.as_str()), (12, "0, 1, 2, 3, 4, 5, 6, 7, 8, 9, …"));
     }
 }

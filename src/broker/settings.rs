@@ -18,27 +18,31 @@ pub type Reconfigured = Arc<dyn Fn(&Config) + Send + Sync>;
 
 /// `config` with the dynamic settings of `configs`; none if nothing changes.
 pub fn with_dynamic_settings(config: &Config, configs: &ConfigsImage) -> Option<Config> {
-    let of = |name: &str| configs.get(ResourceType::BROKER, name).map(|settings| &**settings);
-    let overlay = Overlay::new(of(""), of(&config.node_id().to_string()));
+    let settings_for =
+        |name: &str| configs.get(ResourceType::BROKER, name).map(|settings| &**settings);
+    let overlay = Overlay::new(settings_for(""), settings_for(&config.node_id().to_string()));
     (*config.overlay_given() != overlay).then(|| config.with_overlay(overlay))
 }
 
-/// Puts the dynamic settings of `configs` into effect: replaces `current`, then calls `told`.
+/// Puts the dynamic settings of `configs` into effect: replaces `current`, then calls the
+/// `listeners`.
 pub(crate) fn put_into_effect(
     current: &ArcSwap<Config>,
     configs: &ConfigsImage,
-    told: &[Reconfigured],
+    listeners: &[Reconfigured],
 ) {
     let before = current.load_full();
     let Some(config) = with_dynamic_settings(&before, configs) else { return };
     // Logs only new warnings: those about the configuration file were logged when the node started.
-    for warning in config.warnings().iter().filter(|one| !before.warnings().contains(one)) {
+    for warning in config.warnings().iter().filter(|warning| !before.warnings().contains(warning)) {
         tracing::warn!("{warning}");
     }
     let config = Arc::new(config);
     current.store(config.clone());
     tracing::info!(settings = %in_brackets(names(&config)), "dynamic settings have taken effect");
-    told.iter().for_each(|told| told(&config));
+    for listener in listeners {
+        listener(&config);
+    }
 }
 
 /// The names of the dynamic settings, without their values, which may be secret.

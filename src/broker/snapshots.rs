@@ -11,6 +11,7 @@ pub(crate) struct SnapshotSchedule {
     interval_ms: Option<Millis>,
     /// The bytes of log since the last snapshot.
     bytes: u64,
+    /// The monotonic time of the last snapshot.
     last: Millis,
 }
 
