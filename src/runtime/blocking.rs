@@ -88,18 +88,19 @@ impl<T: 'static> Future for Blocking<T> {
     }
 }
 
+/// Starts `work` on the blocking pool or, in a simulation, on this thread after a random delay.
 fn start(work: Box<dyn FnOnce() -> Untyped + Send>) -> JoinHandle<Untyped> {
-    match random::seeded(pause) {
+    match random::seeded(simulated_delay) {
         None => tokio::task::spawn_blocking(work),
-        Some(pause) => tokio::spawn(async move {
-            tokio::time::sleep(pause).await;
+        Some(delay) => tokio::spawn(async move {
+            tokio::time::sleep(delay).await;
             work()
         }),
     }
 }
 
 /// How long a simulated disk takes: mostly no time, now and then half a second.
-fn pause(random: &mut Random) -> Duration {
+fn simulated_delay(random: &mut Random) -> Duration {
     Duration::from_millis(match random.below(100) {
         0 => 500,
         1..10 => 1 + random.below(20) as u64,

@@ -74,6 +74,7 @@ pub enum Fault {
     Slow(usize),
 }
 
+/// The record of a disk's file system calls.
 #[derive(Debug, Default)]
 struct Calls {
     /// The running file system calls, oldest first, with their ids. At most one for each thread.
@@ -123,8 +124,8 @@ impl Drop for Running<'_> {
     fn drop(&mut self) {
         let now = Instant::now();
         let mut calls = self.0.calls.lock();
-        if let Some(at) = calls.running.iter().position(|(ticket, ..)| *ticket == self.1) {
-            let (_, call, begun) = calls.running.remove(at);
+        if let Some(index) = calls.running.iter().position(|(ticket, ..)| *ticket == self.1) {
+            let (_, call, begun) = calls.running.remove(index);
             if call == Call::Write && now - begun > SLOW_WRITE {
                 calls.last_slow_write = Some(now);
             }
@@ -164,10 +165,14 @@ impl Device {
 
     /// The latest health verdict.
     pub fn health(&self) -> Health {
-        match (self.is_hung.load(Ordering::SeqCst), self.is_recovering.load(Ordering::SeqCst)) {
-            (true, _) => Health::Hung,
-            (_, true) => Health::Recovering,
-            _ => Health::Healthy,
+        let is_hung = self.is_hung.load(Ordering::SeqCst);
+        let is_recovering = self.is_recovering.load(Ordering::SeqCst);
+        if is_hung {
+            Health::Hung
+        } else if is_recovering {
+            Health::Recovering
+        } else {
+            Health::Healthy
         }
     }
 
@@ -259,9 +264,11 @@ impl Device {
 
     fn has_slow_writes(&self) -> bool {
         let last = self.calls.lock().last_slow_write;
-        last.is_some_and(|at| at.elapsed() < GIVE_WAY_FOR) || self.waits().write > SLOW_WRITE
+        last.is_some_and(|time| time.elapsed() < GIVE_WAY_FOR) || self.waits().write > SLOW_WRITE
     }
 
+    /// Runs `work` on the blocking pool with one of `permits`. The permit is held until the work
+    /// has ended, even if the caller has stopped waiting.
     async fn run_with<T: Send + 'static>(
         &self,
         permits: &Arc<Semaphore>,
@@ -269,7 +276,12 @@ impl Device {
     ) -> Result<T, ErrorCode> {
         let permit = permits.clone().acquire_owned().await;
         self.delay(Call::Long).await;
-        let done = spawn_blocking(move || (work(), permit).0).await;
+        let done = spawn_blocking(move || {
+            let result = work();
+            drop(permit);
+            result
+        })
+        .await;
         done.map_err(|_| ErrorCode::UnknownServerError)
     }
 
@@ -280,7 +292,10 @@ impl Device {
     }
 
     fn fault(&self) -> Option<Fault> {
-        self.has_fault.load(Ordering::Relaxed).then(|| *self.fault.lock())?
+        if !self.has_fault.load(Ordering::Relaxed) {
+            return None;
+        }
+        *self.fault.lock()
     }
 
     /// Whether a fault makes the next read miss the page cache.
@@ -306,6 +321,8 @@ impl Device {
         loop {
             self.delay(Call::Write).await;
             let mut has_run = false;
+            // Completes with `true` when the task has ended, and with `false` when it must be
+            // delayed again.
             let step = poll_fn(|cx| {
                 if std::mem::replace(&mut has_run, true) && self.fault().is_some() {
                     return Poll::Ready(false);

@@ -14,8 +14,8 @@ const CANONICAL_NAME: i32 = 2;
 /// The name that others reach this machine by, as far as the resolver knows it. The first call may take seconds.
 pub fn host_name() -> &'static str {
     static NAME: LazyLock<String> = LazyLock::new(|| {
-        let own = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let name = canonical(&own, &System).unwrap_or(own);
+        let node_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let name = canonical(&node_name, &System).unwrap_or(node_name);
         tracing::info!(
             name,
             "listeners without a host are advertised under the name of this machine"
@@ -61,17 +61,18 @@ impl Resolver for System {
 
     fn full_name(&self, host: &str) -> Option<String> {
         let hints = AddrInfoHints { flags: CANONICAL_NAME, ..AddrInfoHints::default() };
-        let mut found = getaddrinfo(Some(host), None, Some(hints)).ok()?;
-        found.find_map(|one| one.ok()?.canonname)
+        let mut answers = getaddrinfo(Some(host), None, Some(hints)).ok()?;
+        answers.find_map(|answer| answer.ok()?.canonname)
     }
 }
 
-/// The name that belongs to the machine's address, or else the full form of its own name.
-fn canonical(own: &str, resolver: &impl Resolver) -> Option<String> {
-    let address = preferred(resolver.addresses(own).into_iter())?;
+/// The name that belongs to the address of `host`, or else the full form of its name. A name from
+/// the address counts only if it resolves back to that address.
+fn canonical(host: &str, resolver: &impl Resolver) -> Option<String> {
+    let address = preferred(resolver.addresses(host).into_iter())?;
     let is_ours = |name: &String| is_useful(name) && resolver.addresses(name).contains(&address);
     let by_address = resolver.name(address).filter(is_ours);
-    by_address.or_else(|| resolver.full_name(own).filter(|name| is_useful(name)))
+    by_address.or_else(|| resolver.full_name(host).filter(|name| is_useful(name)))
 }
 
 /// Whether a resolver's answer is of use to other hosts: an address without a name comes back unchanged, and some

@@ -113,6 +113,7 @@ pub fn change<'a>(changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>)
 struct Levels {
     /// The log directives (in `RUST_LOG` syntax) that the process started with.
     base: String,
+    /// The level of each logger that was changed at run time.
     set: BTreeMap<&'static str, &'static str>,
 }
 
@@ -121,22 +122,29 @@ impl Levels {
         Self { base: String::new(), set: BTreeMap::new() }
     }
 
+    /// Sets the level of `logger`, or removes it if `level` is missing or unknown.
     fn set(&mut self, logger: &str, level: Option<&str>) {
-        let names = LOGGERS.iter().map(|(name, _)| *name).chain([ROOT]);
-        let Some(logger) = names.into_iter().find(|name| *name == logger) else { return };
+        let mut names = LOGGERS.iter().map(|(name, _)| *name).chain([ROOT]);
+        let Some(logger) = names.find(|name| *name == logger) else { return };
         match level.and_then(|level| LEVELS.iter().find(|(name, _)| *name == level)) {
-            Some((level, _)) => drop(self.set.insert(logger, level)),
-            None => drop(self.set.remove(logger)),
+            Some((level, _)) => {
+                self.set.insert(logger, level);
+            }
+            None => {
+                self.set.remove(logger);
+            }
         }
     }
 
+    /// The root logger's level: as set, else as in the initial directives, else INFO.
     fn root(&self) -> &'static str {
-        let told = self.base.split(',').map(str::trim).find_map(|directive| {
+        let initial = self.base.split(',').map(str::trim).find_map(|directive| {
             LEVELS.iter().find(|(_, ours)| directive.eq_ignore_ascii_case(ours))
         });
-        self.set.get(ROOT).copied().or(told.map(|(level, _)| *level)).unwrap_or("INFO")
+        self.set.get(ROOT).copied().or(initial.map(|(level, _)| *level)).unwrap_or("INFO")
     }
 
+    /// Every logger with its effective level.
     fn shown(&self) -> BTreeMap<String, String> {
         let root = self.root();
         let level = |name: &str| self.set.get(name).copied().unwrap_or(root).to_owned();
@@ -146,30 +154,35 @@ impl Levels {
 
     /// The levels as directives for the writer of the log: later ones and those of longer paths win.
     fn directives(&self) -> String {
-        let word = |level: &str| {
-            LEVELS.iter().find(|(name, _)| *name == level).map_or("info", |(_, ours)| *ours)
-        };
-        let mut all: Vec<String> = self.base.split(',').map(str::to_owned).collect();
-        all.retain(|directive| directive.contains('='));
-        all.insert(0, word(self.root()).to_owned());
+        // The root level, and the initial directives for single modules.
+        let mut directives: Vec<String> = self.base.split(',').map(str::to_owned).collect();
+        directives.retain(|directive| directive.contains('='));
+        directives.insert(0, writer_level(self.root()).to_owned());
+
         let is_set = |path: &str| {
             LOGGERS.iter().any(|(name, paths)| self.set.contains_key(name) && paths.contains(&path))
         };
         for (name, paths) in LOGGERS {
             for path in paths {
-                let above = path.split_once("::").map(|(above, _)| above);
+                let parent = path.split_once("::").map(|(parent, _)| parent);
                 // A logger without a level of its own follows the root logger, not the one of its parent module.
                 let level = match self.set.get(name) {
                     Some(level) => level,
-                    None if above.is_some_and(is_set) => self.root(),
+                    None if parent.is_some_and(is_set) => self.root(),
                     None => continue,
                 };
-                let program = if path.contains('.') { "" } else { "vltava::" };
-                all.push(format!("{program}{path}={}", word(level)));
+                // A path with a dot is a target under Kafka's name, and no module.
+                let prefix = if path.contains('.') { "" } else { "vltava::" };
+                directives.push(format!("{prefix}{path}={}", writer_level(level)));
             }
         }
-        all.join(",")
+        directives.join(",")
     }
+}
+
+/// The log writer's name for one of Kafka's levels.
+fn writer_level(level: &str) -> &'static str {
+    LEVELS.iter().find(|(name, _)| *name == level).map_or("info", |(_, ours)| *ours)
 }
 
 #[cfg(test)]

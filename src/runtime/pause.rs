@@ -1,4 +1,4 @@
-//! Waiting with a deadline, for what sends no signal.
+//! Waiting with a deadline, for events that send no signal and must be polled.
 
 use std::time::Duration;
 
@@ -7,9 +7,9 @@ use tokio::time::{Instant, sleep};
 use vltava_protocol::backoff::Backoff;
 
 /// The delays between two requests to another node.
-const ASKING: Backoff = Backoff::new(100, 1_000);
-/// The delays between two looks at this node's memory.
-const LOOKING: Backoff = Backoff::new(1, 16);
+const REQUEST_BACKOFF: Backoff = Backoff::new(100, 1_000);
+/// The delays between two checks of this node's memory.
+const POLL_BACKOFF: Backoff = Backoff::new(1, 16);
 
 /// Exponential backoff with a deadline.
 #[derive(Debug)]
@@ -19,9 +19,9 @@ pub struct Pause {
 }
 
 impl Pause {
-    /// A backoff between requests that ends after `deadline`.
+    /// A backoff between requests that ends when the time `deadline` has passed from now.
     pub fn until(deadline: Duration) -> Self {
-        Self { end: Instant::now() + deadline, backoff: ASKING }
+        Self { end: Instant::now() + deadline, backoff: REQUEST_BACKOFF }
     }
 
     /// Sleeps for the next backoff. Returns false at once if that would exceed the deadline.
@@ -37,7 +37,7 @@ impl Pause {
 
 /// Waits until a cheap `check` is true. Returns false if it is not within `deadline`.
 pub async fn poll_until(deadline: Duration, mut check: impl FnMut() -> bool) -> bool {
-    let mut pause = Pause { backoff: LOOKING, ..Pause::until(deadline) };
+    let mut pause = Pause { backoff: POLL_BACKOFF, ..Pause::until(deadline) };
     while !check() {
         if !pause.again().await {
             return false;

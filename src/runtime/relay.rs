@@ -35,8 +35,10 @@ struct Inbox {
     filled: Notify,
 }
 
+/// A relayed task, as its wakers see it.
 struct Task {
     waker: Waker,
+    /// The inbox of the thread that runs the task.
     inbox: Arc<Inbox>,
     is_listed: AtomicBool,
 }
@@ -46,6 +48,7 @@ struct Relay {
     inbox: Arc<Inbox>,
     /// The threads that this one has yet to wake.
     due: Vec<Arc<Inbox>>,
+    /// When the first of the `due` threads was listed.
     due_since: Option<Instant>,
     /// The task that wakes them.
     sender: Option<Waker>,
@@ -62,20 +65,27 @@ impl Relay {
             tasks.push(task.clone());
         }
         drop(tasks);
+
         if !self.due.iter().any(|due| Arc::ptr_eq(due, &task.inbox)) {
             self.due.push(task.inbox.clone());
         }
         self.due_since.get_or_insert_with(Instant::now);
-        self.sender.take().into_iter().for_each(Waker::wake);
+        if let Some(sender) = self.sender.take() {
+            sender.wake();
+        }
         true
     }
 
+    /// Wakes the threads that are due.
     fn send(&mut self) {
         self.due_since = None;
-        self.due.drain(..).for_each(|inbox| inbox.filled.notify_one());
+        for inbox in self.due.drain(..) {
+            inbox.filled.notify_one();
+        }
     }
 }
 
+/// Calls `work` with this thread's relay. Returns `None` if the thread has none.
 fn with_relay<T>(work: impl FnOnce(&mut Relay) -> T) -> Option<T> {
     RELAY.try_with(|relay| relay.borrow_mut().as_mut().map(work)).ok()?
 }
@@ -105,11 +115,13 @@ impl Drop for Ending {
     }
 }
 
-/// Lets this thread, which must be an arbiter's, take part.
+/// Starts the relay of this thread, which must be an arbiter's: one task wakes other threads, and
+/// one wakes the local tasks that other threads have listed.
 pub fn start() {
     let inbox = Arc::<Inbox>::default();
     let ending = Ending;
     RELAY.set(Some(Relay { inbox: inbox.clone(), due: Vec::new(), due_since: None, sender: None }));
+
     // Tokio runs this task after the local ones that are ready, and before the thread sleeps.
     tokio::spawn(poll_fn(|cx| {
         with_relay(|relay| {
@@ -118,6 +130,7 @@ pub fn start() {
         });
         Poll::<()>::Pending
     }));
+
     actix_rt::spawn(async move {
         let _ending = ending;
         let mut tasks = Vec::new();
@@ -148,14 +161,15 @@ impl<T> Future for Relayed<T> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
         let Self { future, waker } = self.get_mut();
-        let waker = waker.get_or_insert_with(|| waker_of(cx.waker().clone()));
+        let waker = waker.get_or_insert_with(|| relay_waker(cx.waker().clone()));
         let polled = future.as_mut().poll(&mut Context::from_waker(waker));
         send_if_late();
         polled
     }
 }
 
-fn waker_of(waker: Waker) -> Waker {
+/// Wraps a task's waker so that it passes this thread's relay, if there is one.
+fn relay_waker(waker: Waker) -> Waker {
     match with_relay(|relay| relay.inbox.clone()) {
         Some(inbox) => Arc::new(Task { waker, inbox, is_listed: AtomicBool::new(false) }).into(),
         None => waker,

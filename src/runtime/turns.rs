@@ -19,7 +19,9 @@ const LONG: Duration = Duration::from_millis(1);
 const READING_MAX: Duration = Duration::from_micros(250);
 
 thread_local! {
+/// The single permit for long work on this thread.
     static TURNS: Arc<Semaphore> = Arc::new(Semaphore::new(1));
+/// The last reading of this thread's CPU time, and when it was taken.
     static READING: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
     /// The end of the time slice, while a [`Stopwatch`] runs.
     static SLICE_END: Cell<Option<Instant>> = const { Cell::new(None) };
@@ -34,7 +36,8 @@ pub async fn pause_if_due() {
     }
 }
 
-/// Like [`pause_if_due`], in a request with so many partitions. A few need no look at the clock.
+/// Like [`pause_if_due`], in a request with so many partitions. A request with few does not even
+/// read the clock.
 pub async fn pause_among(partitions: usize) {
     if partitions > 16 {
         pause_if_due().await;
@@ -69,18 +72,20 @@ impl Turn {
 
 /// Measures a piece of work in the CPU time of its thread, so that a busy machine does not make it look long.
 pub struct Stopwatch {
+    /// The wall time at the start.
     began: Instant,
+    /// The thread's CPU time at the start.
     cpu: Duration,
 }
 
 impl Stopwatch {
     /// Begins a piece of work, and its time slice, at `now`.
     pub fn start(now: Instant) -> Self {
-        let fresh = READING.get().filter(|(at, _)| now.duration_since(*at) < READING_MAX);
-        let (at, cpu) = fresh.unwrap_or_else(|| (now, cpu_time()));
-        READING.set(Some((at, cpu)));
+        let fresh = READING.get().filter(|(read_at, _)| now.duration_since(*read_at) < READING_MAX);
+        let (read_at, cpu) = fresh.unwrap_or_else(|| (now, cpu_time()));
+        READING.set(Some((read_at, cpu)));
         SLICE_END.set(Some(now + TIME_SLICE_MAX));
-        Self { began: now, cpu: cpu + now.duration_since(at) }
+        Self { began: now, cpu: cpu + now.duration_since(read_at) }
     }
 
     /// The time that the work has taken, and whether that is long.

@@ -18,6 +18,7 @@ thread_local! {
     static WOKEN: RefCell<Option<Vec<Arc<Task>>>> = const { RefCell::new(None) };
 }
 
+/// A task's waker. Tasks are numbered in the order of their first poll.
 struct Task {
     number: u64,
     waker: Waker,
@@ -25,10 +26,14 @@ struct Task {
 
 impl Wake for Task {
     fn wake(self: Arc<Self>) {
-        let list = |woken: &RefCell<Option<Vec<_>>>| {
-            woken.borrow_mut().as_mut().map(|all| all.push(self.clone()))
-        };
-        if WOKEN.try_with(list) != Ok(Some(())) {
+        let is_collected = WOKEN.try_with(|woken| match &mut *woken.borrow_mut() {
+            Some(tasks) => {
+                tasks.push(self.clone());
+                true
+            }
+            None => false,
+        });
+        if is_collected != Ok(true) {
             self.waker.wake_by_ref();
         }
     }
@@ -41,12 +46,15 @@ impl Drop for Collecting {
     fn drop(&mut self) {
         let mut woken = WOKEN.take().unwrap_or_default();
         woken.sort_unstable_by_key(|task| task.number);
-        woken.iter().for_each(|task| task.waker.wake_by_ref());
+        for task in &woken {
+            task.waker.wake_by_ref();
+        }
     }
 }
 
 /// Orders the wake-ups of `work`. A task from [`crate::task::spawn`] need not call this.
 pub fn in_order<T>(work: impl FnOnce() -> T) -> T {
+    // An outer call is collecting already, or the thread is ending.
     if WOKEN.try_with(|woken| woken.borrow().is_none()) != Ok(true) {
         return work();
     }
@@ -55,6 +63,7 @@ pub fn in_order<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
+/// A future whose polls, and whose drop, run [`in_order`].
 struct Ordered<T> {
     /// None once it is dropped.
     future: Option<Boxed<T>>,

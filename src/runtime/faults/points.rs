@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
+/// A panic that waits for the actor `name` at `point`.
 struct Planted {
     point: &'static str,
     name: String,
+    /// How many more times the actor panics there.
     left: usize,
 }
 
@@ -52,15 +54,23 @@ impl Drop for Held {
 /// A fault injection point: panics or blocks if a test has planted that for `point` and the actor `name`.
 pub fn pass(point: &str, name: &str) {
     let mut held = HELD.lock();
-    while let Some(one) = held.iter_mut().find(|one| (one.0, one.1) == (point, name)) {
-        one.2 = true;
+    while let Some((_, _, is_reached)) = held
+        .iter_mut()
+        .find(|(held_point, held_name, _)| *held_point == point && *held_name == name)
+    {
+        *is_reached = true;
         RELEASED.wait(&mut held);
     }
     drop(held);
-    let found = PLANTED
+
+    let mut panics = false;
+    if let Some(planted) = PLANTED
         .lock()
         .iter_mut()
         .find(|planted| planted.point == point && planted.name == name && planted.left > 0)
-        .map(|planted| planted.left -= 1);
-    assert!(found.is_none(), "panic planted at {point} of {name}");
+    {
+        planted.left -= 1;
+        panics = true;
+    }
+    assert!(!panics, "panic planted at {point} of {name}");
 }

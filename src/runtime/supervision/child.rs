@@ -164,6 +164,7 @@ impl Child {
             starting.set(Some(addr.clone()));
             Incarnation { stop: addr.recipient() }
         };
+
         Self {
             name: name.into(),
             restart: Restart::Always,
@@ -195,9 +196,10 @@ impl Child {
         self
     }
 
-    /// Leaves only this child down where the supervisor would otherwise give up, and calls `told` with its name.
-    pub fn on_give_up(mut self, told: impl Fn(&str) + Send + Sync + 'static) -> Self {
-        self.on_give_up = Some(Arc::new(told));
+    /// Leaves only this child down where the supervisor would otherwise give up, and calls
+    /// `callback` with its name.
+    pub fn on_give_up(mut self, callback: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        self.on_give_up = Some(Arc::new(callback));
         self
     }
 
@@ -231,10 +233,15 @@ where
             None => task::spawn(actor),
         };
     };
+
     match thread {
         // An ended arbiter drops the closure and with it the `DeathWatch`, which reports the child's death.
-        Some(arbiter) => drop(arbiter.spawn_fn(run)),
-        None => drop(task::spawn(async move { run() })),
+        Some(arbiter) => {
+            arbiter.spawn_fn(run);
+        }
+        None => {
+            task::spawn(async move { run() });
+        }
     }
     Addr::new(sender)
 }

@@ -74,9 +74,11 @@ impl Status {
     }
 
     /// Adds one row for each actor: its name after the tree-drawing prefix, and its status text.
+    /// `lead` is the prefix of this actor's row, and `below` the start of the prefix of all rows
+    /// under it.
     fn rows(&self, lead: &str, below: &str, rows: &mut Vec<(String, String)>) {
         let mut words = vec![self.state.name().to_owned()];
-        words.extend(self.uptime_ms.map(|ms| format!("for {}", duration(ms))));
+        words.extend(self.uptime_ms.map(|ms| format!("for {}", format_duration(ms))));
         match self.restarts {
             0 => {}
             1 => words.push("1 restart".to_owned()),
@@ -85,8 +87,9 @@ impl Status {
         let detail = if self.detail.is_empty() { "" } else { "  " };
         let rest = format!("{}{detail}{}", words.join(", "), self.detail);
         rows.push((format!("{lead}{}", self.name), rest));
-        for (n, child) in self.children.iter().enumerate() {
-            let last = n + 1 == self.children.len();
+
+        for (index, child) in self.children.iter().enumerate() {
+            let last = index + 1 == self.children.len();
             let (branch, under) = if last { ("└─ ", "   ") } else { ("├─ ", "│  ") };
             child.rows(&format!("{below}{branch}"), &format!("{below}{under}"), rows);
         }
@@ -109,28 +112,33 @@ impl fmt::Display for Status {
 }
 
 /// Formats a duration as `45 s`, `12 min`, `3 h 5 min` or `2 d 4 h`.
-fn duration(ms: Millis) -> String {
+fn format_duration(ms: Millis) -> String {
     let seconds = ms / 1_000;
     let minutes = seconds / 60;
     let hours = seconds / 3_600;
     let days = seconds / 86_400;
-    match () {
-        () if minutes == 0 => format!("{seconds} s"),
-        () if hours == 0 => format!("{minutes} min"),
-        () if days == 0 => format!("{hours} h {} min", minutes % 60),
-        () => format!("{days} d {} h", hours % 24),
+    if minutes == 0 {
+        format!("{seconds} s")
+    } else if hours == 0 {
+        format!("{minutes} min")
+    } else if days == 0 {
+        format!("{hours} h {} min", minutes % 60)
+    } else {
+        format!("{days} d {} h", hours % 24)
     }
 }
 
+/// One actor in the [`StatusTree`].
 #[derive(Debug)]
 struct Node {
     name: Arc<str>,
     clock: Clock,
-    now: Mutex<Now>,
+    current: Mutex<NodeState>,
 }
 
+/// The part of a [`Node`] that changes.
 #[derive(Debug)]
-struct Now {
+struct NodeState {
     state: State,
     /// When the actor's current incarnation started, in monotonic time.
     started: Millis,
@@ -149,7 +157,7 @@ pub struct StatusTree(Arc<Node>);
 impl StatusTree {
     /// The status tree of an actor that starts now.
     pub fn new(name: impl Into<Arc<str>>, clock: Clock) -> Self {
-        let now = Now {
+        let current = NodeState {
             state: State::Running,
             started: clock.monotonic(),
             restarts: 0,
@@ -157,7 +165,7 @@ impl StatusTree {
             detail: String::new(),
             children: BTreeMap::new(),
         };
-        Self(Arc::new(Node { name: name.into(), clock, now: Mutex::new(now) }))
+        Self(Arc::new(Node { name: name.into(), clock, current: Mutex::new(current) }))
     }
 
     /// The name of the actor at the top.
@@ -167,75 +175,77 @@ impl StatusTree {
 
     /// A snapshot of this actor's status and that of all actors below it.
     pub fn snapshot(&self) -> Status {
-        let now = self.0.now.lock();
-        let is_alive = matches!(now.state, State::Running | State::Stopping);
-        let uptime_ms = is_alive.then(|| self.0.clock.monotonic() - now.started);
-        let children: Vec<_> = now.children.values().cloned().collect();
+        let current = self.0.current.lock();
+        let is_alive = matches!(current.state, State::Running | State::Stopping);
+        let uptime_ms = is_alive.then(|| self.0.clock.monotonic() - current.started);
+        let children: Vec<_> = current.children.values().cloned().collect();
         let mut status = Status {
             name: self.0.name.to_string(),
-            state: now.state,
-            restarts: now.restarts,
+            state: current.state,
+            restarts: current.restarts,
             uptime_ms,
-            detail: now.detail.clone(),
+            detail: current.detail.clone(),
             children: Vec::with_capacity(children.len()),
         };
-        drop(now);
+        drop(current);
         status.children.extend(children.iter().map(Self::snapshot));
         status
     }
 
     /// How often each supervisor has started a child again, by the supervisor's path, such as `node/broker`.
     pub fn restarts(&self) -> Vec<(String, u64)> {
-        let mut found = Vec::new();
-        self.collect_restarts("", &mut found);
-        found
+        let mut counts = Vec::new();
+        self.collect_restarts("", &mut counts);
+        counts
     }
 
-    fn collect_restarts(&self, above: &str, found: &mut Vec<(String, u64)>) {
-        let now = self.0.now.lock();
-        let Some(restarts) = now.child_restarts else { return };
-        let children: Vec<_> = now.children.values().cloned().collect();
-        drop(now);
+    fn collect_restarts(&self, above: &str, counts: &mut Vec<(String, u64)>) {
+        let current = self.0.current.lock();
+        let Some(restarts) = current.child_restarts else { return };
+        let children: Vec<_> = current.children.values().cloned().collect();
+        drop(current);
         let path = format!("{above}{}", self.0.name);
         let below = format!("{path}/");
-        found.push((path, restarts));
-        children.iter().for_each(|child| child.collect_restarts(&below, found));
+        counts.push((path, restarts));
+        for child in &children {
+            child.collect_restarts(&below, counts);
+        }
     }
 
     pub(super) fn set_state(&self, state: State) {
-        self.0.now.lock().state = state;
+        self.0.current.lock().state = state;
     }
 
     pub(super) fn set_detail(&self, detail: String) {
-        self.0.now.lock().detail = detail;
+        self.0.current.lock().detail = detail;
     }
 
     /// Marks the actor as a supervisor.
     pub(super) fn supervises(&self) {
-        self.0.now.lock().child_restarts.get_or_insert(0);
+        self.0.current.lock().child_restarts.get_or_insert(0);
     }
 
     /// Records a child's restart; the tree `child` belonged to its previous incarnation.
     pub(super) fn child_restarted(&self, child: &Self) {
-        *self.0.now.lock().child_restarts.get_or_insert(0) += 1;
-        child.0.now.lock().restarts += 1;
+        *self.0.current.lock().child_restarts.get_or_insert(0) += 1;
+        child.0.current.lock().restarts += 1;
     }
 
     /// Forgets what the earlier incarnation has shown.
     pub(super) fn start_again(&self) {
-        let mut now = self.0.now.lock();
-        now.state = State::Running;
-        now.started = self.0.clock.monotonic();
-        now.detail.clear();
-        now.children.clear();
+        let mut current = self.0.current.lock();
+        current.state = State::Running;
+        current.started = self.0.clock.monotonic();
+        current.detail.clear();
+        current.children.clear();
     }
 
     pub(super) fn add(&self, id: u64, child: Self) {
-        self.0.now.lock().children.insert(id, child);
+        self.0.current.lock().children.insert(id, child);
     }
 
     pub(super) fn remove(&self, id: u64) {
-        self.0.now.lock().children.remove(&id);
+        self.0.current.lock().children.remove(&id);
     }
 }
 
@@ -282,7 +292,7 @@ mod tests {
         assert_eq!(leaf, &expected);
         assert_eq!(top.restarts(), [("top".to_owned(), 1), ("top/inner".to_owned(), 2)]);
         assert_eq!(
-            (duration(61_000), duration(100 * 3_600_000)),
+            (format_duration(61_000), format_duration(100 * 3_600_000)),
             ("1 min".into(), "4 d 4 h".into())
         );
     }

@@ -80,6 +80,7 @@ pub(super) struct ChildDown {
 
 crate::without_reply!(Settle, ChildDown);
 
+/// A child, with its current state.
 struct Slot {
     spec: Child,
     state: State,
@@ -89,6 +90,7 @@ struct Slot {
     stop: Option<Incarnation>,
     /// The timer that ends the wait for the child to stop.
     overdue: Option<SpawnHandle>,
+    /// The times of the child's recent restarts, if it has an intensity of its own.
     recent: VecDeque<Millis>,
     status: StatusTree,
     /// Set when the child is being removed: the callers to notify when it is gone.
@@ -157,9 +159,10 @@ impl Supervisor {
         self
     }
 
-    /// Calls `told` when the supervisor has ended and all children are gone. For the root supervisor.
-    pub fn on_end(mut self, told: impl FnOnce(End) + Send + 'static) -> Self {
-        self.on_end = Some(Box::new(told));
+    /// Calls `callback` when the supervisor has ended and all children are gone. For the root
+    /// supervisor.
+    pub fn on_end(mut self, callback: impl FnOnce(End) + Send + 'static) -> Self {
+        self.on_end = Some(Box::new(callback));
         self
     }
 
@@ -178,6 +181,7 @@ impl Supervisor {
         self.status.clone()
     }
 
+    /// Adds a slot for a child that is not started yet, and returns its number.
     fn insert(&mut self, spec: Child) -> u64 {
         let id = self.next_id;
         self.next_id += 1;
@@ -196,6 +200,7 @@ impl Supervisor {
         id
     }
 
+    /// Starts a new incarnation of a child.
     fn start(&mut self, id: u64, ctx: &mut Context<Self>) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
         slot.incarnation += 1;
@@ -204,6 +209,7 @@ impl Supervisor {
             1 => self.status.add(id, slot.status.clone()),
             _ => slot.status.start_again(),
         }
+
         // The factory owns the `DeathWatch` from here: a panic in it drops the watch, which reports the death.
         let watch = DeathWatch {
             child: id,
@@ -227,12 +233,13 @@ impl Supervisor {
         }
         let incarnation = slot.incarnation;
         let overdue = ctx.run_later(slot.spec.stop_within, move |supervisor, ctx| {
-            supervisor.overdue(id, incarnation, ctx)
+            supervisor.on_overdue(id, incarnation, ctx)
         });
         slot.overdue = Some(overdue);
     }
 
-    fn overdue(&mut self, id: u64, incarnation: u64, ctx: &mut Context<Self>) {
+    /// Gives up waiting for an incarnation that has not stopped in time.
+    fn on_overdue(&mut self, id: u64, incarnation: u64, ctx: &mut Context<Self>) {
         let Some(slot) = self.slots.get_mut(&id).filter(|slot| slot.incarnation == incarnation)
         else {
             return;
@@ -240,7 +247,7 @@ impl Supervisor {
         slot.overdue = None;
         if slot.state == State::Stopping {
             tracing::warn!(supervisor = %self.name, child = %slot.spec.name, "child does not stop in time");
-            self.gone(id, ctx);
+            self.on_stopped(id, ctx);
         }
     }
 
@@ -249,11 +256,13 @@ impl Supervisor {
         if self.ending.is_none() {
             self.ending = Some(end);
             self.status.set_state(State::Stopping);
-            self.end_next(ctx);
+            self.stop_next_children(ctx);
         }
     }
 
-    fn end_next(&mut self, ctx: &mut Context<Self>) {
+    /// Asks the last live child to stop, together with those before it that may stop at the same
+    /// time. Ends the supervisor once no child is alive.
+    fn stop_next_children(&mut self, ctx: &mut Context<Self>) {
         // Children that are gone were removed, so this loop stays short however many there were.
         let mut stopping = 0;
         let mut together = true;
@@ -271,14 +280,17 @@ impl Supervisor {
                 next.push(id);
             }
         }
-        next.into_iter().for_each(|id| self.stop_child(id, ctx));
+
+        for id in next {
+            self.stop_child(id, ctx);
+        }
         if stopping == 0 {
             ctx.stop();
         }
     }
 
     /// Handles a child that was asked to stop and has ended, or has missed its deadline.
-    fn gone(&mut self, id: u64, ctx: &mut Context<Self>) {
+    fn on_stopped(&mut self, id: u64, ctx: &mut Context<Self>) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
         slot.state = State::Stopped;
         slot.stop = None;
@@ -287,6 +299,7 @@ impl Supervisor {
         }
         slot.status.set_state(State::Stopped);
         (slot.spec.clear)();
+
         let removal = slot.removal.take();
         if removal.is_some() {
             self.status.remove(id);
@@ -294,12 +307,12 @@ impl Supervisor {
         if removal.is_some() || self.ending.is_some() {
             self.forget(id);
         }
-        for one in removal.into_iter().flatten() {
+        for waiter in removal.into_iter().flatten() {
             // The receiver may have been dropped.
-            let _ = one.send(());
+            let _ = waiter.send(());
         }
         if self.ending.is_some() {
-            self.end_next(ctx);
+            self.stop_next_children(ctx);
         }
     }
 
@@ -314,24 +327,28 @@ impl Supervisor {
         let now = self.clock.monotonic();
         let Some(slot) = self.slots.get_mut(&id) else { return false };
         match slot.spec.intensity {
-            Some(intensity) => within(&mut slot.recent, intensity, now),
-            None => within(&mut self.recent, self.intensity, now),
+            Some(intensity) => count_restart(&mut slot.recent, intensity, now),
+            None => count_restart(&mut self.recent, self.intensity, now),
         }
     }
 
-    /// Handles a child that died without being asked to stop.
-    fn died(&mut self, id: u64, failed: bool, ctx: &mut Context<Self>) {
+    /// Handles a child that died without being asked to stop: restarts it if its policy and
+    /// intensity allow. Otherwise it stays offline, and unless it has an `on_give_up` callback, the
+    /// supervisor ends.
+    fn on_died(&mut self, id: u64, failed: bool, ctx: &mut Context<Self>) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
         let name = Arc::clone(&slot.spec.name);
         let restart = slot.spec.restart;
         (slot.spec.clear)();
         slot.stop = None;
+
         if restart == Restart::OnPanic && !failed {
             tracing::debug!(supervisor = %self.name, child = %name, "child has ended");
             slot.state = State::Stopped;
             slot.status.set_state(State::Stopped);
             return;
         }
+
         if restart != Restart::Never && self.may_restart(id) {
             tracing::warn!(supervisor = %self.name, child = %name, failed, "child died; starting it again");
             if let Some(slot) = self.slots.get(&id) {
@@ -339,13 +356,14 @@ impl Supervisor {
             }
             return self.start(id, ctx);
         }
+
         let Some(slot) = self.slots.get_mut(&id) else { return };
         slot.state = State::Offline;
         slot.status.set_state(State::Offline);
         match slot.spec.on_give_up.clone() {
-            Some(told) => {
+            Some(on_give_up) => {
                 tracing::error!(supervisor = %self.name, child = %name, "child stays offline");
-                told(&name);
+                on_give_up(&name);
             }
             None => {
                 tracing::error!(supervisor = %self.name, child = %name, failed, "child died; giving up");
@@ -356,7 +374,7 @@ impl Supervisor {
 }
 
 /// Counts one more restart at `now`, and returns whether that is still within the intensity.
-fn within(recent: &mut VecDeque<Millis>, intensity: Intensity, now: Millis) -> bool {
+fn count_restart(recent: &mut VecDeque<Millis>, intensity: Intensity, now: Millis) -> bool {
     let window_ms = Millis::try_from(intensity.window.as_millis()).unwrap_or(Millis::MAX);
     while recent.front().is_some_and(|then| now - then > window_ms) {
         recent.pop_front();
@@ -369,8 +387,10 @@ impl Actor for Supervisor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        let all: Vec<_> = self.slots.keys().copied().collect();
-        all.into_iter().for_each(|id| self.start(id, ctx));
+        let ids: Vec<_> = self.slots.keys().copied().collect();
+        for id in ids {
+            self.start(id, ctx);
+        }
     }
 }
 
@@ -385,8 +405,8 @@ impl Drop for Supervisor {
         if let (Some(watch), End::GaveUp(_)) = (&mut self.watch, &end) {
             watch.fail();
         }
-        if let Some(told) = self.on_end.take() {
-            told(end);
+        if let Some(on_end) = self.on_end.take() {
+            on_end(end);
         }
     }
 }
@@ -398,10 +418,10 @@ impl Handler<ChildDown> for Supervisor {
         let slot = self.slots.get(&down.child).filter(|slot| slot.incarnation == down.incarnation);
         let Some(state) = slot.map(|slot| slot.state) else { return };
         match state {
-            State::Stopping => self.gone(down.child, ctx),
-            State::Running if self.ending.is_some() => self.gone(down.child, ctx),
+            State::Stopping => self.on_stopped(down.child, ctx),
+            State::Running if self.ending.is_some() => self.on_stopped(down.child, ctx),
             State::Running if down.moves => self.start(down.child, ctx),
-            State::Running => self.died(down.child, down.failed, ctx),
+            State::Running => self.on_died(down.child, down.failed, ctx),
             State::Stopped | State::Offline => {}
         }
     }
@@ -441,22 +461,23 @@ impl Handler<RemoveChild> for Supervisor {
     type Result = ResponseFuture<bool>;
 
     fn handle(&mut self, RemoveChild(name): RemoveChild, ctx: &mut Self::Context) -> Self::Result {
-        let found = self.by_name.get(&name).copied();
-        let Some((id, slot)) = found.and_then(|id| Some((id, self.slots.get_mut(&id)?))) else {
+        let id = self.by_name.get(&name).copied();
+        let Some((id, slot)) = id.and_then(|id| Some((id, self.slots.get_mut(&id)?))) else {
             return Box::pin(async { false });
         };
-        let (tell, told) = oneshot::channel();
-        slot.removal.get_or_insert_default().push(tell);
+
+        let (sender, removed) = oneshot::channel();
+        slot.removal.get_or_insert_default().push(sender);
         let state = slot.state;
         match state {
             State::Running if self.ending.is_none() => self.stop_child(id, ctx),
             State::Running | State::Stopping => {}
-            State::Stopped | State::Offline => self.gone(id, ctx),
+            State::Stopped | State::Offline => self.on_stopped(id, ctx),
         }
         Box::pin(async move {
             // The sender is dropped without a message only together with the supervisor, and then the child is gone as
             // well.
-            let _ = told.await;
+            let _ = removed.await;
             true
         })
     }

@@ -94,6 +94,7 @@ impl System for Linux {
         ]
     }
 
+    /// The numbers are the kernel's magic numbers of tmpfs, overlayfs and NFS.
     fn file_system(&self, directory: &Path) -> io::Result<FileSystem> {
         Ok(match rustix::fs::statfs(directory)?.f_type {
             0x0102_1994 => FileSystem::Memory,
@@ -150,6 +151,7 @@ impl System for Linux {
         memory_limits(&|path| read_to_string(path).ok())
     }
 
+    /// Reads the figures from `/proc/self`.
     fn usage(&self) -> Usage {
         // Read once: the fallback can vary by a second between readings, which would look like a restart.
         static BOOT: LazyLock<f64> = LazyLock::new(|| boot_seconds(&text("/proc/stat")));
@@ -157,22 +159,24 @@ impl System for Linux {
         let traffic = text("/proc/self/io");
         // The fields after the name, which may contain anything, are those of proc(5) from the third on.
         let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
-        let field = |at: usize| fields.split_whitespace().nth(at)?.parse::<f64>().ok();
-        let seconds = |at| Some(field(at)? / rustix::param::clock_ticks_per_second() as f64);
+        let field = |index: usize| fields.split_whitespace().nth(index)?.parse::<f64>().ok();
+        let seconds = |index| Some(field(index)? / rustix::param::clock_ticks_per_second() as f64);
         let statm = text("/proc/self/statm");
         let pages = statm.split_whitespace().nth(1).and_then(|pages| pages.parse::<f64>().ok());
+
         Usage {
             resident_bytes: pages.map(|pages| pages * rustix::param::page_size() as f64),
             cpu_seconds: seconds(11).zip(seconds(12)).map(|(user, system)| user + system),
             threads: field(17),
             start_seconds: seconds(19).map(|since_boot| *BOOT + since_boot),
-            read_bytes: value(&traffic, "read_bytes:").and_then(|it| it.parse().ok()),
-            written_bytes: value(&traffic, "write_bytes:").and_then(|it| it.parse().ok()),
-            open_files: super::entries("/proc/self/fd"),
+            read_bytes: value(&traffic, "read_bytes:").and_then(|bytes| bytes.parse().ok()),
+            written_bytes: value(&traffic, "write_bytes:").and_then(|bytes| bytes.parse().ok()),
+            open_files: super::count_entries("/proc/self/fd"),
         }
     }
 }
 
+/// The content of a file; empty if it cannot be read.
 fn text(path: &str) -> String {
     read_to_string(path).unwrap_or_default()
 }
@@ -194,13 +198,17 @@ fn boot_seconds(stat: &str) -> f64 {
     })
 }
 
+/// The machine's memory, and the memory limits of this process's control groups and of all groups
+/// above them, in bytes. `read` returns the content of a file.
 fn memory_limits(read: &dyn Fn(&Path) -> Option<String>) -> Vec<u64> {
     let machine = read(Path::new("/proc/meminfo"))
         .and_then(|text| Some(value(&text, "MemTotal:")?.parse::<u64>().ok()? << 10));
-    let mut found = Vec::from_iter(machine);
+    let mut limits = Vec::from_iter(machine);
+
     for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
-        let (root, files, group): (_, &[&str], _) = match line.splitn(3, ':').collect::<Vec<_>>()[..]
-        {
+        // A line is `id:controllers:group`. Version 2 of control groups names no controllers.
+        let fields: Vec<_> = line.splitn(3, ':').collect();
+        let (root, files, group): (_, &[&str], _) = match fields[..] {
             // Above `memory.high` the kernel slows a process until it hardly runs.
             [_, "", group] => ("/sys/fs/cgroup", &["memory.max", "memory.high"], group),
             [_, "memory", group] => ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"], group),
@@ -209,9 +217,9 @@ fn memory_limits(read: &dyn Fn(&Path) -> Option<String>) -> Vec<u64> {
         let groups = Path::new(group.trim_start_matches('/')).ancestors();
         let paths = groups.flat_map(|group| files.iter().map(move |file| group.join(file)));
         let texts = paths.filter_map(|path| read(&Path::new(root).join(path)));
-        found.extend(texts.filter_map(|text| text.trim().parse::<u64>().ok()));
+        limits.extend(texts.filter_map(|text| text.trim().parse::<u64>().ok()));
     }
-    found
+    limits
 }
 
 #[cfg(test)]

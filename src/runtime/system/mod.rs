@@ -84,17 +84,19 @@ pub trait System: Sync {
         None
     }
 
-    /// Whether sockets may get the pages of this file. May wait for the disk.
+    /// Whether the cached pages of this file may be given to sockets without a copy. May wait for
+    /// the disk.
     fn can_lend(&self, _file: &File) -> bool {
         false
     }
 
-    /// Begins a loan of the pages from `position` on, unless too many are under way.
+    /// Begins to hold cached pages from `position` on for a socket. Returns `None` if too many are
+    /// held.
     fn loan<'a>(&self, _file: &'a File, _position: u64) -> Option<Box<dyn Loan + 'a>> {
         None
     }
 
-    /// Truncates a file whose pages may have been lent, without changing those.
+    /// Truncates a file without changing those of its pages that sockets may still hold.
     fn cut(&self, file: &File, len: u64) -> io::Result<()> {
         file.set_len(len)
     }
@@ -168,7 +170,7 @@ pub trait System: Sync {
 
     /// The resources that this process uses.
     fn usage(&self) -> Usage {
-        Usage { open_files: entries("/dev/fd"), ..Usage::default() }
+        Usage { open_files: count_entries("/dev/fd"), ..Usage::default() }
     }
 }
 
@@ -188,8 +190,8 @@ pub fn system() -> &'static dyn System {
 
 /// The least of the machine's memory, the limits of the process, and those of its control groups.
 pub fn memory_limit() -> usize {
-    let of_process = [Resource::Data, Resource::As].map(|kind| getrlimit(kind).current);
-    let limits = of_process.into_iter().flatten().chain(system().memory_limits());
+    let process_limits = [Resource::Data, Resource::As].map(|kind| getrlimit(kind).current);
+    let limits = process_limits.into_iter().flatten().chain(system().memory_limits());
     limits.min().and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX)
 }
 
@@ -205,6 +207,7 @@ pub fn raise_open_files_limit() -> u64 {
     current()
 }
 
-fn entries(directory: &str) -> Option<f64> {
-    std::fs::read_dir(directory).ok().map(|entries| entries.count() as f64)
+/// The number of entries in `directory`, if it can be read.
+fn count_entries(directory: &str) -> Option<f64> {
+    std::fs::read_dir(directory).ok().map(|listing| listing.count() as f64)
 }

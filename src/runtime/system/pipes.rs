@@ -25,16 +25,17 @@ use super::Loan;
 const PIPE_BYTES: usize = 1 << 20;
 /// The unit of a direct write.
 const BLOCK_BYTES: usize = 4 << 10;
-/// Beyond what the kernel reads ahead by itself.
-const OUTLOOK_BYTES: u64 = 32 << 20;
+/// How far `load` checks whether the following bytes are cached: beyond what the kernel reads
+/// ahead.
+const LOOK_AHEAD_BYTES: u64 = 32 << 20;
 /// The numbers by which `statfs` names file systems.
 const EXT4: FsWord = 0xef53;
 const XFS: FsWord = 0x5846_5342;
 const NONBLOCK: SpliceFlags = SpliceFlags::NONBLOCK;
 /// The folder through which an open file is opened once more, for direct writes.
 const OPEN_FILES: &str = "/proc/self/fd";
-/// How often a cut tries to see its page gone. A reader may bring a new one in at once.
-const RECALLS_MAX: usize = 16;
+/// How often a cut tries to get its page out of the cache. A reader may bring a new one in at once.
+const EVICTIONS_MAX: usize = 16;
 
 /// The cuts of all files. A log that is opened again has other handles for the same files.
 static CUTS_BEGUN: AtomicU64 = AtomicU64::new(0);
@@ -59,16 +60,19 @@ impl Pipe {
     }
 }
 
+/// Cached pages of a file that are held in one of the shared pipes.
 struct Piped<'a> {
     file: &'a File,
     shared: MutexGuard<'static, Option<Shared>>,
     /// The position after the bytes that are held.
     end: u64,
+    /// The bytes in the pipe.
     held: usize,
     /// The cuts that had ended before the first page was held.
     cuts: u64,
 }
 
+/// Takes a free pipe to hold the pages from `position` on. Returns `None` if all are in use.
 pub(super) fn loan(file: &File, position: u64) -> Option<Box<dyn Loan + '_>> {
     let mut shared = SHARED.iter().find_map(Mutex::try_lock)?;
     if shared.is_none() {
@@ -90,8 +94,12 @@ impl Loan for Piped<'_> {
     }
 
     fn send(&mut self, socket: BorrowedFd<'_>, head: &[u8], len: usize) -> usize {
-        let may_send = self.held > 0 && CUTS_BEGUN.load(Ordering::SeqCst) == self.cuts;
-        let Some((pipe, _)) = self.shared.as_ref().filter(|_| may_send) else { return 0 };
+        // A cut that overlaps with this loan may have changed the held pages.
+        if self.held == 0 || CUTS_BEGUN.load(Ordering::SeqCst) != self.cuts {
+            return 0;
+        }
+        let Some((pipe, _)) = &*self.shared else { return 0 };
+
         if !head.is_empty() {
             let sent = rustix::net::send(socket, head, SendFlags::MORE).unwrap_or(0);
             if sent < head.len() {
@@ -106,6 +114,7 @@ impl Loan for Piped<'_> {
 }
 
 impl Drop for Piped<'_> {
+    /// Empties the pipe for the next loan. A pipe that cannot be emptied is closed.
     fn drop(&mut self) {
         let held = self.held;
         self.shared.take_if(|(pipe, null)| {
@@ -114,7 +123,8 @@ impl Drop for Piped<'_> {
     }
 }
 
-/// Only on ext4, because XFS lets `splice` wait for a writer. [`cut`] needs direct writes, which `data=journal` lacks.
+/// Whether the pages of this file may be lent. That works only on ext4, because XFS lets `splice`
+/// wait for a writer. And [`cut`] needs direct writes, which `data=journal` lacks.
 pub(super) fn can_lend(file: &File) -> io::Result<bool> {
     static CAN_REOPEN: LazyLock<bool> = LazyLock::new(|| Path::new(OPEN_FILES).exists());
     // This comes first, so that an old kernel or sandbox, which may refuse `statx`, gets a no and not an error.
@@ -125,21 +135,29 @@ pub(super) fn can_lend(file: &File) -> io::Result<bool> {
     Ok((1..=BLOCK_BYTES).contains(&(unit as usize)) && fstatfs(file)?.f_type == EXT4)
 }
 
-/// Only an unbroken run of reads makes the kernel use large pages. Hints and probes get small ones, at three times the
-/// cost.
+/// Reads the bytes from `position` to `end` into the page cache, and returns whether the cache
+/// lacks some of the following ones. Returns `None` on other file systems than ext4 and XFS, and
+/// after an error.
+///
+/// Only an unbroken run of reads makes the kernel use large pages. Hints and probes get small ones,
+/// at three times the cost.
 pub(super) fn load(file: &File, mut position: u64, end: u64) -> Option<bool> {
-    fstatfs(file).ok().filter(|it| [EXT4, XFS].contains(&it.f_type))?;
+    if ![EXT4, XFS].contains(&fstatfs(file).ok()?.f_type) {
+        return None;
+    }
     let size = file.metadata().ok()?.len();
-    let following = size.saturating_sub(end).min(OUTLOOK_BYTES) as usize;
-    let is_old = following > 0 && !is_cached(file, end, following)?;
+    let following = size.saturating_sub(end).min(LOOK_AHEAD_BYTES) as usize;
+    let lacks_following = following > 0 && !is_cached(file, end, following)?;
+
     while position < end.min(size) {
         let len = PIPE_BYTES.min((end - position) as usize);
         let pipe = Pipe::new().ok()?;
-        splice(file, Some(&mut position), &pipe.input, None, len, NONBLOCK)
-            .ok()
-            .filter(|read| *read > 0)?;
+        let read = splice(file, Some(&mut position), &pipe.input, None, len, NONBLOCK).ok()?;
+        if read == 0 {
+            return None;
+        }
     }
-    Some(is_old)
+    Some(lacks_following)
 }
 
 /// Whether the page cache has each of these pages; none before Linux 6.5. `splice` has no flag that forbids to wait.
@@ -162,18 +180,21 @@ pub(super) fn cut(file: &File, len: u64) -> io::Result<()> {
         return file.set_len(len);
     }
     CUTS_BEGUN.fetch_add(1, Ordering::SeqCst);
-    let done = recall(file, len, size).and_then(|()| file.set_len(len));
+    let done = evict_page(file, len, size).and_then(|()| file.set_len(len));
     CUTS_ENDED.fetch_add(1, Ordering::SeqCst);
     done
 }
 
-/// Writes the block at `position` again, unchanged. A direct write takes pages out of the cache even if they are held.
-fn recall(file: &File, position: u64, size: u64) -> io::Result<()> {
+/// Takes the page at `position` out of the page cache, by writing its block again, unchanged. A
+/// direct write does that even if a socket holds the page. `size` is the file's.
+fn evict_page(file: &File, position: u64, size: u64) -> io::Result<()> {
+    // A direct write needs an aligned buffer.
     let mut room = [0; 2 * BLOCK_BYTES];
     let aligned = room.as_ptr().align_offset(BLOCK_BYTES);
     let block = &mut room[aligned..][..BLOCK_BYTES];
     let start = position - position % BLOCK_BYTES as u64;
-    for _ in 0..RECALLS_MAX {
+
+    for _ in 0..EVICTIONS_MAX {
         // A page that is held is always in the cache. This also spares a damaged block the read.
         if is_cached(file, start, 1) == Some(false) {
             return Ok(());
