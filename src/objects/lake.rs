@@ -1,4 +1,5 @@
-//! The store of Iceberg tables. Other programs read it too, so its files go by their whole addresses.
+//! The store of Iceberg tables. Other programs read it too, so its files are named by their full
+//! URLs.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ pub struct Lake {
 }
 
 /// An address without its scheme, which programs spell differently.
-fn path_of(url: &str) -> &str {
+fn strip_scheme(url: &str) -> &str {
     url.split_once(":/").map_or(url, |(_, path)| path).trim_start_matches('/')
 }
 
@@ -32,14 +33,22 @@ impl Lake {
             let url = format!("file://{}", root.display());
             return Ok(Self { store: Store::directory(root, RetryPolicy::NODE), url });
         }
+
         // Engines in Java know Azure only as abfss://CONTAINER@ACCOUNT.dfs.core.windows.net/PREFIX.
-        let azure = place.split_once('@').filter(|_| scheme == "abfss");
-        let account = azure.and_then(|(_, rest)| rest.split('.').next()).map(str::to_owned);
-        let address = azure.map_or(location.to_owned(), |(container, rest)| {
-            format!("az://{container}/{}", rest.split_once('/').unwrap_or_default().1)
-        });
-        let variables = Arc::new(move |name: &str| {
-            account.clone().filter(|_| name == "AZURE_STORAGE_ACCOUNT").or(std::env::var(name).ok())
+        let mut address = location.to_owned();
+        let mut account = None;
+        if scheme == "abfss"
+            && let Some((container, rest)) = place.split_once('@')
+        {
+            let (_, prefix) = rest.split_once('/').unwrap_or_default();
+            address = format!("az://{container}/{prefix}");
+            account = rest.split('.').next().map(str::to_owned);
+        }
+
+        // The account in the address takes the place of the one in the environment.
+        let variables = Arc::new(move |name: &str| match &account {
+            Some(account) if name == "AZURE_STORAGE_ACCOUNT" => Some(account.clone()),
+            _ => std::env::var(name).ok(),
         });
         Ok(Self {
             store: Store::at_url(&address, variables, RetryPolicy::NODE)?,
@@ -49,7 +58,7 @@ impl Lake {
 
     /// The key of a file; none if it is not in this store.
     pub fn key(&self, url: &str) -> Option<String> {
-        Some(path_of(url).strip_prefix(path_of(&self.url))?.strip_prefix('/')?.to_owned())
+        Some(strip_scheme(url).strip_prefix(strip_scheme(&self.url))?.strip_prefix('/')?.to_owned())
     }
 
     /// The addresses of the files and the folders in a folder, whose key ends with a slash.

@@ -45,21 +45,28 @@ impl Chunks {
         Self { size, chunk_bytes: piece_bytes, piece_bytes, stored: Stored::Longer(0) }
     }
 
-    /// The layout of a segment that is encrypted, or compressed to `sizes`. `piece_bytes` is the download size.
-    pub(super) fn changed(
-        (size, chunk_bytes): (u64, u64),
+    /// The layout of a segment of `size` bytes whose chunks are compressed to `sizes`, or only
+    /// encrypted if that is `None`. `piece_bytes` is the wanted size of a download, and is rounded
+    /// to whole chunks.
+    ///
+    /// The numbers come from a manifest, so they are checked.
+    pub(super) fn transformed(
+        size: u64,
+        chunk_bytes: u64,
         sizes: Option<&[u32]>,
         piece_bytes: u64,
     ) -> Result<Self, Error> {
         if !(1..=CHUNK_BYTES_MAX).contains(&chunk_bytes.min(size.max(1))) {
             return Err(damaged(format!("chunks of {chunk_bytes} bytes cannot be read")));
         }
+
         let stored = match sizes {
             None => Stored::Longer(SEAL_BYTES as u64),
             Some(sizes) => {
+                // Compression and encryption can make a chunk only slightly larger.
                 let plain = chunk_bytes.min(size);
                 let is_possible =
-                    |one: &u32| (1..=plain + plain / 64 + 256).contains(&u64::from(*one));
+                    |stored: &u32| (1..=plain + plain / 64 + 256).contains(&u64::from(*stored));
                 if sizes.len() as u64 != size.div_ceil(chunk_bytes)
                     || !sizes.iter().all(is_possible)
                 {
@@ -72,6 +79,7 @@ impl Chunks {
                 Stored::At([0].into_iter().chain(ends).collect())
             }
         };
+
         let piece_bytes = chunk_bytes * (piece_bytes / chunk_bytes).clamp(1, PIECE_CHUNKS_MAX);
         Ok(Self { size, chunk_bytes, piece_bytes, stored })
     }
@@ -99,11 +107,16 @@ impl Chunks {
 
     /// The byte range in the stored object that holds a range of whole chunks of the segment.
     pub(super) fn in_object(&self, range: &Range<u64>) -> Range<u64> {
-        let at = |position: u64| match (&self.stored, position.div_ceil(self.chunk_bytes)) {
-            (Stored::Longer(by), before) => position + before * by,
-            (Stored::At(positions), before) => positions[before as usize],
-        };
-        at(range.start)..at(range.end)
+        self.stored_position(range.start)..self.stored_position(range.end)
+    }
+
+    /// The position in the stored object of a chunk boundary, or of the segment's end.
+    fn stored_position(&self, position: u64) -> u64 {
+        let chunks_before = position.div_ceil(self.chunk_bytes);
+        match &self.stored {
+            Stored::Longer(overhead) => position + chunks_before * overhead,
+            Stored::At(positions) => positions[chunks_before as usize],
+        }
     }
 
     /// Decodes a piece from all the bytes that the object has for it. This takes milliseconds of CPU.
@@ -117,6 +130,7 @@ impl Chunks {
         let base = self.in_object(&piece).start;
         let mut stored = Vec::from(stored);
         let mut plain = vec![0; (piece.end - piece.start) as usize];
+
         let mut start = piece.start;
         for target in plain.chunks_mut(self.chunk_bytes as usize) {
             let place = self.in_object(&(start..start + target.len() as u64));
@@ -125,12 +139,18 @@ impl Chunks {
                 Some(key) => key.open(chunk)?,
                 None => &*chunk,
             };
-            match self.stored {
-                Stored::Longer(_) if chunk.len() == target.len() => target.copy_from_slice(chunk),
-                Stored::At(_)
-                    if zstd::bulk::decompress_to_buffer(chunk, target).ok()
-                        == Some(target.len()) => {}
-                _ => return Err(damaged(format!("the chunk at byte {start} cannot be unpacked"))),
+            let is_unpacked = match self.stored {
+                Stored::Longer(_) if chunk.len() == target.len() => {
+                    target.copy_from_slice(chunk);
+                    true
+                }
+                Stored::Longer(_) => false,
+                Stored::At(_) => {
+                    zstd::bulk::decompress_to_buffer(chunk, target).ok() == Some(target.len())
+                }
+            };
+            if !is_unpacked {
+                return Err(damaged(format!("the chunk at byte {start} cannot be unpacked")));
             }
             start += target.len() as u64;
         }
@@ -152,16 +172,17 @@ fn compressed(bytes: &[u8]) -> Vec<u8> {
     zstd::bulk::compress(bytes, LEVEL).expect("the buffer has room for the worst case")
 }
 
-/// The sizes of compressed chunks as a manifest has them: base64 of zstd of the count, the least size, the width of the
-/// differences to it, these differences, and the last size. One size is only the count and that size.
+/// Encodes the sizes of compressed chunks for a manifest. The result is base64 of zstd of: the
+/// count, the least size, the width in bytes of the differences to it, these differences for all
+/// sizes but the last, and the last size. A single size is only the count and that size.
 pub(super) fn encode_sizes(sizes: &[u32]) -> String {
     let mut bytes = (sizes.len() as u32).to_be_bytes().to_vec();
     if let Some((last, others)) = sizes.split_last() {
         if let (Some(least), Some(most)) = (others.iter().min(), others.iter().max()) {
-            let unused = ((most - least).leading_zeros() as usize / 8).min(3);
-            bytes.extend(least.to_be_bytes().into_iter().chain([4 - unused as u8]));
+            let unused_bytes = ((most - least).leading_zeros() as usize / 8).min(3);
+            bytes.extend(least.to_be_bytes().into_iter().chain([4 - unused_bytes as u8]));
             for size in others {
-                bytes.extend(&(size - least).to_be_bytes()[unused..]);
+                bytes.extend(&(size - least).to_be_bytes()[unused_bytes..]);
             }
         }
         bytes.extend(last.to_be_bytes());
@@ -171,21 +192,26 @@ pub(super) fn encode_sizes(sizes: &[u32]) -> String {
 
 /// The reverse of [`encode_sizes`], if there are `count` sizes.
 pub(super) fn decode_sizes(text: &str, count: u64) -> Option<Vec<u32>> {
-    let count = (count <= CHUNKS_MAX).then_some(count as usize)?;
+    if count > CHUNKS_MAX {
+        return None;
+    }
+    let count = count as usize;
     let bytes = zstd::bulk::decompress(&STANDARD.decode(text).ok()?, 9 + 4 * count).ok()?;
     let number = |bytes: &[u8]| bytes.iter().fold(0, |sum, byte| sum << 8 | u32::from(*byte));
     let rest = bytes.strip_prefix(&(count as u32).to_be_bytes())?;
     if count < 2 {
         return (rest.len() == 4 * count).then(|| rest.chunks(4).map(number).collect());
     }
+
     let (least, rest) = rest.split_first_chunk::<4>()?;
     let (width, rest) = rest.split_first().filter(|(width, _)| (1..=4).contains(*width))?;
     let (differences, last) = rest.split_last_chunk::<4>()?;
     if differences.len() != (count - 1) * usize::from(*width) {
         return None;
     }
-    let sizes =
-        differences.chunks(usize::from(*width)).map(|one| number(least).checked_add(number(one)));
+    let sizes = differences
+        .chunks(usize::from(*width))
+        .map(|difference| number(least).checked_add(number(difference)));
     sizes.chain([Some(number(last))]).collect()
 }
 
@@ -213,7 +239,7 @@ mod tests {
     fn a_chunk_is_never_unpacked_beyond_its_size() {
         let bomb = compressed(&[0; 100_000]);
         let chunks =
-            Chunks::changed((100, 100), Some(&[bomb.len() as u32]), 100).expect("it may be");
+            Chunks::transformed(100, 100, Some(&[bomb.len() as u32]), 100).expect("it may be");
         assert!(matches!(chunks.unpack(0, bomb.into(), None), Err(Error::Damaged(_))));
     }
 }

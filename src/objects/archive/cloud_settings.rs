@@ -14,6 +14,8 @@ const AZURE: Names<'static> = Names {
     endpoint: "storage.azure.endpoint.url",
 };
 
+/// Reads the settings for Azure Blob Storage. The account comes from a connection string, or from
+/// settings of its own, but not from both.
 pub(super) fn read_azure(keys: &mut Unread<'_>) -> Result<Place, String> {
     let prefix = keys.prefix;
     let place = keys.bucket("storage.azure.container.name")?;
@@ -26,12 +28,13 @@ pub(super) fn read_azure(keys: &mut Unread<'_>) -> Result<Place, String> {
             if keys.text(AZURE.sas).is_some() {
                 keys.warn(AZURE.sas, &format!("has no effect beside {CONNECTION_STRING}"));
             }
-            Account::of_connection_string(&text)
+            Account::from_connection_string(&text)
                 .map_err(|why| keys.wrong(CONNECTION_STRING, &format!("is not valid: {why}")))?
         }
         None => Account::read(&AZURE, &mut |key| keys.text(key))
             .map_err(|why| format!("{prefix}{why}"))?,
     };
+
     let identity = AzureIdentity::parse(prefix, &mut |key| keys.text(key))?;
     if identity.is_set() && account.access != Access::Bearer {
         let why =
@@ -41,6 +44,7 @@ pub(super) fn read_azure(keys: &mut Unread<'_>) -> Result<Place, String> {
     Ok(Place::Azure(Box::new(azure::Settings { place, account, identity })))
 }
 
+/// Reads the settings for Google Cloud Storage.
 pub(super) fn read_gcs(keys: &mut Unread<'_>) -> Result<Place, String> {
     let prefix = keys.prefix;
     let url = "storage.gcs.endpoint.url";

@@ -19,7 +19,7 @@ pub(super) const MANIFEST: &str = ".rsm-manifest";
 const FILES: [&str; 6] =
     [".index", ".timeindex", ".snapshot", ".leader_epoch_checkpoint", ".txnindex", LOG];
 /// The length of an id in characters.
-const ID_LETTERS: usize = 22;
+const ID_CHARS: usize = 22;
 
 /// The tagged fields of custom metadata, by their names in the settings. The index is the tag.
 pub(super) const FIELDS: [&str; 3] = ["REMOTE_SIZE", "OBJECT_PREFIX", "OBJECT_KEY"];
@@ -37,7 +37,7 @@ pub(super) enum Layout {
 }
 
 /// The object key suffix of an index in Kafka's layout.
-pub(super) const fn ending_of(kind: IndexKind) -> &'static str {
+pub(super) const fn index_suffix(kind: IndexKind) -> &'static str {
     FILES[kind as usize]
 }
 
@@ -75,17 +75,18 @@ impl Layout {
     pub(super) fn stem(&self, key: &SegmentKey) -> Result<String, Error> {
         let (prefix, name) = match (self, &key.custom_metadata) {
             (Self::Aiven(_), Some(bytes)) if !bytes.is_empty() => {
-                place_in(bytes).ok_or_else(|| damaged("its custom metadata cannot be read"))?
+                read_place(bytes).ok_or_else(|| damaged("its custom metadata cannot be read"))?
             }
             _ => (None, None),
         };
-        Ok(prefix.unwrap_or_else(|| self.prefix().to_owned())
-            + &name.unwrap_or_else(|| self.name(key)))
+        let prefix = prefix.unwrap_or_else(|| self.prefix().to_owned());
+        let name = name.unwrap_or_else(|| self.name(key));
+        Ok(prefix + &name)
     }
 
     /// Whether a remote segment is found whatever prefix the settings have.
     pub(super) fn has_own_prefix(&self, key: &SegmentKey) -> bool {
-        let place = key.custom_metadata.as_ref().and_then(place_in);
+        let place = key.custom_metadata.as_ref().and_then(read_place);
         matches!((self, place), (Self::Aiven(_), Some((Some(_), _))))
     }
 
@@ -96,14 +97,18 @@ impl Layout {
         stored_bytes: u64,
         wanted: [bool; 3],
     ) -> Option<Bytes> {
-        let values = [varlong(stored_bytes), compact(self.prefix()), compact(&self.name(key))];
+        let values =
+            [varlong(stored_bytes), compact_string(self.prefix()), compact_string(&self.name(key))];
         let fields: Vec<_> = (0..).zip(values).filter(|(tag, _)| wanted[*tag as usize]).collect();
-        tagged(&fields)
+        encode_fields(&fields)
     }
 }
 
-/// The custom metadata of these fields; none without any.
-fn tagged(fields: &[(u32, Bytes)]) -> Option<Bytes> {
+/// Encodes custom metadata with these tagged fields. Returns `None` if there are none.
+fn encode_fields(fields: &[(u32, Bytes)]) -> Option<Bytes> {
+    if fields.is_empty() {
+        return None;
+    }
     let mut writer = Writer::new();
     writer.uvarint(fields.len() as u32);
     for (tag, value) in fields {
@@ -111,10 +116,11 @@ fn tagged(fields: &[(u32, Bytes)]) -> Option<Bytes> {
         writer.uvarint(value.len() as u32);
         writer.put(value);
     }
-    (!fields.is_empty()).then(|| writer.freeze())
+    Some(writer.freeze())
 }
 
-fn fields_in(bytes: &Bytes) -> Option<Vec<(u32, Bytes)>> {
+/// Decodes the tagged fields of custom metadata.
+fn decode_fields(bytes: &Bytes) -> Option<Vec<(u32, Bytes)>> {
     let mut reader = Reader::new(bytes.clone());
     let mut fields = Vec::new();
     for _ in 0..reader.uvarint().ok()? {
@@ -127,7 +133,7 @@ fn fields_in(bytes: &Bytes) -> Option<Vec<(u32, Bytes)>> {
 
 /// The master keys that a remote segment may need, by its custom metadata.
 pub fn masters_in(custom_metadata: Option<&Bytes>) -> Vec<String> {
-    let fields = custom_metadata.and_then(fields_in).unwrap_or_default();
+    let fields = custom_metadata.and_then(decode_fields).unwrap_or_default();
     let Some((_, names)) = fields.iter().find(|(tag, _)| *tag == MASTERS) else {
         return Vec::new();
     };
@@ -136,10 +142,12 @@ pub fn masters_in(custom_metadata: Option<&Bytes>) -> Vec<String> {
 
 /// The same custom metadata with these master keys in the place of any others.
 pub fn with_masters(custom_metadata: Option<&Bytes>, masters: &[String]) -> Option<Bytes> {
-    let mut fields = custom_metadata.and_then(fields_in).unwrap_or_default();
+    let mut fields = custom_metadata.and_then(decode_fields).unwrap_or_default();
     fields.retain(|(tag, _)| *tag != MASTERS);
-    fields.extend((!masters.is_empty()).then(|| (MASTERS, masters.join("\n").into())));
-    tagged(&fields)
+    if !masters.is_empty() {
+        fields.push((MASTERS, masters.join("\n").into()));
+    }
+    encode_fields(&fields)
 }
 
 /// Encodes a non-negative number as a zigzag varlong.
@@ -149,7 +157,7 @@ fn varlong(number: u64) -> Bytes {
     bytes.into()
 }
 
-fn compact(text: &str) -> Bytes {
+fn compact_string(text: &str) -> Bytes {
     let mut writer = Writer::new();
     writer.uvarint(text.len() as u32 + 1);
     writer.put(text.as_bytes());
@@ -157,40 +165,49 @@ fn compact(text: &str) -> Bytes {
 }
 
 /// The object key prefix and the object name that a remote segment's custom metadata holds.
-fn place_in(bytes: &Bytes) -> Option<(Option<String>, Option<String>)> {
+fn read_place(bytes: &Bytes) -> Option<(Option<String>, Option<String>)> {
     let text = |field: Bytes| {
         let mut reader = Reader::new(field);
         let len = reader.uvarint().ok()?.checked_sub(1)?;
         String::from_utf8(reader.bytes(len as usize).ok()?.to_vec()).ok()
     };
-    let mut place = (None, None);
-    for (tag, field) in fields_in(bytes)? {
+    let mut prefix = None;
+    let mut name = None;
+    for (tag, field) in decode_fields(bytes)? {
+        // The tags are the indexes in `FIELDS`.
         match tag {
-            1 => place.0 = Some(text(field)?),
-            2 => place.1 = Some(text(field)?),
+            1 => prefix = Some(text(field)?),
+            2 => name = Some(text(field)?),
             _ => {}
         }
     }
-    Some(place)
+    Some((prefix, name))
 }
 
 /// Reads `FRONT-ID/`, where the front may be a topic's name.
 pub(super) fn split_id(folder: &str) -> Option<(&str, Uuid)> {
     let name = folder.strip_suffix('/')?;
-    let (front, id) = name.split_at_checked(name.len().checked_sub(ID_LETTERS)?)?;
+    let (front, id) = name.split_at_checked(name.len().checked_sub(ID_CHARS)?)?;
     let front = front.strip_suffix('-')?;
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    (!front.is_empty() && front.bytes().all(is_legal)).then_some((front, id.parse().ok()?))
+    if front.is_empty() || !front.bytes().all(is_legal) {
+        return None;
+    }
+    Some((front, id.parse().ok()?))
 }
 
-/// Reads the number of a partition, as it is written.
-pub(super) fn partition_in(text: &str) -> Option<PartitionId> {
+/// Parses the number of a partition. Other spellings than the usual one, such as `+1` or `01`, are
+/// refused.
+pub(super) fn parse_partition(text: &str) -> Option<PartitionId> {
     text.parse().ok().filter(|number: &PartitionId| *number >= 0 && number.to_string() == text)
 }
 
 /// Reads `OFFSET-ID.ENDING`.
 pub(super) fn split_file(name: &str) -> Option<(Offset, Uuid, &str)> {
     let (offset, rest) = name.split_once('-').filter(|(offset, _)| offset.len() == 20)?;
-    let (id, ending) = rest.split_at_checked(ID_LETTERS)?;
-    ending.starts_with('.').then_some((offset.parse().ok()?, id.parse().ok()?, ending))
+    let (id, ending) = rest.split_at_checked(ID_CHARS)?;
+    if !ending.starts_with('.') {
+        return None;
+    }
+    Some((offset.parse().ok()?, id.parse().ok()?, ending))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::layout::{Layout, ending_of, partition_in, split_file, split_id};
+use super::layout::{Layout, index_suffix, parse_partition, split_file, split_id};
 use super::{Archive, Error, IndexKind, Listed, SegmentKey, Shared};
 use vltava_protocol::types::{PartitionId, TopicId};
 
@@ -37,8 +37,8 @@ impl Archive {
     /// prefix.
     pub async fn partitions(&self) -> Result<Vec<(String, TopicId, PartitionId)>, Error> {
         let shared = self.0.clone();
-        let found = self.0.worker.run(async move { shared.partitions(None).await }).await;
-        found.map_err(|error| error.about("the list of topics"))
+        let partitions = self.0.worker.run(async move { shared.partitions(None).await }).await;
+        partitions.map_err(|error| error.about("the list of topics"))
     }
 
     /// Whether any topic of this name has a remote segment, or a part of one.
@@ -58,24 +58,33 @@ impl Archive {
 }
 
 impl Shared {
+    /// Deletes all objects of these remote segments at once. A segment's outcome is the error of
+    /// its first object that is left.
     async fn delete(&self, keys: &[SegmentKey]) -> Vec<Result<(), Error>> {
         let layout = &self.settings.layout;
-        let objects_of = |key: &SegmentKey| {
-            let stem = layout.stem(key)?;
-            Ok(layout.endings().iter().map(|ending| format!("{stem}{ending}")).collect())
-        };
-        let objects: Vec<Result<Vec<String>, Error>> = keys.iter().map(objects_of).collect();
-        let all = objects.iter().flatten().flatten().cloned().collect();
-        let left = self.store.delete(all).await;
-        let outcome = |objects: Result<Vec<String>, Error>| {
-            objects?.iter().find_map(|object| left.get(object).cloned()).map_or(Ok(()), Err)
-        };
-        let outcomes = objects.into_iter().map(outcome).zip(keys);
+        let objects_by_segment: Vec<Result<Vec<String>, Error>> = keys
+            .iter()
+            .map(|key| {
+                let stem = layout.stem(key)?;
+                Ok(layout.endings().iter().map(|ending| format!("{stem}{ending}")).collect())
+            })
+            .collect();
+        let all_objects = objects_by_segment.iter().flatten().flatten().cloned().collect();
+        let failures = self.store.delete(all_objects).await;
+
+        let mut outcomes = Vec::with_capacity(keys.len());
+        for (objects, key) in objects_by_segment.into_iter().zip(keys) {
+            let error = match objects {
+                Ok(objects) => objects.iter().find_map(|object| failures.get(object).cloned()),
+                Err(error) => Some(error),
+            };
+            outcomes.push(error.map_or(Ok(()), |error| Err(error.about(&layout.name(key)))));
+        }
         outcomes
-            .map(|(outcome, key)| outcome.map_err(|error| error.about(&layout.name(key))))
-            .collect()
     }
 
+    /// Lists the objects in a partition's folder, and groups them into remote segments. Objects
+    /// with other names are ignored.
     async fn list(
         &self,
         topic: &str,
@@ -86,17 +95,19 @@ impl Shared {
         let name = layout.folder(topic, topic_id, partition);
         let folder = format!("{}{name}", layout.prefix());
         let objects = self.store.list(&folder).await.map_err(|error| error.about(&name))?.objects;
-        let optional = ending_of(IndexKind::Transactions);
+
+        // A segment is complete when it has all objects, except for the index of transactions.
+        let optional = index_suffix(IndexKind::Transactions);
         let needed: Vec<_> =
             layout.endings().iter().filter(|ending| **ending != optional).collect();
-        let mut copies = BTreeMap::new();
+        let mut segments = BTreeMap::new();
         for object in &objects {
             let Some((start_offset, id, ending)) =
                 object.key.strip_prefix(&folder).and_then(split_file)
             else {
                 continue;
             };
-            let (copy, count) = copies.entry((start_offset, id)).or_insert_with(|| {
+            let (segment, needed_found) = segments.entry((start_offset, id)).or_insert_with(|| {
                 let topic = topic.to_owned();
                 let key = SegmentKey {
                     topic,
@@ -108,21 +119,22 @@ impl Shared {
                 };
                 (Listed { key, is_complete: false, modified: object.modified, stored_bytes: 0 }, 0)
             });
-            *count += usize::from(needed.contains(&&ending));
-            copy.is_complete = *count == needed.len();
-            copy.modified = copy.modified.max(object.modified);
-            copy.stored_bytes = copy.stored_bytes.saturating_add(object.size);
+            *needed_found += usize::from(needed.contains(&&ending));
+            segment.is_complete = *needed_found == needed.len();
+            segment.modified = segment.modified.max(object.modified);
+            segment.stored_bytes = segment.stored_bytes.saturating_add(object.size);
         }
-        Ok(copies.into_values().map(|(copy, _)| copy).collect())
+        Ok(segments.into_values().map(|(segment, _)| segment).collect())
     }
 
-    /// With a prefix, only the partitions of topics whose names may begin with it.
+    /// Lists the partitions that have a folder, in order. With a `prefix`, only those of topics
+    /// whose names may begin with it.
     async fn partitions(
         &self,
         prefix: Option<&str>,
     ) -> Result<Vec<(String, TopicId, PartitionId)>, Error> {
         let layout = &self.settings.layout;
-        let mut found = Vec::new();
+        let mut partitions = Vec::new();
         for folder in self.store.list(layout.prefix()).await?.folders {
             let Some((front, id)) = folder.strip_prefix(layout.prefix()).and_then(split_id) else {
                 continue;
@@ -130,19 +142,25 @@ impl Shared {
             if !front.starts_with(prefix.unwrap_or_default()) {
                 continue;
             }
+
+            // In Kafka's layout the partition is in the folder's name. In Aiven's it is a folder
+            // inside.
             if let Layout::Kafka = layout {
-                let parts = front.rsplit_once('-');
-                found.extend(
-                    parts.and_then(|(topic, n)| Some((topic.to_owned(), id, partition_in(n)?))),
-                );
+                if let Some((topic, number)) = front.rsplit_once('-')
+                    && let Some(partition) = parse_partition(number)
+                {
+                    partitions.push((topic.to_owned(), id, partition));
+                }
                 continue;
             }
             for inner in self.store.list(&folder).await?.folders {
                 let number = inner.strip_prefix(&folder).and_then(|name| name.strip_suffix('/'));
-                found.extend(number.and_then(partition_in).map(|n| (front.to_owned(), id, n)));
+                if let Some(partition) = number.and_then(parse_partition) {
+                    partitions.push((front.to_owned(), id, partition));
+                }
             }
         }
-        found.sort();
-        Ok(found)
+        partitions.sort();
+        Ok(partitions)
     }
 }

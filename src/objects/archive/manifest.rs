@@ -42,9 +42,9 @@ pub(super) struct Written {
     pub(super) key: Option<Wrapped>,
 }
 
-/// The manifest, with its fields in the plug-in's order.
-pub(super) fn encode(copy: &SegmentUpload, written: &Written) -> Vec<u8> {
-    let size = copy.size;
+/// Encodes the manifest of an uploaded segment, with its fields in the plug-in's order.
+pub(super) fn encode(upload: &SegmentUpload, written: &Written) -> Vec<u8> {
+    let size = upload.size;
     let chunk_bytes = written.chunk_bytes;
     let kind = if written.sizes.is_some() { "variable" } else { "fixed" };
     let mut chunks =
@@ -52,10 +52,12 @@ pub(super) fn encode(copy: &SegmentUpload, written: &Written) -> Vec<u8> {
     if let Some(sizes) = &written.sizes {
         chunks["transformedChunks"] = encode_sizes(sizes).into();
     } else {
-        let more = if written.key.is_some() { SEAL_BYTES as u64 } else { 0 };
-        chunks["transformedChunkSize"] = (chunk_bytes + more).into();
-        chunks["finalTransformedChunkSize"] = (last_chunk(size, chunk_bytes) + more).into();
+        let overhead = if written.key.is_some() { SEAL_BYTES as u64 } else { 0 };
+        chunks["transformedChunkSize"] = (chunk_bytes + overhead).into();
+        chunks["finalTransformedChunkSize"] =
+            (last_chunk_bytes(size, chunk_bytes) + overhead).into();
     }
+
     let mut indexes = Map::new();
     let mut position = 0;
     for (name, size) in INDEXES.into_iter().zip(written.indexes) {
@@ -63,6 +65,7 @@ pub(super) fn encode(copy: &SegmentUpload, written: &Written) -> Vec<u8> {
         indexes.insert(name.to_owned(), place.into());
         position += size.unwrap_or(0);
     }
+
     let mut manifest = json!({
         "version": "1",
         "chunkIndex": chunks,
@@ -72,8 +75,10 @@ pub(super) fn encode(copy: &SegmentUpload, written: &Written) -> Vec<u8> {
     if let Some(key) = &written.key {
         manifest["encryption"] = encryption(key);
     }
-    let key = &copy.key;
-    let epochs = copy.leader_epochs.iter().map(|(epoch, start)| (epoch.to_string(), json!(start)));
+
+    let key = &upload.key;
+    let epochs =
+        upload.leader_epochs.iter().map(|(epoch, start)| (epoch.to_string(), json!(start)));
     let partition = json!({
         "topicId": key.topic_id.to_string(),
         "topicPartition": {"topic": key.topic, "partition": key.partition},
@@ -81,16 +86,17 @@ pub(super) fn encode(copy: &SegmentUpload, written: &Written) -> Vec<u8> {
     manifest["remoteLogSegmentMetadata"] = json!({
         "remoteLogSegmentId": {"topicIdPartition": partition, "id": key.id.to_string()},
         "startOffset": key.start_offset,
-        "endOffset": copy.end_offset,
-        "maxTimestampMs": copy.max_timestamp,
-        "brokerId": copy.broker_id,
-        "eventTimestampMs": copy.event_timestamp,
+        "endOffset": upload.end_offset,
+        "maxTimestampMs": upload.max_timestamp,
+        "brokerId": upload.broker_id,
+        "eventTimestampMs": upload.event_timestamp,
         "segmentLeaderEpochs": epochs.collect::<Map<_, _>>(),
-        "txnIdxEmpty": copy.transactions.is_none(),
+        "txnIdxEmpty": upload.transactions.is_none(),
     });
     manifest.to_string().into_bytes()
 }
 
+/// The manifest's field `encryption`.
 fn encryption(key: &Wrapped) -> Value {
     let mut encryption = json!({"dataKey": key.data_key, "aad": key.aad});
     if let Some((name, share)) = &key.master {
@@ -100,7 +106,7 @@ fn encryption(key: &Wrapped) -> Value {
 }
 
 /// The wrapped key of a manifest, if it has one, with the RSA key pairs that may unwrap it.
-fn key_in<'a>(
+fn read_wrapped_key<'a>(
     manifest: &Value,
     keys: Option<&'a KeyRing>,
 ) -> Result<Option<(Wrapped, &'a KeyRing)>, Error> {
@@ -120,16 +126,18 @@ fn key_in<'a>(
 /// The same manifest with its key under another master key, or under none.
 pub(super) fn rewrap(
     bytes: &[u8],
-    (keys, masters): (Option<&KeyRing>, &MasterKeys),
+    keys: Option<&KeyRing>,
+    masters: &MasterKeys,
     master: Option<&str>,
 ) -> Result<Vec<u8>, Error> {
     let mut manifest = parse(bytes)?;
-    let (old, keys) = key_in(&manifest, keys)?.ok_or_else(|| damaged("it is not encrypted"))?;
+    let (old, keys) =
+        read_wrapped_key(&manifest, keys)?.ok_or_else(|| damaged("it is not encrypted"))?;
     manifest["encryption"] = encryption(&keys.rewrap(&old, masters, master)?);
     Ok(manifest.to_string().into_bytes())
 }
 
-const fn last_chunk(size: u64, chunk_bytes: u64) -> u64 {
+const fn last_chunk_bytes(size: u64, chunk_bytes: u64) -> u64 {
     if size == 0 { 0 } else { (size - 1) % chunk_bytes + 1 }
 }
 
@@ -139,9 +147,10 @@ fn number(parent: &Value, name: &str) -> Result<u64, Error> {
     number.ok_or_else(|| damaged(format!("its manifest has no valid {name}")))
 }
 
+/// Parses a manifest as JSON, after checking that it cannot take too much memory.
 fn parse(bytes: &[u8]) -> Result<Value, Error> {
-    let is_letter = |byte: &&u8| byte.is_ascii_alphanumeric() || b"+/=".contains(byte);
-    if bytes.len() - bytes.iter().filter(is_letter).count() > STRUCTURE_MAX {
+    let is_base64 = |byte: &&u8| byte.is_ascii_alphanumeric() || b"+/=".contains(byte);
+    if bytes.len() - bytes.iter().filter(is_base64).count() > STRUCTURE_MAX {
         return Err(damaged("its manifest has too many parts"));
     }
     let manifest: Value = serde_json::from_slice(bytes)
@@ -155,52 +164,64 @@ fn parse(bytes: &[u8]) -> Result<Value, Error> {
 /// Reads a manifest. Decrypting its key takes milliseconds of CPU.
 pub(super) fn decode(
     bytes: &[u8],
-    (keys, masters): (Option<&KeyRing>, &MasterKeys),
+    keys: Option<&KeyRing>,
+    masters: &MasterKeys,
     piece_bytes: u64,
 ) -> Result<Manifest, Error> {
     let manifest = parse(bytes)?;
-    let wrapped = key_in(&manifest, keys)?;
-    let master_changes =
-        wrapped.as_ref().and_then(|(key, _)| key.master.as_ref()).map(|_| masters.changes());
+    let wrapped = read_wrapped_key(&manifest, keys)?;
+    let needs_master = wrapped.as_ref().is_some_and(|(key, _)| key.master.is_some());
+    let master_changes = needs_master.then(|| masters.changes());
     let key = wrapped.map(|(key, keys)| keys.unwrap_key(&key, masters)).transpose()?;
+
     let mut indexes = [const { None }; 5];
     for (place, name) in indexes.iter_mut().zip(INDEXES) {
         let index = &manifest["segmentIndexes"][name];
-        if name != "transaction" || !index.is_null() {
-            let position = number(index, "position")?;
-            let size = number(index, "size")?;
-            if size > INDEX_BYTES_MAX as u64 {
-                return Err(damaged(format!("its index {name} claims {size} bytes")));
-            }
-            *place = Some(position..position + size);
+        // Only the index of transactions may be absent.
+        if name == "transaction" && index.is_null() {
+            continue;
         }
+        let position = number(index, "position")?;
+        let size = number(index, "size")?;
+        if size > INDEX_BYTES_MAX as u64 {
+            return Err(damaged(format!("its index {name} claims {size} bytes")));
+        }
+        *place = Some(position..position + size);
     }
-    let chunks = chunks_of(&manifest, key.is_some(), piece_bytes)?;
+
+    let chunks = read_chunks(&manifest, key.is_some(), piece_bytes)?;
     let end_offset = manifest["remoteLogSegmentMetadata"]["endOffset"].as_i64();
     Ok(Manifest { chunks, indexes, key, end_offset, master_changes })
 }
 
-fn chunks_of(manifest: &Value, is_sealed: bool, piece_bytes: u64) -> Result<Chunks, Error> {
+/// Reads the layout of the chunks, and checks that its numbers agree. `is_sealed` tells whether the
+/// segment is encrypted.
+fn read_chunks(manifest: &Value, is_sealed: bool, piece_bytes: u64) -> Result<Chunks, Error> {
     let index = &manifest["chunkIndex"];
     let size = number(index, "originalFileSize")?;
     let chunk_bytes = number(index, "originalChunkSize")?;
     let wrong = || damaged("the chunks in its manifest do not fit together");
+    if chunk_bytes == 0 {
+        return Err(wrong());
+    }
+
     match (index["type"].as_str(), manifest["compression"].as_bool()) {
-        _ if chunk_bytes == 0 => Err(wrong()),
         (Some("variable"), Some(true)) => {
             let text = index["transformedChunks"].as_str().unwrap_or_default();
             let sizes = decode_sizes(text, size.div_ceil(chunk_bytes)).ok_or_else(wrong)?;
-            Chunks::changed((size, chunk_bytes), Some(&sizes), piece_bytes)
+            Chunks::transformed(size, chunk_bytes, Some(&sizes), piece_bytes)
         }
         (Some("fixed"), Some(false)) => {
-            let more = if is_sealed { SEAL_BYTES as u64 } else { 0 };
-            let fits = number(index, "transformedChunkSize")? == chunk_bytes + more
+            let overhead = if is_sealed { SEAL_BYTES as u64 } else { 0 };
+            let fits = number(index, "transformedChunkSize")? == chunk_bytes + overhead
                 && number(index, "finalTransformedChunkSize")?
-                    == last_chunk(size, chunk_bytes) + more;
-            match (fits, is_sealed) {
-                (false, _) => Err(wrong()),
-                (true, false) => Ok(Chunks::plain(size, piece_bytes)),
-                (true, true) => Chunks::changed((size, chunk_bytes), None, piece_bytes),
+                    == last_chunk_bytes(size, chunk_bytes) + overhead;
+            if !fits {
+                Err(wrong())
+            } else if is_sealed {
+                Chunks::transformed(size, chunk_bytes, None, piece_bytes)
+            } else {
+                Ok(Chunks::plain(size, piece_bytes))
             }
         }
         _ => Err(wrong()),

@@ -182,6 +182,7 @@ pub struct Dependencies {
 #[derive(Clone)]
 pub struct Archive(Arc<Shared>);
 
+/// The state that all clones of an [`Archive`] share.
 struct Shared {
     settings: Settings,
     store: Store,
@@ -207,22 +208,20 @@ impl Archive {
     pub fn open(settings: &Settings, dependencies: Dependencies) -> Result<Self, String> {
         let keys = settings.key_pairs.as_ref().map(KeyRing::read).transpose()?;
         let (store, worker) = match &dependencies.store {
-            Some(store) => (store.clone(), Worker::of_caller()),
+            Some(store) => (store.clone(), Worker::on_caller()),
             None => (Store::open(&settings.place, settings.retry_policy)?, Worker::start()?),
         };
         let cache = Cache::new(&settings.cache, dependencies, worker.clone());
-        let settings = settings.clone();
-        let uploads_free_at = Mutex::default();
         let address = store.address();
         Ok(Self(Arc::new(Shared {
-            settings,
+            settings: settings.clone(),
             store,
             address,
             masters: Mutex::default(),
             keys,
             cache,
             worker,
-            uploads_free_at,
+            uploads_free_at: Mutex::default(),
         })))
     }
 

@@ -24,18 +24,21 @@ impl Archive {
     /// there. Empty if it needs neither.
     pub fn place_note(&self, cluster_id: Option<&str>, copy: Option<&SegmentKey>) -> String {
         let layout = &self.0.settings.layout;
-        let copy = copy.and_then(|key| {
-            if layout.has_own_prefix(key) {
-                Some(format!("object {}{LOG}\n", layout.stem(key).ok()?))
-            } else {
-                Some(format!("copy {}{LOG}\n", layout.name(key)))
+        let mut needed = String::new();
+        if let Some(id) = cluster_id {
+            needed += &format!("shared {id}\n");
+        }
+        if let Some(key) = copy {
+            if !layout.has_own_prefix(key) {
+                needed += &format!("copy {}{LOG}\n", layout.name(key));
+            } else if let Ok(stem) = layout.stem(key) {
+                needed += &format!("object {stem}{LOG}\n");
             }
-        });
-        let needed: String =
-            cluster_id.map(|id| format!("shared {id}\n")).into_iter().chain(copy).collect();
+        }
         if needed.is_empty() { needed } else { format!("{}\n{needed}", self.place_line()) }
     }
 
+    /// The first line of a note: where the settings lead.
     fn place_line(&self) -> String {
         let address = &self.0.address;
         let prefix = self.0.settings.layout.prefix();
@@ -50,8 +53,8 @@ impl Archive {
         }
         let archive = self.clone();
         let note = note.to_owned();
-        let found = self.0.worker.block_on(WAIT_MAX, async move { archive.lacks(&note).await });
-        match found {
+        let missing = self.0.worker.block_on(WAIT_MAX, async move { archive.lacks(&note).await });
+        match missing {
             Some(Ok(None)) => Ok(()),
             Some(Ok(Some(what))) => Err(format!("the new location lacks {what}")),
             Some(Err(error)) => Err(format!("the new location cannot be read: {error}")),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::cache::{Download, Item, Key, Value};
 use super::chunks::Chunks;
-use super::layout::{INDEXES, LOG, Layout, MANIFEST, ending_of};
+use super::layout::{INDEXES, LOG, Layout, MANIFEST, index_suffix};
 use super::manifest::{self, INDEX_BYTES_MAX, Manifest};
 use super::{Archive, Error, IndexKind, SegmentKey, Shared};
 use crate::object_store::aside;
@@ -46,6 +46,7 @@ impl Archive {
         if position >= end {
             return Ok(Vec::new());
         }
+
         let first = position / chunks.piece_bytes;
         let last = (end - 1) / chunks.piece_bytes;
         let mut parts = Vec::new();
@@ -53,9 +54,10 @@ impl Archive {
             let piece = chunks.piece(number);
             let cached = piece_key(key, chunks, number);
             let range = position.max(piece.start) - piece.start..end.min(piece.end) - piece.start;
-            let before = piece_key(key, chunks, number.saturating_sub(1));
+
+            let previous = piece_key(key, chunks, number.saturating_sub(1));
             // A single lookup in a segment, as for an offset by time, reads only one piece ahead.
-            let is_sequential = self.0.cache.arrive(&cached, (number > 0).then_some(&before));
+            let is_sequential = self.0.cache.arrive(&cached, (number > 0).then_some(&previous));
             let download = || self.0.download_piece(key, &manifest, number);
             let reading = self.0.cache.begin(cached, Some(range), &download);
             self.read_ahead(key, &manifest, number + 1, if is_sequential { AHEAD_MAX } else { 1 });
@@ -99,6 +101,8 @@ impl Archive {
         self.0.cache.forget(key, &range);
     }
 
+    /// The manifest of a remote segment, from the cache unless the master keys have changed since
+    /// it was read.
     async fn manifest(&self, key: &SegmentKey) -> Result<Arc<Manifest>, Error> {
         let download = || self.0.download_manifest(key);
         let read = || self.0.cache.manifest(Key::new(key, Item::Manifest), &download);
@@ -130,7 +134,8 @@ fn piece_key(key: &SegmentKey, chunks: &Chunks, number: u64) -> Key {
 }
 
 impl Shared {
-    /// Builds a download that runs `work` with the common stem of the remote segment's object keys.
+    /// Builds a download of `bytes` that runs `work` with the common stem of the remote segment's
+    /// object keys. Its errors name the segment.
     fn download<F: Future<Output = Result<Value, Error>> + Send + 'static>(
         self: &Arc<Self>,
         key: &SegmentKey,
@@ -146,6 +151,8 @@ impl Shared {
         }
     }
 
+    /// The download of a manifest. Kafka's layout has none, so one is made from the size of the
+    /// log.
     fn download_manifest(self: &Arc<Self>, key: &SegmentKey) -> Download {
         self.download(key, 0, |shared, stem| async move {
             let piece_bytes = shared.settings.piece_bytes;
@@ -156,7 +163,7 @@ impl Shared {
             } else {
                 let bytes = shared.store.get(&(stem + MANIFEST), manifest::BYTES_MAX).await?;
                 aside(move || {
-                    manifest::decode(&bytes, (shared.keys.as_ref(), &shared.masters()), piece_bytes)
+                    manifest::decode(&bytes, shared.keys.as_ref(), &shared.masters(), piece_bytes)
                 })
                 .await?
             };
@@ -164,19 +171,22 @@ impl Shared {
         })
     }
 
+    /// The download of an index: a range of the index object in Aiven's layout, an object of its
+    /// own in Kafka's.
     fn download_index(
         self: &Arc<Self>,
         key: &SegmentKey,
         manifest: &Arc<Manifest>,
         kind: IndexKind,
     ) -> Download {
-        let (manifest, place) = (manifest.clone(), manifest.indexes[kind as usize].clone());
+        let manifest = manifest.clone();
+        let place = manifest.indexes[kind as usize].clone();
         let bytes = place.as_ref().map_or(0, |place| place.end - place.start);
         self.download(key, bytes, move |shared, stem| async move {
             let Some(place) = place else {
-                return match shared.store.get(&(stem + ending_of(kind)), INDEX_BYTES_MAX).await {
+                return match shared.store.get(&(stem + index_suffix(kind)), INDEX_BYTES_MAX).await {
                     Err(Error::NotFound(_)) if kind == IndexKind::Transactions => Ok(Value::Absent),
-                    found => found.map(Value::Bytes),
+                    result => result.map(Value::Bytes),
                 };
             };
             let stored = shared.store.get_range(&(stem + INDEXES), place).await?;
@@ -188,13 +198,15 @@ impl Shared {
         })
     }
 
+    /// The download of the piece `number`, decrypted and decompressed.
     fn download_piece(
         self: &Arc<Self>,
         key: &SegmentKey,
         manifest: &Arc<Manifest>,
         number: u64,
     ) -> Download {
-        let (manifest, piece) = (manifest.clone(), manifest.chunks.piece(number));
+        let manifest = manifest.clone();
+        let piece = manifest.chunks.piece(number);
         self.download(key, piece.end - piece.start, move |shared, stem| async move {
             let place = manifest.chunks.in_object(&piece);
             let stored = shared.store.get_range(&(stem + LOG), place).await?;

@@ -47,6 +47,7 @@ impl KeyPair {
                 "the private key is not an RSA key, or is protected by a password".to_owned()
             );
         };
+
         if (modulus, exponent) != (own_modulus, own_exponent) {
             return Err("the public and the private key do not belong together".to_owned());
         }
@@ -115,6 +116,8 @@ fn mask(target: &mut [u8], seed: &[u8]) {
     for (counter, part) in (0_u32..).zip(target.chunks_mut(HASH_BYTES)) {
         let hash =
             Sha3_512::new().chain_update(seed).chain_update(counter.to_be_bytes()).finalize();
-        part.iter_mut().zip(hash).for_each(|(byte, mask)| *byte ^= mask);
+        for (byte, mask) in part.iter_mut().zip(hash) {
+            *byte ^= mask;
+        }
     }
 }

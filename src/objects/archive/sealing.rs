@@ -33,6 +33,7 @@ pub(super) struct KeyFiles {
     pub(super) pairs: BTreeMap<String, [PathBuf; 2]>,
 }
 
+/// The operator's RSA key pairs, by their id.
 pub(super) struct KeyRing {
     active: String,
     pairs: BTreeMap<String, KeyPair>,
@@ -53,17 +54,31 @@ pub(super) struct Wrapped {
     pub(super) master: Option<(String, String)>,
 }
 
-fn secret() -> [u8; 32] {
+impl Wrapped {
+    /// Returns the id of the key pair, the key as that has encrypted it, and the AAD. Returns
+    /// `None` if any of them is malformed or too long.
+    fn decode(&self) -> Option<(&str, Vec<u8>, Vec<u8>)> {
+        let (id, key) = self.data_key.split_once(':')?;
+        let id = if self.master.is_some() { id.strip_suffix(SPLIT)? } else { id };
+        let aad = STANDARD.decode(&self.aad).ok()?;
+        if id.len() > 256 || aad.len() > 1_024 {
+            return None;
+        }
+        Some((id, STANDARD.decode(key).ok()?, aad))
+    }
+}
+
+fn random_secret() -> [u8; 32] {
     let halves = [entropy(), entropy()];
-    std::array::from_fn(|at| halves[at / 16][at % 16])
+    std::array::from_fn(|index| halves[index / 16][index % 16])
 }
 
 fn xor(one: [u8; 32], other: [u8; 32]) -> [u8; 32] {
-    std::array::from_fn(|at| one[at] ^ other[at])
+    std::array::from_fn(|index| one[index] ^ other[index])
 }
 
 /// The bytes of the first section of a PEM file.
-fn pem(path: &PathBuf) -> Result<Vec<u8>, String> {
+fn read_pem(path: &PathBuf) -> Result<Vec<u8>, String> {
     let name = path.display();
     let bytes = std::fs::read(path).map_err(|error| format!("{name} cannot be read: {error}"))?;
     let content = encoding::decode(&bytes).and_then(|text| {
@@ -77,7 +92,8 @@ impl KeyRing {
     pub(super) fn read(files: &KeyFiles) -> Result<Self, String> {
         let mut pairs = BTreeMap::new();
         for (id, [public, private]) in &files.pairs {
-            let pair = pem(public).and_then(|public| KeyPair::new(&public, &pem(private)?));
+            let pair =
+                read_pem(public).and_then(|public| KeyPair::new(&public, &read_pem(private)?));
             pairs.insert(id.clone(), pair.map_err(|why| format!("the key pair {id}: {why}"))?);
         }
         Ok(Self { active: files.active.clone(), pairs })
@@ -89,14 +105,16 @@ impl KeyRing {
         masters: &MasterKeys,
         master: Option<&str>,
     ) -> Result<(DataKey, Wrapped), Error> {
-        let key = secret();
-        let aad = secret();
+        let key = random_secret();
+        let aad = random_secret();
         Ok((
             DataKey::new(&key, aad.to_vec()),
             self.wrap(key, STANDARD.encode(aad), masters, master)?,
         ))
     }
 
+    /// Wraps a data key with the active key pair. With a `master` key, it is first split into two
+    /// shares that XOR to the key, and the master key wraps one of them.
     fn wrap(
         &self,
         mut key: [u8; 32],
@@ -105,17 +123,23 @@ impl KeyRing {
         master: Option<&str>,
     ) -> Result<Wrapped, Error> {
         let pair = self.pairs.get(&self.active).expect("the settings have checked the id");
+
         let mut id = self.active.clone();
-        let mut second = None;
+        let mut master_share = None;
         if let Some(name) = master {
-            let share = secret();
+            let share = random_secret();
             let wrapped = masters.wrap(name, &aad, &share).map_err(Error::Refused)?;
             key = xor(key, share);
-            second = Some((name.to_owned(), STANDARD.encode(wrapped)));
+            master_share = Some((name.to_owned(), STANDARD.encode(wrapped)));
             id += SPLIT;
         }
-        let wrapped = pair.wrap(&key, [secret(), secret()].as_flattened());
-        Ok(Wrapped { data_key: format!("{id}:{}", STANDARD.encode(wrapped)), aad, master: second })
+
+        let wrapped = pair.wrap(&key, [random_secret(), random_secret()].as_flattened());
+        Ok(Wrapped {
+            data_key: format!("{id}:{}", STANDARD.encode(wrapped)),
+            aad,
+            master: master_share,
+        })
     }
 
     /// The same key under another master key, or under none.
@@ -139,24 +163,22 @@ impl KeyRing {
     /// Unwraps a data key and its AAD. Without its master key, a remote segment counts as damaged, like a local one,
     /// unless Vault may still give that key.
     fn open(&self, wrapped: &Wrapped, masters: &MasterKeys) -> Result<([u8; 32], Vec<u8>), Error> {
-        let parts = wrapped.data_key.split_once(':').and_then(|(id, key)| {
-            let id = if wrapped.master.is_some() { id.strip_suffix(SPLIT)? } else { id };
-            let aad = STANDARD.decode(&wrapped.aad).ok().filter(|aad| aad.len() <= 1_024)?;
-            Some((id, STANDARD.decode(key).ok()?, aad)).filter(|_| id.len() <= 256)
-        });
         let invalid = || damaged("its manifest has no valid key");
-        let (id, key, aad) = parts.ok_or_else(invalid)?;
+        let (id, key, aad) = wrapped.decode().ok_or_else(invalid)?;
         let pair = self.pairs.get(id).ok_or_else(|| {
             Error::Refused(format!(
                 "it is encrypted by the key pair {id:?}, which encryption.key.pairs lacks"
             ))
         })?;
-        let key = pair.unwrap_key(&key);
-        let key =
-            key.ok_or_else(|| Error::Refused(format!("the key pair {id:?} cannot decrypt it")))?;
+        let key = pair
+            .unwrap_key(&key)
+            .ok_or_else(|| Error::Refused(format!("the key pair {id:?} cannot decrypt it")))?;
+
         let Some((name, share)) = &wrapped.master else { return Ok((key, aad)) };
-        let is_name = name.len() <= 1_024 && !name.contains(char::is_control);
-        let share = STANDARD.decode(share).ok().filter(|_| is_name).ok_or_else(invalid)?;
+        if name.len() > 1_024 || name.contains(char::is_control) {
+            return Err(invalid());
+        }
+        let share = STANDARD.decode(share).map_err(|_| invalid())?;
         let share = masters.unwrap(name, &wrapped.aad, &share).map_err(|error| match error {
             KeyError::Lost(why) => damaged(why),
             KeyError::Unavailable(why) => Error::Unavailable(why),
@@ -171,6 +193,7 @@ impl DataKey {
         Self { key: LessSafeKey::new(key), aad }
     }
 
+    /// Encrypts a chunk under a new random nonce.
     pub(super) fn seal(&self, plain: &[u8]) -> Vec<u8> {
         let nonce = *entropy().first_chunk().expect("a nonce is shorter");
         let mut sealed = Vec::with_capacity(plain.len() + SEAL_BYTES);

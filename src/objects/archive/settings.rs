@@ -25,7 +25,7 @@ pub(super) const INT_MAX: i64 = i32::MAX as i64;
 /// The cap on configured durations, so that no deadline overflows.
 const TIME_MAX_MS: i64 = 24 * 3_600_000;
 /// The suffixes of keys that tune threads and metrics of the plug-ins. They are ignored without a warning.
-const IDLE: [&str; 11] = [
+const IGNORED: [&str; 11] = [
     ".get.timeout.ms",
     ".thread.pool.size",
     ".num.samples",
@@ -79,6 +79,7 @@ pub(super) struct Unread<'a> {
 }
 
 impl Unread<'_> {
+    /// Takes the value of `key`, trimmed. An empty value counts as not set.
     pub(super) fn text(&mut self, key: &str) -> Option<String> {
         self.keys.remove(key).map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
     }
@@ -90,11 +91,14 @@ impl Unread<'_> {
     /// Reads the name of a bucket or a container.
     pub(super) fn bucket(&mut self, key: &str) -> Result<String, String> {
         let why = "must be a name without a slash or a query: key.prefix names a folder";
-        Some(self.needed(key)?)
-            .filter(|name| !name.contains(['/', '?']))
-            .ok_or_else(|| self.wrong(key, why))
+        let name = self.needed(key)?;
+        if name.contains(['/', '?']) {
+            return Err(self.wrong(key, why));
+        }
+        Ok(name)
     }
 
+    /// A message about `key`, which it names with its prefix.
     pub(super) fn wrong(&self, key: &str, why: &str) -> String {
         format!("{}{key} {why}", self.prefix)
     }
@@ -108,6 +112,7 @@ impl Unread<'_> {
         parsed.transpose().map_err(|_| self.wrong(key, "must be true or false"))
     }
 
+    /// Takes the value of `key` as a number within `range`.
     pub(super) fn number(
         &mut self,
         key: &str,
@@ -139,8 +144,8 @@ impl Settings {
     ) -> Result<Self, String> {
         let mut keys = Unread { prefix, keys: keys.clone(), warnings: Vec::new() };
         let mut settings = match class.trim() {
-            AIVEN => Self::of_aiven(&mut keys)?,
-            KAFKA => Self::of_kafka(&mut keys)?,
+            AIVEN => Self::read_aiven(&mut keys)?,
+            KAFKA => Self::read_kafka(&mut keys)?,
             other => {
                 return Err(format!(
                     "remote.log.storage.manager.class.name={other} cannot be loaded: Vltava runs no Java. It has \
@@ -148,14 +153,16 @@ impl Settings {
                 ));
             }
         };
+
         read_cache(&mut keys, &mut settings.cache)?;
         if settings.key_pairs.is_some() {
             // The disk cache is switched off: it would hold decrypted records, perhaps of a topic that is encrypted at
             // rest.
             settings.cache.disk = 0;
         }
+
         for key in std::mem::take(&mut keys.keys).into_keys() {
-            if !IDLE.iter().any(|end| key.ends_with(end)) {
+            if !IGNORED.iter().any(|end| key.ends_with(end)) {
                 keys.warn(&key, "is not known, and has no effect");
             }
         }
@@ -196,7 +203,8 @@ impl Settings {
         }
     }
 
-    fn of_kafka(keys: &mut Unread<'_>) -> Result<Self, String> {
+    /// Reads the settings of Kafka's test plug-in.
+    fn read_kafka(keys: &mut Unread<'_>) -> Result<Self, String> {
         let why =
             "is needed: remote segments in a temporary directory would be lost at the next start";
         let dir = keys.text("dir").ok_or_else(|| keys.wrong("dir", why))?;
@@ -214,18 +222,21 @@ impl Settings {
         })
     }
 
-    fn of_aiven(keys: &mut Unread<'_>) -> Result<Self, String> {
+    /// Reads the settings of Aiven's plug-in, except for those of the cache.
+    fn read_aiven(keys: &mut Unread<'_>) -> Result<Self, String> {
         if keys.text("segment.format").is_some_and(|format| !format.eq_ignore_ascii_case("kafka")) {
             return Err(
                 keys.wrong("segment.format", "must be kafka: Vltava does not write Iceberg tables")
             );
         }
+
         let layout = Layout::Aiven(keys.text("key.prefix").unwrap_or_default());
         let mut settings = Self::new(read_place(keys)?, layout);
         let chunk_bytes = keys.number("chunk.size", 1..=INT_MAX / 2)?;
         let why = "is needed: 4194304 is a good value";
         settings.chunk_bytes =
             chunk_bytes.ok_or_else(|| keys.wrong("chunk.size", why))?.unsigned_abs();
+
         let heuristic = "compression.heuristic.enabled";
         settings.compression = match (keys.flag("compression.enabled")?, keys.flag(heuristic)?) {
             (Some(true), Some(true)) => Compression::Heuristic,
@@ -239,33 +250,43 @@ impl Settings {
             let why = format!("must be at most {CHUNK_BYTES_MAX} with compression or encryption");
             return Err(keys.wrong("chunk.size", &why));
         }
+
         let include = "custom.metadata.fields.include";
         for name in keys.list(include) {
             let why = format!("contains {name}, which is not one of {}", FIELDS.join(", "));
             let tag = FIELDS.iter().position(|field| *field == name);
             settings.fields[tag.ok_or_else(|| keys.wrong(include, &why))?] = true;
         }
+
         let rate = keys.number("upload.rate.limit.bytes.per.second", 1 << 20..=1_000_000_000)?;
         settings.upload_rate = rate.map(i64::unsigned_abs);
         settings.part_bytes =
             read_part_bytes(keys, &settings.place)?.unwrap_or(settings.part_bytes);
-        let retry_policy = &mut settings.retry_policy;
-        let time = |ms: i64| Duration::from_millis(ms.min(TIME_MAX_MS).unsigned_abs());
-        if let Some(ms) = keys.number("storage.s3.api.call.timeout", 1..=i64::MAX)? {
-            retry_policy.total = time(ms);
-            retry_policy.attempt = time(ms);
-            retry_policy.grows_with_size = false;
-        }
-        if let Some(ms) = keys.number("storage.s3.api.call.attempt.timeout", 1..=i64::MAX)? {
-            if std::mem::take(&mut retry_policy.grows_with_size) {
-                retry_policy.total = retry_policy.total.max(time(ms) * 3);
-            }
-            retry_policy.attempt = time(ms);
-        }
+        read_timeouts(keys, &mut settings.retry_policy)?;
         Ok(settings)
     }
 }
 
+/// Applies the plug-in's timeouts for a whole call and for one attempt. A configured timeout is
+/// fixed: it does not grow with the size of the transfer.
+fn read_timeouts(keys: &mut Unread<'_>, retry_policy: &mut RetryPolicy) -> Result<(), String> {
+    let time = |ms: i64| Duration::from_millis(ms.min(TIME_MAX_MS).unsigned_abs());
+    if let Some(ms) = keys.number("storage.s3.api.call.timeout", 1..=i64::MAX)? {
+        retry_policy.total = time(ms);
+        retry_policy.attempt = time(ms);
+        retry_policy.grows_with_size = false;
+    }
+    if let Some(ms) = keys.number("storage.s3.api.call.attempt.timeout", 1..=i64::MAX)? {
+        // Without a timeout for the whole call, leave time for three attempts.
+        if std::mem::take(&mut retry_policy.grows_with_size) {
+            retry_policy.total = retry_policy.total.max(time(ms) * 3);
+        }
+        retry_policy.attempt = time(ms);
+    }
+    Ok(())
+}
+
+/// Reads which kind of store is used, and its settings.
 fn read_place(keys: &mut Unread<'_>) -> Result<Place, String> {
     let key = "storage.backend.class";
     let why = match keys.needed(key)?.strip_prefix(BACKENDS) {
@@ -286,6 +307,7 @@ fn read_place(keys: &mut Unread<'_>) -> Result<Place, String> {
     Err(keys.wrong(key, &why))
 }
 
+/// Reads the settings of an S3 bucket.
 fn read_bucket(keys: &mut Unread<'_>) -> Result<s3::Settings, String> {
     let name = "storage.s3.bucket.name";
     let url = "storage.s3.endpoint.url";
@@ -293,6 +315,7 @@ fn read_bucket(keys: &mut Unread<'_>) -> Result<s3::Settings, String> {
     let place = keys.bucket(name)?;
     let endpoint = keys.text(url);
     let storage_class = keys.text(class);
+
     if endpoint.as_ref().is_some_and(|endpoint| Url::parse(endpoint).is_none()) {
         return Err(keys.wrong(url, "must be http(s)://HOST[:PORT], without a user or a password"));
     }
@@ -305,6 +328,7 @@ fn read_bucket(keys: &mut Unread<'_>) -> Result<s3::Settings, String> {
         }
         _ => {}
     }
+
     let check = "storage.aws.certificate.check.enabled";
     if keys.flag(check)? == Some(false) {
         keys.warn(
@@ -312,6 +336,7 @@ fn read_bucket(keys: &mut Unread<'_>) -> Result<s3::Settings, String> {
             "has no effect: certificates are always checked. Use AWS_CA_BUNDLE to trust other authorities",
         );
     }
+
     Ok(s3::Settings {
         place,
         region: Some(keys.needed("storage.s3.region")?),
@@ -323,6 +348,8 @@ fn read_bucket(keys: &mut Unread<'_>) -> Result<s3::Settings, String> {
     })
 }
 
+/// Reads where the keys for S3 come from: the settings, a file, or a provider. An address for the
+/// role of a container or an instance makes that role the only source.
 fn read_source(keys: &mut Unread<'_>) -> Result<Source, String> {
     let id = "storage.aws.access.key.id";
     let secret = "storage.aws.secret.access.key";
@@ -334,25 +361,31 @@ fn read_source(keys: &mut Unread<'_>) -> Result<Source, String> {
         (None, None) => None,
         _ => return Err(keys.wrong(id, &format!("and {secret} must be set together"))),
     };
+
     let mut addresses = Vec::new();
     for (origin, key) in [
         (Origin::Container, "storage.aws.container.url"),
         (Origin::Instance, "storage.aws.metadata.url"),
     ] {
         let name = format!("{}{key}", keys.prefix);
-        addresses.extend(keys.text(key).map(|address| (origin, key, Named::new(name, &address))));
+        if let Some(address) = keys.text(key) {
+            addresses.push((origin, key, Named::new(name, &address)));
+        }
     }
+
     let (source, origins) = match (fixed, keys.text(file), keys.text(class)) {
         (Some(fixed), None, None) => (Source::Fixed(fixed), &[][..]),
         (None, Some(file), None) => (Source::File(file.into()), &[][..]),
         (None, None, provider) => {
             let why = "names a provider that Vltava does not have. It takes keys from the settings, the \
                        environment, files, a web identity, and the role of a container or an instance";
-            let origins = origins_of(provider.as_deref()).ok_or_else(|| keys.wrong(class, why))?;
+            let origins =
+                provider_origins(provider.as_deref()).ok_or_else(|| keys.wrong(class, why))?;
             (Source::First(Chain::new(origins)), origins)
         }
         _ => return Err(keys.wrong(id, &format!("or {file} or {class} may be set, but only one"))),
     };
+
     match addresses.pop() {
         None => Ok(source),
         Some((origin, _, address)) if addresses.is_empty() && origins.contains(&origin) => {
@@ -365,10 +398,10 @@ fn read_source(keys: &mut Unread<'_>) -> Result<Source, String> {
 }
 
 /// The locations where a provider of Amazon's library looks for keys.
-fn origins_of(provider: Option<&str>) -> Option<&'static [Origin]> {
-    let Some(provider) = provider else { return Some(Origin::OF_NODES) };
+fn provider_origins(provider: Option<&str>) -> Option<&'static [Origin]> {
+    let Some(provider) = provider else { return Some(Origin::FOR_NODES) };
     Some(match provider.strip_prefix(PROVIDERS)? {
-        "DefaultCredentialsProvider" => Origin::OF_NODES,
+        "DefaultCredentialsProvider" => Origin::FOR_NODES,
         "EnvironmentVariableCredentialsProvider" => &[Origin::Variables],
         "WebIdentityTokenFileCredentialsProvider" => &[Origin::WebIdentity],
         "ProfileCredentialsProvider" => &[Origin::Profile],
@@ -378,6 +411,7 @@ fn origins_of(provider: Option<&str>) -> Option<&'static [Origin]> {
     })
 }
 
+/// Reads the files of the RSA key pairs, if encryption is enabled.
 fn read_key_pairs(keys: &mut Unread<'_>) -> Result<Option<KeyFiles>, String> {
     if keys.flag("encryption.enabled")? != Some(true) {
         keys.keys.retain(|key, _| !key.starts_with("encryption.key."));
@@ -398,6 +432,7 @@ fn read_key_pairs(keys: &mut Unread<'_>) -> Result<Option<KeyFiles>, String> {
     Ok(Some(KeyFiles { active, pairs }))
 }
 
+/// Applies the settings of the caches to `limits`.
 fn read_cache(keys: &mut Unread<'_>, limits: &mut Limits) -> Result<(), String> {
     // Also accepts the setting names of the first releases of Aiven's plug-in.
     for (old, new) in [
@@ -410,6 +445,7 @@ fn read_cache(keys: &mut Unread<'_>, limits: &mut Limits) -> Result<(), String> 
             keys.keys.insert(key, value);
         }
     }
+
     let class = "fetch.chunk.cache.class";
     let size = "fetch.chunk.cache.size";
     limits.dir = keys.text("fetch.chunk.cache.path").map(PathBuf::from);
@@ -426,6 +462,7 @@ fn read_cache(keys: &mut Unread<'_>, limits: &mut Limits) -> Result<(), String> 
             return Err(keys.wrong(class, &why));
         }
     }
+
     let read_ahead = keys.number("fetch.chunk.cache.prefetch.max.size", 0..=INT_MAX)?;
     limits.read_ahead = read_ahead.map_or(limits.read_ahead, i64::unsigned_abs);
     let retention = keys.limit("fetch.chunk.cache.retention.ms", i64::MAX.unsigned_abs())?;
@@ -433,5 +470,7 @@ fn read_cache(keys: &mut Unread<'_>, limits: &mut Limits) -> Result<(), String> 
     limits.indexes = keys.limit("fetch.indexes.cache.size", 1 << 30)?.unwrap_or(limits.indexes);
     limits.manifests =
         keys.limit("fetch.manifest.cache.size", 100_000)?.unwrap_or(limits.manifests);
-    keys.limit("fetch.manifest.cache.retention.ms", 0).map(drop)
+    // This setting is checked, but has no effect.
+    keys.limit("fetch.manifest.cache.retention.ms", 0)?;
+    Ok(())
 }

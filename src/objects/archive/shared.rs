@@ -84,8 +84,10 @@ impl Archive {
         let keys: Vec<_> = paths.iter().map(|path| self.shared_key(path)).collect();
         let store = self.0.store.clone();
         let count = keys.len();
-        let deleting =
-            async move { store.delete(keys).await.into_values().next().map_or(Ok(count), Err) };
+        let deleting = async move {
+            let failures = store.delete(keys).await;
+            failures.into_values().next().map_or(Ok(count), Err)
+        };
         self.0.worker.run(deleting).await
     }
 }

@@ -17,9 +17,9 @@ const HELPERS_MAX: usize = 32;
 pub(super) struct Worker(Option<(Handle, Arc<oneshot::Sender<()>>)>);
 
 /// A task handle that aborts its task when it is dropped.
-struct Owned<T>(JoinHandle<T>);
+struct AbortOnDrop<T>(JoinHandle<T>);
 
-impl<T> Drop for Owned<T> {
+impl<T> Drop for AbortOnDrop<T> {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -27,10 +27,11 @@ impl<T> Drop for Owned<T> {
 
 impl Worker {
     /// A worker without a thread: tasks run on the runtime of their caller.
-    pub(super) const fn of_caller() -> Self {
+    pub(super) const fn on_caller() -> Self {
         Self(None)
     }
 
+    /// Starts the thread, with a runtime of its own and a low priority.
     pub(super) fn start() -> Result<Self, String> {
         let failed = |error| format!("the thread for the store cannot be started: {error}");
         let (alive, ended) = oneshot::channel();
@@ -44,9 +45,12 @@ impl Worker {
                     let _ = started.send(Ok(runtime.handle().clone()));
                     let _ = runtime.block_on(ended);
                 }
-                Err(error) => drop(started.send(Err(error))),
+                Err(error) => {
+                    let _ = started.send(Err(error));
+                }
             }
         };
+
         std::thread::Builder::new().name("objects".to_owned()).spawn(run).map_err(failed)?;
         let handle = handle.recv().unwrap_or_else(|error| Err(std::io::Error::other(error)));
         Ok(Self(Some((handle.map_err(failed)?, Arc::new(alive)))))
@@ -69,8 +73,9 @@ impl Worker {
         limit: Duration,
         task: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
-        let ((handle, _), (done, outcome)) = (self.0.as_ref()?, std::sync::mpsc::channel());
-        let _task = Owned(handle.spawn(async move { drop(done.send(task.await)) }));
+        let (handle, _) = self.0.as_ref()?;
+        let (done, outcome) = std::sync::mpsc::channel();
+        let _task = AbortOnDrop(handle.spawn(async move { drop(done.send(task.await)) }));
         outcome.recv_timeout(limit).ok()
     }
 
@@ -79,7 +84,7 @@ impl Worker {
         &self,
         task: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {
-        let mut task = Owned(self.spawn(task));
+        let mut task = AbortOnDrop(self.spawn(task));
         let ended = (&mut task.0).await;
         ended.unwrap_or_else(|error| {
             Err(Error::Unavailable(format!("the transfer task was aborted: {error}")))

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::chunks::{CHUNKS_MAX, pack};
-use super::layout::{INDEXES, LOG, Layout, MANIFEST, ending_of};
+use super::layout::{INDEXES, LOG, Layout, MANIFEST, index_suffix};
 use super::manifest::{self, INDEX_BYTES_MAX, Written};
 use super::sealing::DataKey;
 use super::settings::Compression;
@@ -47,32 +47,33 @@ impl SegmentUpload {
 impl Archive {
     /// Uploads a segment. Each request has a deadline. After a failure it tries to remove what it has written; if the
     /// future is dropped, whole objects may stay.
-    pub async fn copy(&self, copy: SegmentUpload) -> Result<Copied, Error> {
-        self.copy_fed(copy, None, None).await
+    pub async fn copy(&self, segment: SegmentUpload) -> Result<Copied, Error> {
+        self.copy_fed(segment, None, None).await
     }
 
     /// Like `copy`, with the batches of `feed`, if there is one, in place of those in the file. An encrypted remote
     /// segment can be read only with the master key `master`, if one is named.
     pub async fn copy_fed(
         &self,
-        copy: SegmentUpload,
+        segment: SegmentUpload,
         feed: Option<Feed>,
         master: Option<Arc<str>>,
     ) -> Result<Copied, Error> {
         let shared = self.0.clone();
         let task = async move {
             let layout = &shared.settings.layout;
-            let stem = layout.stem(&copy.key)?;
-            match shared.write(&copy, &stem, feed, master).await {
+            let stem = layout.stem(&segment.key)?;
+            match shared.write(&segment, &stem, feed, master).await {
                 Ok(stored_bytes) => {
                     let fields = shared.settings.fields;
-                    let custom_metadata = layout.custom_metadata(&copy.key, stored_bytes, fields);
+                    let custom_metadata =
+                        layout.custom_metadata(&segment.key, stored_bytes, fields);
                     Ok(Copied { custom_metadata, stored_bytes })
                 }
                 Err(error) => {
                     let keys = layout.endings().iter().map(|ending| format!("{stem}{ending}"));
                     let _ = timeout(TIDYING_MAX, shared.store.delete(keys.collect())).await;
-                    Err(error.about(&layout.name(&copy.key)))
+                    Err(error.about(&layout.name(&segment.key)))
                 }
             }
         };
@@ -89,7 +90,7 @@ impl Archive {
         let task = async move {
             let old = store.get(&object, manifest::BYTES_MAX).await?;
             let new = aside(move || {
-                manifest::rewrap(&old, (shared.keys.as_ref(), &shared.masters()), master.as_deref())
+                manifest::rewrap(&old, shared.keys.as_ref(), &shared.masters(), master.as_deref())
             });
             store.put(&object, new.await?.into()).await
         };
@@ -101,72 +102,85 @@ impl Shared {
     /// Uploads all objects of a segment, and returns their total size.
     async fn write(
         self: &Arc<Self>,
-        copy: &SegmentUpload,
+        segment: &SegmentUpload,
         stem: &str,
         feed: Option<Feed>,
         master: Option<Arc<str>>,
     ) -> Result<u64, Error> {
         // Refuses a segment or an index that is too large to be read back.
         let is_large = |index: &Bytes| index.len() >= INDEX_BYTES_MAX - 64;
-        if i32::try_from(copy.size).is_err() || copy.indexes().into_iter().flatten().any(is_large) {
+        if i32::try_from(segment.size).is_err()
+            || segment.indexes().into_iter().flatten().any(is_large)
+        {
             return Err(Error::Refused(
                 "the segment or one of its indexes is too large".to_owned(),
             ));
         }
+
         match self.settings.layout {
-            Layout::Aiven(_) => self.write_objects(copy, stem, feed, master).await,
+            Layout::Aiven(_) => self.write_objects(segment, stem, feed, master).await,
             Layout::Kafka => {
                 let mut stored = 0;
-                for (kind, index) in IndexKind::ALL.into_iter().zip(copy.indexes()) {
+                for (kind, index) in IndexKind::ALL.into_iter().zip(segment.indexes()) {
                     if let Some(index) = index {
-                        stored +=
-                            self.put(format!("{stem}{}", ending_of(kind)), index.clone()).await?;
+                        stored += self
+                            .put(format!("{stem}{}", index_suffix(kind)), index.clone())
+                            .await?;
                     }
                 }
-                Ok(stored + self.write_log(copy, stem, &Packing::default(), feed).await?.0)
+                Ok(stored + self.write_log(segment, stem, &Packing::default(), feed).await?.0)
             }
         }
     }
 
+    /// Uploads a segment in Aiven's format: the log, the joined indexes, and last the manifest.
+    /// Returns their total size.
     async fn write_objects(
         self: &Arc<Self>,
-        copy: &SegmentUpload,
+        segment: &SegmentUpload,
         stem: &str,
         feed: Option<Feed>,
         master: Option<Arc<str>>,
     ) -> Result<u64, Error> {
         let shared = self.clone();
-        let log = copy.log.clone();
+        let log = segment.log.clone();
         let chunk_bytes = self.settings.chunk_bytes;
-        let indexes = copy.indexes().map(Option::<&Bytes>::cloned);
-        let may_compress = copy.size.div_ceil(chunk_bytes) <= CHUNKS_MAX;
+        let indexes = segment.indexes().map(Option::<&Bytes>::cloned);
+        let may_compress = segment.size.div_ceil(chunk_bytes) <= CHUNKS_MAX;
+
+        // Making the key and sealing the indexes take CPU time, and the heuristic reads the disk.
         let prepared = aside(move || {
-            let new =
-                shared.keys.as_ref().map(|keys| keys.new_key(&shared.masters(), master.as_deref()));
-            let (key, wrapped) = new.transpose()?.unzip();
+            let (key, wrapped) = shared
+                .keys
+                .as_ref()
+                .map(|keys| keys.new_key(&shared.masters(), master.as_deref()))
+                .transpose()?
+                .unzip();
             let seal = |index: Bytes| match &key {
                 Some(key) if !index.is_empty() => key.seal(&index).into(),
                 _ => index,
             };
             let indexes = indexes.map(|index| index.map(seal));
-            let compresses = may_compress && is_to_compress(shared.settings.compression, &*log);
+            let compresses = may_compress && should_compress(shared.settings.compression, &*log);
             Ok((Packing { compresses, key: key.map(Arc::new) }, wrapped, indexes))
         });
         let (packing, key, indexes) = prepared.await?;
-        let (mut stored, sizes) = self.write_log(copy, stem, &packing, feed).await?;
+
+        let (mut stored, sizes) = self.write_log(segment, stem, &packing, feed).await?;
         let joined = indexes.iter().flatten().cloned().collect::<Vec<_>>().concat();
         stored += self.put(format!("{stem}{INDEXES}"), joined.into()).await?;
+
         let indexes = indexes.map(|index| index.map(|index| index.len()));
         let written =
             Written { chunk_bytes, sizes: packing.compresses.then_some(sizes), indexes, key };
-        let manifest = manifest::encode(copy, &written);
+        let manifest = manifest::encode(segment, &written);
         Ok(stored + self.put(format!("{stem}{MANIFEST}"), manifest.into()).await?)
     }
 
     /// Uploads the log. Returns the size of the object, and those of its chunks if they are compressed.
     async fn write_log(
         &self,
-        copy: &SegmentUpload,
+        segment: &SegmentUpload,
         stem: &str,
         packing: &Packing,
         feed: Option<Feed>,
@@ -174,30 +188,34 @@ impl Shared {
         let chunk_bytes = self.settings.chunk_bytes;
         let mut step = self.settings.piece_bytes;
         if packing.compresses || packing.key.is_some() {
+            // Each step must be whole chunks.
             step = chunk_bytes * (step / chunk_bytes).max(1);
         }
+
         let key = format!("{stem}{LOG}");
         let mut upload = Upload::new(&self.store, &key, self.settings.part_bytes);
         let mut sizes = Vec::new();
-        for start in (0..copy.size).step_by(step as usize) {
-            let log = copy.log.clone();
+        for start in (0..segment.size).step_by(step as usize) {
+            let log = segment.log.clone();
             let packing = packing.clone();
-            let range = start..copy.size.min(start + step);
-            let (bytes, more) = match &feed {
+            let range = start..segment.size.min(start + step);
+            let (bytes, chunk_sizes) = match &feed {
                 Some(feed) => {
                     let plain = feed(range).await?;
                     aside(move || Ok(packing.apply(plain, chunk_bytes))).await?
                 }
                 None => aside(move || packing.read(&*log, range, chunk_bytes)).await?,
             };
-            sizes.extend(more);
+            sizes.extend(chunk_sizes);
             self.pace(bytes.len()).await;
             upload.write(&bytes).await?;
         }
+
         let size = upload.finish().await?;
         Ok((self.confirm(&key, size).await?, sizes))
     }
 
+    /// Uploads one object within the rate limit, and returns its size once the store shows it.
     async fn put(&self, key: String, bytes: Bytes) -> Result<u64, Error> {
         let size = bytes.len();
         self.pace(size).await;
@@ -215,7 +233,8 @@ impl Shared {
     async fn pace(&self, bytes: usize) {
         let Some(rate) = self.settings.upload_rate else { return };
         let turn = {
-            let (mut free_at, now) = (self.uploads_free_at.lock(), Instant::now());
+            let mut free_at = self.uploads_free_at.lock();
+            let now = Instant::now();
             let turn = free_at.map_or(now, |free_at| free_at.max(now));
             *free_at = Some(turn + Duration::from_secs_f64(bytes as f64 / rate as f64));
             turn
@@ -239,6 +258,8 @@ impl Packing {
         Ok(self.apply(plain, chunk_bytes))
     }
 
+    /// Packs whole chunks. Returns the stored bytes, and the sizes of the chunks if they are
+    /// compressed.
     fn apply(&self, plain: Vec<u8>, chunk_bytes: u64) -> (Vec<u8>, Vec<u32>) {
         if !self.compresses && self.key.is_none() {
             return (plain, Vec::new());
@@ -247,7 +268,9 @@ impl Packing {
         let mut sizes = Vec::new();
         for chunk in plain.chunks(chunk_bytes as usize) {
             let packed = pack(chunk, self.compresses, self.key.as_deref());
-            sizes.extend(self.compresses.then_some(packed.len() as u32));
+            if self.compresses {
+                sizes.push(packed.len() as u32);
+            }
             stored.extend_from_slice(&packed);
         }
         (stored, sizes)
@@ -255,7 +278,7 @@ impl Packing {
 }
 
 /// Whether to compress a segment. As in the plug-in, the heuristic says no if the first batch is unreadable.
-fn is_to_compress(compression: Compression, log: &dyn File) -> bool {
+fn should_compress(compression: Compression, log: &dyn File) -> bool {
     if compression != Compression::Heuristic {
         return compression == Compression::Always;
     }

@@ -39,10 +39,12 @@ pub enum Found {
     Archived(String),
 }
 
+/// An object in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Object {
     pub(crate) key: String,
     pub(crate) size: u64,
+    /// The time of its last change, by the store's clock.
     pub(crate) modified: Millis,
 }
 
@@ -58,7 +60,7 @@ pub(crate) struct Page {
 
 /// A multipart upload that has begun. It has no `Debug` text, because its id may be a secret.
 #[derive(Clone)]
-pub(super) struct Begun {
+pub(super) struct MultipartUpload {
     pub(super) key: String,
     pub(super) id: String,
     /// The tag of each part that the store has accepted.
@@ -82,6 +84,7 @@ pub(super) trait Backend: Send + Sync {
         bytes_max: usize,
     ) -> Attempt<'a, Found>;
 
+    /// The size of an object in bytes.
     fn size<'a>(&'a self, key: &'a str) -> Attempt<'a, u64>;
 
     /// The objects and folders whose keys begin with `prefix` and have no further slash.
@@ -99,12 +102,13 @@ pub(super) trait Backend: Send + Sync {
     fn begin<'a>(&'a self, key: &'a str) -> Attempt<'a, String>;
 
     /// Writes the next part.
-    fn part<'a>(&'a self, upload: &'a Begun, body: Bytes) -> Attempt<'a, Receipt>;
+    fn part<'a>(&'a self, upload: &'a MultipartUpload, body: Bytes) -> Attempt<'a, Receipt>;
 
     /// Completes a multipart upload. [`Error::NotFound`] if the upload has already ended.
-    fn complete<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()>;
+    fn complete<'a>(&'a self, upload: &'a MultipartUpload) -> Attempt<'a, ()>;
 
-    fn abort<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()>;
+    /// Gives up a multipart upload, so that its parts do not stay in the store.
+    fn abort<'a>(&'a self, upload: &'a MultipartUpload) -> Attempt<'a, ()>;
 
     /// The address that identifies this store, with a slash at its end. It has no secret.
     fn address(&self) -> String;

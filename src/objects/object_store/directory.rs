@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::backend::{Attempt, Backend, Begun, Found, Object, Page};
+use super::backend::{Attempt, Backend, Found, MultipartUpload, Object, Page};
 use super::receipt::Receipt;
 use super::{Error, aside};
 use vltava_protocol::types::Uuid;
@@ -35,13 +35,13 @@ impl Directory {
         key: &str,
         work: impl FnOnce(&Path) -> Result<T, Error> + Send + 'static,
     ) -> Attempt<'static, T> {
-        let path = path_of(&self.root, key);
+        let path = key_path(&self.root, key);
         Box::pin(async move { Ok(aside(move || work(&path?)).await?) })
     }
 }
 
 /// The file path of a key. Keys may come from stored records, and must not lead out of the directory.
-fn path_of(root: &Path, key: &str) -> Result<PathBuf, Error> {
+fn key_path(root: &Path, key: &str) -> Result<PathBuf, Error> {
     if key.starts_with('/') || key.split('/').any(|part| part == "..") {
         Err(Error::Refused("the key leads out of the store's directory".to_owned()))
     } else {
@@ -49,7 +49,9 @@ fn path_of(root: &Path, key: &str) -> Result<PathBuf, Error> {
     }
 }
 
-fn failed(error: io::Error) -> Error {
+/// Turns an I/O error into a store's. Only those that a network file system may get over are
+/// retried.
+fn store_error(error: io::Error) -> Error {
     match error.kind() {
         ErrorKind::NotFound => Error::missing(),
         ErrorKind::TimedOut | ErrorKind::StaleNetworkFileHandle => {
@@ -59,13 +61,14 @@ fn failed(error: io::Error) -> Error {
     }
 }
 
-fn unfinished(path: &Path, id: &str) -> PathBuf {
+/// The path of the temporary file of the upload `id`.
+fn part_path(path: &Path, id: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(format!(".{id}{UNFINISHED}"));
     name.into()
 }
 
-fn folder_of(path: &Path) -> &Path {
+fn parent_folder(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
@@ -74,53 +77,59 @@ fn make_folder(folder: &Path) -> io::Result<()> {
     if folder.is_dir() || folder == Path::new(".") {
         return Ok(());
     }
-    make_folder(folder_of(folder))?;
+    make_folder(parent_folder(folder))?;
     fs::create_dir_all(folder)?;
-    match File::open(folder_of(folder)) {
+    match File::open(parent_folder(folder)) {
         // Skips the sync of the parent folder if it is writable but not readable.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
-        above => above?.sync_all(),
+        parent => parent?.sync_all(),
     }
 }
 
 /// Creates the temporary `.part` file for `path`, and returns its id.
 fn begin(path: &Path) -> Result<String, Error> {
     let id = Uuid::random().to_string();
-    let create = || make_folder(folder_of(path)).and_then(|()| File::create(unfinished(path, &id)));
+    let create =
+        || make_folder(parent_folder(path)).and_then(|()| File::create(part_path(path, &id)));
     // Retries once: a concurrent deletion may have removed the folder while it was empty.
-    create().or_else(|_| create()).map_err(failed)?;
+    create().or_else(|_| create()).map_err(store_error)?;
     Ok(id)
 }
 
+/// Writes `bytes` at `position` into the temporary file of the upload `id`, and syncs it.
 fn write(path: &Path, id: &str, bytes: &[u8], position: u64) -> Result<(), Error> {
-    let file = File::options().write(true).open(unfinished(path, id)).map_err(failed)?;
-    file.write_all_at(bytes, position).and_then(|()| file.sync_all()).map_err(failed)
+    let file = File::options().write(true).open(part_path(path, id)).map_err(store_error)?;
+    file.write_all_at(bytes, position).and_then(|()| file.sync_all()).map_err(store_error)
 }
 
+/// Gives the temporary file its final name, durably. With `is_new` that is done by a hard link,
+/// which fails if the name exists.
 fn finish(path: &Path, id: &str, is_new: bool) -> Result<(), Error> {
-    let from = unfinished(path, id);
+    let from = part_path(path, id);
     let moved = if is_new {
         fs::hard_link(&from, path).and_then(|()| fs::remove_file(&from))
     } else {
         fs::rename(&from, path)
     };
-    match moved.and_then(|()| File::open(folder_of(path))?.sync_all()) {
+    match moved.and_then(|()| File::open(parent_folder(path))?.sync_all()) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(Error::exists()),
-        outcome => outcome.map_err(failed),
+        outcome => outcome.map_err(store_error),
     }
 }
 
+/// Reads the part of `range` that the file has.
 fn read(path: &Path, range: Range<u64>, bytes_max: usize) -> Result<Found, Error> {
     let file = match File::open(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Found::Missing),
-        opened => opened.map_err(failed)?,
+        opened => opened.map_err(store_error)?,
     };
-    let len = file.metadata().map_err(failed)?.len().min(range.end).saturating_sub(range.start);
+    let len =
+        file.metadata().map_err(store_error)?.len().min(range.end).saturating_sub(range.start);
     if len > bytes_max as u64 {
         return Err(Error::too_large(bytes_max));
     }
     let mut bytes = vec![0; len as usize];
-    file.read_exact_at(&mut bytes, range.start).map_err(failed)?;
+    file.read_exact_at(&mut bytes, range.start).map_err(store_error)?;
     Ok(Found::Object(bytes.into()))
 }
 
@@ -135,36 +144,41 @@ fn list(path: &Path, folder: &str, start: &str) -> io::Result<Page> {
         let entry = entry?;
         let name = entry.file_name().into_string().ok().filter(|name| name.starts_with(start));
         let Some(name) = name else { continue };
-        let found = match fs::metadata(entry.path()) {
+        let metadata = match fs::metadata(entry.path()) {
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
-            found => found?,
+            metadata => metadata?,
         };
         let key = format!("{folder}{name}");
-        let modified = found.mtime().saturating_mul(1_000);
-        if found.is_dir() {
-            page.folders.push(key + "/")
+        let modified = metadata.mtime().saturating_mul(1_000);
+        if metadata.is_dir() {
+            page.folders.push(key + "/");
         } else {
-            page.objects.push(Object { key, size: found.len(), modified })
+            page.objects.push(Object { key, size: metadata.len(), modified });
         }
     }
     Ok(page)
 }
 
+/// Deletes the files of `keys`, the temporary files of their unfinished uploads, and the folders
+/// that become empty. Returns the keys that could not be deleted.
 fn delete(root: &Path, keys: Vec<String>) -> Vec<(String, Error)> {
     let mut left = Vec::new();
     let mut gone = BTreeSet::new();
     for key in keys {
-        let removed = path_of(root, &key).and_then(|path| match fs::remove_file(&path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(failed(error)),
+        let removed = key_path(root, &key).and_then(|path| match fs::remove_file(&path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(store_error(error)),
             _ => Ok(path),
         });
         match removed {
-            Ok(path) => drop(gone.insert(path)),
+            Ok(path) => {
+                gone.insert(path);
+            }
             Err(error) => left.push((key, error)),
         }
     }
+
     // The objects are gone, so errors from here on only waste space.
-    for folder in gone.iter().map(|path| folder_of(path)).collect::<BTreeSet<_>>() {
+    for folder in gone.iter().map(|path| parent_folder(path)).collect::<BTreeSet<_>>() {
         for path in fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()) {
             let is_unfinished = path.to_string_lossy().ends_with(UNFINISHED);
             if is_unfinished && gone.contains(&path.with_extension("").with_extension("")) {
@@ -187,7 +201,7 @@ impl Backend for Directory {
             let id = begin(path)?;
             let written = write(path, &id, &body, 0).and_then(|()| finish(path, &id, is_new));
             if written.is_err() {
-                let _ = fs::remove_file(unfinished(path, &id));
+                let _ = fs::remove_file(part_path(path, &id));
             }
             written.map(|()| Receipt::synced())
         })
@@ -203,13 +217,14 @@ impl Backend for Directory {
     }
 
     fn size<'a>(&'a self, key: &'a str) -> Attempt<'a, u64> {
-        self.attempt(key, |path| Ok(fs::metadata(path).map_err(failed)?.len()))
+        self.attempt(key, |path| Ok(fs::metadata(path).map_err(store_error)?.len()))
     }
 
     fn list<'a>(&'a self, prefix: &'a str, _: Option<&'a str>) -> Attempt<'a, Page> {
-        let (folder, start) = prefix.split_at(prefix.rfind('/').map_or(0, |at| at + 1));
-        let names = (folder.to_owned(), start.to_owned());
-        self.attempt(folder, move |path| list(path, &names.0, &names.1).map_err(failed))
+        let (folder, start) = prefix.split_at(prefix.rfind('/').map_or(0, |slash| slash + 1));
+        let folder_key = folder.to_owned();
+        let start = start.to_owned();
+        self.attempt(folder, move |path| list(path, &folder_key, &start).map_err(store_error))
     }
 
     fn delete<'a>(&'a self, keys: &'a [String]) -> Attempt<'a, Vec<(String, Error)>> {
@@ -222,7 +237,7 @@ impl Backend for Directory {
         self.attempt(key, begin)
     }
 
-    fn part<'a>(&'a self, upload: &'a Begun, body: Bytes) -> Attempt<'a, Receipt> {
+    fn part<'a>(&'a self, upload: &'a MultipartUpload, body: Bytes) -> Attempt<'a, Receipt> {
         let id = upload.id.clone();
         let position = upload.size;
         self.attempt(&upload.key, move |path| {
@@ -230,15 +245,15 @@ impl Backend for Directory {
         })
     }
 
-    fn complete<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()> {
+    fn complete<'a>(&'a self, upload: &'a MultipartUpload) -> Attempt<'a, ()> {
         let id = upload.id.clone();
         self.attempt(&upload.key, move |path| finish(path, &id, false))
     }
 
-    fn abort<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()> {
+    fn abort<'a>(&'a self, upload: &'a MultipartUpload) -> Attempt<'a, ()> {
         let id = upload.id.clone();
         self.attempt(&upload.key, move |path| {
-            fs::remove_file(unfinished(path, &id)).map_err(failed)
+            fs::remove_file(part_path(path, &id)).map_err(store_error)
         })
     }
 }

@@ -24,7 +24,7 @@ pub(super) const LIST_BYTES_MAX: usize = 8 << 20;
 /// The number of concurrent deletions in a store that deletes one object with each request.
 pub(super) const DELETIONS_AT_ONCE: usize = 16;
 /// The most characters of a store's own message that an error quotes.
-const LETTERS_MAX: usize = 600;
+const QUOTED_CHARS_MAX: usize = 600;
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// HTTP headers: pairs of a lower-case name and a value.
@@ -86,7 +86,7 @@ pub(super) fn quoted(text: &str, secrets: &[&str]) -> String {
     // A short secret is from a test, and would match ordinary words.
     let secrets = secrets.iter().filter(|secret| secret.len() >= 8);
     let text = secrets.fold(text.to_owned(), |text, secret| text.replace(secret, "[hidden]"));
-    text.chars().map(|one| if one.is_control() { ' ' } else { one }).take(LETTERS_MAX).collect()
+    text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(QUOTED_CHARS_MAX).collect()
 }
 
 pub(super) fn not_deleted() -> Error {
@@ -101,12 +101,16 @@ pub(super) fn content(
 ) -> Result<Bytes, Error> {
     let Range { start, end } = range.unwrap_or(0..u64::MAX);
     let is_part = answer.status == 206;
-    let sent = answer.header("content-range").filter(|_| is_part);
-    if sent.is_some_and(|sent| !sent.starts_with(&format!("bytes {start}-"))) {
+    if is_part
+        && answer
+            .header("content-range")
+            .is_some_and(|sent| !sent.starts_with(&format!("bytes {start}-")))
+    {
         return Err(Error::Damaged(
             "the store sent a different range than was requested".to_owned(),
         ));
     }
+
     let body = Bytes::from(answer.body);
     let within = |position: u64| position.min(body.len() as u64) as usize;
     let bytes = if is_part { body } else { body.slice(within(start)..within(end)) };
@@ -116,7 +120,8 @@ pub(super) fn content(
 /// Sends one request. An error names the server, but not the path, whose query may have a secret.
 pub(super) async fn send(
     endpoint: &Endpoint,
-    (method, path): (&str, &str),
+    method: &str,
+    path: &str,
     headers: &Headers,
     body: Option<Bytes>,
     answer_max: usize,
@@ -140,9 +145,14 @@ pub(super) async fn delete_each<'a, F: Future<Output = Result<(), Failure>>>(
 ) -> Result<Vec<(String, Error)>, Failure> {
     let requests: Vec<F> = keys.iter().map(|key| delete(key)).collect();
     let outcomes = together(requests).await;
-    let mut failures: Vec<_> =
-        keys.iter().zip(outcomes).filter_map(|(key, one)| Some((key, one.err()?))).collect();
-    let unavailable = failures.iter().filter(|(_, one)| matches!(one.error, Error::Unavailable(_)));
+    let mut failures: Vec<_> = keys
+        .iter()
+        .zip(outcomes)
+        .filter_map(|(key, outcome)| Some((key, outcome.err()?)))
+        .collect();
+
+    let unavailable =
+        failures.iter().filter(|(_, failure)| matches!(failure.error, Error::Unavailable(_)));
     if unavailable.count() == keys.len()
         && let Some((_, failure)) = failures.pop()
     {
@@ -160,6 +170,7 @@ pub(super) struct Server {
 }
 
 impl Server {
+    /// Fails if a token would be sent to `url` unencrypted.
     pub(super) fn new(url: Url, kind: &'static str, sends_token: bool) -> Result<Self, String> {
         if sends_token && !is_private(&url) {
             let origin = url.origin();

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::backend::{Attempt, Backend, Begun, Found, Object, Page};
+use super::backend::{Attempt, Backend, Found, MultipartUpload, Object, Page};
 use super::receipt::{Receipt, sha256};
 use super::{Error, RetryPolicy, Store};
 use vltava_protocol::clock::Clock;
@@ -45,6 +45,7 @@ pub struct Memory {
 
 struct Content {
     clock: Clock,
+    /// Each object's bytes, and when it was written.
     objects: BTreeMap<String, (Bytes, Millis)>,
     /// The parts of unfinished multipart uploads, by upload id.
     uploads: BTreeMap<String, Vec<Bytes>>,
@@ -106,7 +107,9 @@ impl Memory {
         let mut content = self.content.lock();
         match bytes {
             Some(bytes) => content.insert(key, bytes),
-            None => drop(content.objects.remove(key)),
+            None => {
+                content.objects.remove(key);
+            }
         }
     }
 
@@ -156,6 +159,7 @@ impl Memory {
                 let share = random.below(1_001) as f64 / 1_000.0;
                 tokio::time::sleep(faults.delay_max.mul_f64(share)).await;
             }
+
             let unavailable = |why: &str| Err(Error::Unavailable(why.to_owned()).into());
             if faults.is_away {
                 return unavailable("the store is unreachable");
@@ -168,6 +172,7 @@ impl Memory {
                 return misread
                     .map_or_else(|| unavailable("the response is not from the store"), Ok);
             }
+
             let outcome = work(&mut self.content.lock());
             if random.below(100) < usize::from(faults.lost_percent) {
                 return unavailable("the connection closed before the response");
@@ -183,11 +188,12 @@ impl Content {
         self.objects.insert(key.to_owned(), (bytes, self.clock.now()));
     }
 
+    /// One page of the listing of `prefix`, from the key `from` on.
     fn list(&self, prefix: &str, from: Option<&str>) -> Page {
         let mut page = Page::default();
         let later = self.objects.range(from.unwrap_or(prefix).to_owned()..);
         for (key, (bytes, modified)) in later.take_while(|(key, _)| key.starts_with(prefix)) {
-            let folder = key[prefix.len()..].find('/').map(|at| &key[..=prefix.len() + at]);
+            let folder = key[prefix.len()..].find('/').map(|slash| &key[..=prefix.len() + slash]);
             if folder.is_some() && folder == page.folders.last().map(String::as_str) {
                 continue;
             }
@@ -272,7 +278,7 @@ impl Backend for Memory {
         })
     }
 
-    fn part<'a>(&'a self, upload: &'a Begun, body: Bytes) -> Attempt<'a, Receipt> {
+    fn part<'a>(&'a self, upload: &'a MultipartUpload, body: Bytes) -> Attempt<'a, Receipt> {
         self.attempt_or(Some(Receipt::default()), move |content| {
             let parts = content.uploads.get_mut(&upload.id).ok_or_else(Error::missing)?;
             parts.truncate(upload.tags.len());
@@ -281,7 +287,7 @@ impl Backend for Memory {
         })
     }
 
-    fn complete<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()> {
+    fn complete<'a>(&'a self, upload: &'a MultipartUpload) -> Attempt<'a, ()> {
         self.attempt_or(Some(()), move |content| {
             let parts = content.uploads.remove(&upload.id).ok_or_else(Error::missing)?;
             content.insert(&upload.key, parts.concat().into());
@@ -289,7 +295,7 @@ impl Backend for Memory {
         })
     }
 
-    fn abort<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()> {
+    fn abort<'a>(&'a self, upload: &'a MultipartUpload) -> Attempt<'a, ()> {
         self.attempt(move |content| {
             content.uploads.remove(&upload.id);
             Ok(())

@@ -70,6 +70,8 @@ impl Receipt {
         hashing(body, move |body| receipt.proof(body)).await?
     }
 
+    /// Compares the checksums in the receipt with `body`: the SHA-256 if it has one, otherwise the
+    /// ETag as an MD5.
     fn proof(&self, body: &[u8]) -> Result<Proof, Error> {
         let Some(tag) = &self.tag else { return Ok(Proof::NeedsReading) };
         if let Some(named) = &self.sha256 {
@@ -79,13 +81,16 @@ impl Receipt {
                 Err(other_checksum())
             };
         }
+
         let md5 = hex(&Md5::digest(body));
-        Ok(match tag.trim_matches('"').eq_ignore_ascii_case(&md5) {
-            true => Proof::Complete,
-            false if self.is_encrypted => Proof::NeedsSize,
+        if tag.trim_matches('"').eq_ignore_ascii_case(&md5) {
+            Ok(Proof::Complete)
+        } else if self.is_encrypted {
+            Ok(Proof::NeedsSize)
+        } else {
             // An ETag mismatch proves nothing: some stores and web servers compute ETags differently.
-            false => Proof::NeedsReading,
-        })
+            Ok(Proof::NeedsReading)
+        }
     }
 }
 
@@ -118,6 +123,7 @@ pub(super) fn put<'a>(
         match receipt.compare(body).await? {
             Proof::Complete => Ok(()),
             Proof::NeedsSize => check_size(backend, key, size as u64).await,
+            // One byte more is asked for, which shows an object that is too long.
             Proof::NeedsReading => match read_back(backend, key, 0..size as u64 + 1).await? {
                 Some(stored) if stored != *body => {
                     Err(not_stored("the stored bytes differ from those sent").into())
@@ -147,7 +153,8 @@ pub(super) fn check_size<'a>(backend: &'a dyn Backend, key: &'a str, size: u64) 
 pub(super) fn check_range<'a>(
     backend: &'a dyn Backend,
     key: &'a str,
-    (range, hash): &'a (Range<u64>, Vec<u8>),
+    range: &'a Range<u64>,
+    hash: &'a [u8],
 ) -> Attempt<'a, ()> {
     Box::pin(async move {
         let Some(stored) = read_back(backend, key, range.clone()).await? else { return Ok(()) };

@@ -60,7 +60,9 @@ pub(super) struct Retrying {
 }
 
 impl Retrying {
-    /// Retries a request that transfers `bytes`, and returns the outcome of the last attempt.
+    /// Repeats `attempt` while the store is unavailable and time is left, and returns the outcome
+    /// of the last one. The request transfers `bytes`, which may lengthen the timeouts. `key` is
+    /// only for messages.
     pub(super) async fn repeat<'a, T>(
         &self,
         key: &str,
@@ -68,30 +70,35 @@ impl Retrying {
         attempt: &(dyn Fn() -> Attempt<'a, T> + Sync),
     ) -> Result<T, Error> {
         let retry_policy = &self.retry_policy;
-        let more =
+        let transfer_time =
             Duration::from_secs(if retry_policy.grows_with_size { bytes / RATE_MIN } else { 0 });
-        let end = Instant::now() + retry_policy.total + more;
+        let deadline = Instant::now() + retry_policy.total + transfer_time;
+
         let mut tries = 0;
         let mut unanswered = 0;
         loop {
             tries += 1;
             self.requests.fetch_add(1, Ordering::Relaxed);
-            let until = end.min(Instant::now() + retry_policy.attempt + more);
-            let Failure { error, pause } = match timeout_at(until, attempt()).await {
+            let attempt_deadline =
+                deadline.min(Instant::now() + retry_policy.attempt + transfer_time);
+            let Failure { error, pause } = match timeout_at(attempt_deadline, attempt()).await {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(failure)) => failure,
                 Err(_) => {
                     Error::Unavailable("the request to the store timed out".to_owned()).into()
                 }
             };
+
+            // The store may ask for a longer pause than the backoff.
             let pause =
                 retry_policy.pause(tries).max(pause.unwrap_or_default().min(retry_policy.total));
             unanswered += u32::from(!self.backend.has_answered());
             let is_hopeless = unanswered >= retry_policy.first_tries;
-            let is_late = Instant::now() + pause >= end;
+            let is_late = Instant::now() + pause >= deadline;
             if !matches!(error, Error::Unavailable(_)) || is_hopeless || is_late {
                 return Err(error);
             }
+
             if let Some(tell) = retry_policy.tell
                 && tries == TRY_TO_TELL
             {

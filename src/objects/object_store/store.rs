@@ -79,13 +79,13 @@ impl Store {
         retry_policy: RetryPolicy,
     ) -> Result<Self, String> {
         match url.split_once("://").unwrap_or_default() {
-            ("s3", place) => Self::s3(&s3::Settings::of_tools(place)?, variables, retry_policy),
+            ("s3", place) => Self::s3(&s3::Settings::for_tools(place)?, variables, retry_policy),
             ("az", place) => {
-                let settings = azure::Settings::of_tools(place, &variables)?;
+                let settings = azure::Settings::for_tools(place, &variables)?;
                 Ok(Self::new(Azure::new(&settings, &variables)?, retry_policy))
             }
             ("gs", place) => {
-                let settings = gcs::Settings::of_tools(place, &variables)?;
+                let settings = gcs::Settings::for_tools(place, &variables)?;
                 Ok(Self::new(Gcs::new(&settings, &variables)?, retry_policy))
             }
             // The rest of the URL is not shown: it may have a password or a SAS token.
@@ -129,7 +129,7 @@ impl Store {
         }
         // After a lost response, the retry finds the object that the first attempt wrote.
         match self.find(key, Some(0..body.len() as u64 + 1), body.len() + 1).await? {
-            Found::Object(there) if there == body => Ok(()),
+            Found::Object(stored) if stored == body => Ok(()),
             _ => outcome,
         }
     }
@@ -177,6 +177,8 @@ impl Store {
     /// The objects and folders whose keys begin with `prefix` and have no further slash.
     pub(crate) async fn list(&self, prefix: &str) -> Result<Page, Error> {
         let page = self.list_as(prefix, prefix).await?;
+
+        // Some stores drop the slashes in front of keys, and then list nothing under such a prefix.
         let bare = prefix.trim_start_matches('/');
         let is_empty = page.objects.is_empty() && page.folders.is_empty();
         if is_empty && bare != prefix && self.drops_slashes(bare).await? {
@@ -203,22 +205,27 @@ impl Store {
 
     /// Lists all pages for the prefix `asked`, and makes the returned keys begin with `prefix`.
     async fn list_as(&self, asked: &str, prefix: &str) -> Result<Page, Error> {
-        let mut all = Page::default();
+        let mut listing = Page::default();
         for _ in 0..PAGES_MAX {
-            let from = all.next.take();
+            let from = listing.next.take();
             let mut page =
                 self.0.repeat(prefix, 0, &|| self.0.backend.list(asked, from.as_deref())).await?;
-            let keys = page.objects.iter_mut().map(|object| &mut object.key);
-            keys.chain(&mut page.folders).try_for_each(|key| restore_prefix(key, prefix))?;
-            all.objects.extend(page.objects);
-            all.folders.extend(page.folders);
-            if page.next.is_none() {
-                return Ok(all);
+            for object in &mut page.objects {
+                restore_prefix(&mut object.key, prefix)?;
             }
-            if page.next == from || all.objects.len() + all.folders.len() > ENTRIES_MAX {
+            for folder in &mut page.folders {
+                restore_prefix(folder, prefix)?;
+            }
+            listing.objects.extend(page.objects);
+            listing.folders.extend(page.folders);
+
+            if page.next.is_none() {
+                return Ok(listing);
+            }
+            if page.next == from || listing.objects.len() + listing.folders.len() > ENTRIES_MAX {
                 break;
             }
-            all.next = page.next;
+            listing.next = page.next;
         }
         Err(Error::Damaged("the listing of objects does not end".to_owned()))
     }
@@ -228,37 +235,42 @@ impl Store {
         self.0.repeat(folder, 0, &|| self.0.backend.remove_folder(folder)).await
     }
 
-    /// Deletes objects, and returns those that are left. A missing one counts as deleted.
+    /// Deletes objects, and returns those that are left, each with its error. A missing object
+    /// counts as deleted.
+    ///
+    /// The keys go in batches. Those that a busy store has failed to delete are tried again in
+    /// later rounds.
     pub async fn delete(&self, mut keys: Vec<String>) -> BTreeMap<String, Error> {
         let mut left = BTreeMap::new();
         for round in 1..=DELETION_ROUNDS {
             let mut rest = keys.as_slice();
-            let mut again = Vec::new();
+            let mut to_retry = Vec::new();
             while let Some(first) = rest.first() {
-                let (some, later) = rest.split_at(rest.len().min(self.0.backend.deletions_max()));
-                let failed = match self.0.repeat(first, 0, &|| self.0.backend.delete(some)).await {
+                let (batch, later) = rest.split_at(rest.len().min(self.0.backend.deletions_max()));
+                let failed = match self.0.repeat(first, 0, &|| self.0.backend.delete(batch)).await {
                     Ok(failed) => failed,
                     // The store is unavailable, so give up: each further request would time out too.
                     Err(error @ Error::Unavailable(_)) => {
-                        again.extend_from_slice(rest);
-                        left.extend(again.into_iter().map(|key| (key, error.clone())));
+                        to_retry.extend_from_slice(rest);
+                        left.extend(to_retry.into_iter().map(|key| (key, error.clone())));
                         return left;
                     }
-                    Err(error) => some.iter().map(|key| (key.clone(), error.clone())).collect(),
+                    Err(error) => batch.iter().map(|key| (key.clone(), error.clone())).collect(),
                 };
                 for (key, error) in failed {
                     if matches!(error, Error::Unavailable(_)) && round < DELETION_ROUNDS {
-                        again.push(key);
+                        to_retry.push(key);
                     } else {
                         left.insert(key, error);
                     }
                 }
                 rest = later;
             }
-            if again.is_empty() {
+
+            if to_retry.is_empty() {
                 break;
             }
-            keys = again;
+            keys = to_retry;
             tokio::time::sleep(self.0.retry_policy.pause(round)).await;
         }
         left

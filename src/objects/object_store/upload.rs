@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::backend::{Attempt, Backend, Begun, Failure};
+use super::backend::{Attempt, Backend, Failure, MultipartUpload};
 use super::receipt::{self, Proof};
 use super::{Error, Store};
 
@@ -15,7 +15,7 @@ pub struct Upload {
     key: String,
     part_bytes: usize,
     buffer: Vec<u8>,
-    begun: Option<Begun>,
+    begun: Option<MultipartUpload>,
     /// The uploaded parts that the store's response did not verify, with their SHA-256. Read back at the end.
     unproven: Vec<(Range<u64>, Vec<u8>)>,
 }
@@ -34,14 +34,16 @@ impl Upload {
             if self.buffer.len() == self.part_bytes {
                 self.send_part(false).await?;
             }
-            let (some, rest) = bytes.split_at(bytes.len().min(self.part_bytes - self.buffer.len()));
-            self.buffer.reserve_exact(some.len());
-            self.buffer.extend_from_slice(some);
+            let (fitting, rest) =
+                bytes.split_at(bytes.len().min(self.part_bytes - self.buffer.len()));
+            self.buffer.reserve_exact(fitting.len());
+            self.buffer.extend_from_slice(fitting);
             bytes = rest;
         }
         Ok(())
     }
 
+    /// Uploads the buffer as the next part. The first part begins the multipart upload.
     async fn send_part(&mut self, is_last: bool) -> Result<(), Error> {
         let store = &self.store.0;
         let key = self.key.as_str();
@@ -49,11 +51,16 @@ impl Upload {
             Some(begun) => begun,
             none => {
                 let id = store.repeat(key, 0, &|| store.backend.begin(key)).await?;
-                let key = key.to_owned();
-                let tags = Vec::new();
-                none.insert(Begun { key, id, tags, size: 0, is_ending: false })
+                none.insert(MultipartUpload {
+                    key: key.to_owned(),
+                    id,
+                    tags: Vec::new(),
+                    size: 0,
+                    is_ending: false,
+                })
             }
         };
+
         begun.is_ending = is_last;
         let body = Bytes::from(std::mem::take(&mut self.buffer));
         let so_far = &*begun;
@@ -64,6 +71,7 @@ impl Upload {
             let hash = receipt::hashing(&body, receipt::sha256).await?;
             self.unproven.push((begun.size..begun.size + size, hash));
         }
+
         begun.tags.push(tag);
         begun.size += size;
         // Reuse the buffer for the upload's next part: its pages are already mapped.
@@ -82,15 +90,16 @@ impl Upload {
             let size = body.len() as u64;
             return self.store.put(&self.key, body).await.map(|()| size);
         };
+
         let store = &self.store.0;
         let size = begun.size;
         // A store may copy the parts to join them. That is faster than a transfer, so the timeout counts a fraction of
         // the size.
         store.repeat(&self.key, size / 64, &|| complete(&*store.backend, begun)).await?;
         self.begun = None;
-        for part in &self.unproven {
-            let attempt = || receipt::check_range(&*store.backend, &self.key, part);
-            store.repeat(&self.key, part.0.end - part.0.start, &attempt).await?;
+        for (range, hash) in &self.unproven {
+            let attempt = || receipt::check_range(&*store.backend, &self.key, range, hash);
+            store.repeat(&self.key, range.end - range.start, &attempt).await?;
         }
         Ok(size)
     }
@@ -99,23 +108,21 @@ impl Upload {
 /// One attempt to upload the next part of a multipart upload. Returns its ETag.
 fn part<'a>(
     backend: &'a dyn Backend,
-    begun: &'a Begun,
+    begun: &'a MultipartUpload,
     body: &'a Bytes,
 ) -> Attempt<'a, (String, Proof)> {
     Box::pin(async move {
         let receipt = backend.part(begun, body.clone()).await?;
         let proof = receipt.compare(body).await?;
-        Ok((
-            receipt
-                .tag
-                .ok_or_else(|| receipt::not_stored("the store returned no ETag for a part"))?,
-            proof,
-        ))
+        let tag = receipt
+            .tag
+            .ok_or_else(|| receipt::not_stored("the store returned no ETag for a part"))?;
+        Ok((tag, proof))
     })
 }
 
 /// One attempt to complete the multipart upload, and to confirm the object.
-fn complete<'a>(backend: &'a dyn Backend, begun: &'a Begun) -> Attempt<'a, ()> {
+fn complete<'a>(backend: &'a dyn Backend, begun: &'a MultipartUpload) -> Attempt<'a, ()> {
     Box::pin(async move {
         match backend.complete(begun).await {
             // An earlier attempt may have ended the upload, and lost its answer.

@@ -18,7 +18,7 @@ pub(super) fn elements<'a>(
     })
 }
 
-/// The text of the first element of a name.
+/// The text of the first element of a name, with its entities decoded.
 pub(super) fn text(xml: &str, name: &str) -> Option<String> {
     let mut parts = elements(xml, name).next()?.split('&');
     let mut text = parts.next()?.to_owned();
@@ -31,6 +31,7 @@ pub(super) fn text(xml: &str, name: &str) -> Option<String> {
     Some(text)
 }
 
+/// The character that the entity `&name;` stands for.
 fn entity(name: &str) -> Option<char> {
     match name {
         "amp" => Some('&'),
@@ -47,11 +48,11 @@ fn entity(name: &str) -> Option<char> {
 
 /// The time in the first element of a name, such as `2026-08-01T12:34:56.000Z`, to the second.
 pub(super) fn time(xml: &str, name: &str) -> Option<Millis> {
-    time_in(elements(xml, name).next()?)
+    parse_time(elements(xml, name).next()?)
 }
 
 /// Parses the first digits in `text` as a time, from the year down to the second.
-pub(super) fn time_in(text: &str) -> Option<Millis> {
+pub(super) fn parse_time(text: &str) -> Option<Millis> {
     let digits = text.bytes().filter(u8::is_ascii_digit);
     let content: Vec<u8> = digits.take(14).chain([b'Z']).collect();
     let element = Element { tag: der::GENERALIZED_TIME, content: &content, whole: &content };

@@ -26,13 +26,17 @@ const WRITTEN_BEHIND: usize = 8;
 /// The free space that the cache leaves to others: a tenth of the file system, and at most this.
 const SPARED_MAX: u64 = 10 << 30;
 
+/// An entry of the cache that is in a file.
 #[derive(Clone)]
 pub(super) struct Stored {
+    /// The number in the file's name.
     number: u64,
     len: u64,
+    /// One checksum for each [`BLOCK_BYTES`].
     checksums: Arc<[u32]>,
 }
 
+/// The directory of the cache's files.
 pub(super) struct Disk {
     files: Arc<dyn Files>,
     dir: PathBuf,
@@ -78,6 +82,7 @@ impl Disk {
         }
     }
 
+    /// Writes the file `number`. A failed write leaves no file behind.
     pub(super) fn write(&self, number: u64, bytes: &[u8]) -> io::Result<Stored> {
         self.files.create_dir(&self.dir)?;
         self.check_room(bytes.len() as u64)?;
@@ -106,23 +111,25 @@ impl Disk {
         }
     }
 
-    /// Reads a byte range of a cache file, or all of it.
+    /// Reads a byte range of a cache file, or all of it, and checks the blocks that it touches.
     pub(super) fn read(&self, stored: &Stored, range: Option<Range<u64>>) -> io::Result<Bytes> {
         let range = range.unwrap_or(0..stored.len);
         let start = range.start - range.start % BLOCK_BYTES;
         let end = range.end.next_multiple_of(BLOCK_BYTES).min(stored.len);
+
         let file = self.files.open(&self.path(stored.number))?;
         let mut bytes = vec![0; (end - start) as usize];
         // Disables the kernel's read-ahead: those pages would be dropped unread.
         advise(&*file, Advice::Random);
         read_exact_at(&*file, &mut bytes, start)?;
         advise(&*file, Advice::DontNeed);
+
         let expected = &stored.checksums[(start / BLOCK_BYTES) as usize..];
-        if bytes
+        let is_damaged = bytes
             .chunks(BLOCK_BYTES as usize)
             .zip(expected)
-            .any(|(block, sum)| checksum(block) != *sum)
-        {
+            .any(|(block, sum)| checksum(block) != *sum);
+        if is_damaged {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 "a cache file does not match its checksum",

@@ -9,8 +9,9 @@ use vltava_protocol::types::Millis;
 struct Entry<V> {
     value: V,
     bytes: u64,
-    /// The sequence number and the time of the entry's last use.
-    used: (u64, Millis),
+    /// The sequence number of the entry's last use.
+    use_number: u64,
+    used_at: Millis,
 }
 
 pub(super) struct Lru<V> {
@@ -41,7 +42,9 @@ impl<V> Lru<V> {
     pub(super) fn get(&mut self, key: &Key, now: Millis) -> Option<&V> {
         let entry = self.entries.get_mut(key)?;
         self.uses += 1;
-        self.order.remove(&std::mem::replace(&mut entry.used, (self.uses, now)).0);
+        self.order.remove(&entry.use_number);
+        entry.use_number = self.uses;
+        entry.used_at = now;
         self.order.insert(self.uses, *key);
         Some(&entry.value)
     }
@@ -52,13 +55,13 @@ impl<V> Lru<V> {
         self.uses += 1;
         self.bytes += bytes;
         self.order.insert(self.uses, key);
-        self.entries.insert(key, Entry { value, bytes, used: (self.uses, now) });
+        self.entries.insert(key, Entry { value, bytes, use_number: self.uses, used_at: now });
         old
     }
 
     pub(super) fn remove(&mut self, key: &Key) -> Option<V> {
         let entry = self.entries.remove(key)?;
-        self.order.remove(&entry.used.0);
+        self.order.remove(&entry.use_number);
         self.bytes -= entry.bytes;
         Some(entry.value)
     }
@@ -77,7 +80,7 @@ impl<V> Lru<V> {
     pub(super) fn shrink(&mut self, bytes_max: u64, since: Millis) -> Vec<V> {
         let mut removed = Vec::new();
         while let Some(key) = self.order.values().next().copied() {
-            if self.bytes <= bytes_max && self.entries[&key].used.1 >= since {
+            if self.bytes <= bytes_max && self.entries[&key].used_at >= since {
                 break;
             }
             removed.extend(self.remove(&key));

@@ -89,15 +89,16 @@ pub(super) enum Item {
     },
 }
 
+/// The key of a cache entry. The entries of one remote segment sort next to each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
-    copy: (Uuid, TopicId, PartitionId, Offset),
+    segment: (Uuid, TopicId, PartitionId, Offset),
     item: Item,
 }
 
 impl Key {
     pub(super) const fn new(key: &SegmentKey, item: Item) -> Self {
-        Self { copy: (key.id, key.topic_id, key.partition, key.start_offset), item }
+        Self { segment: (key.id, key.topic_id, key.partition, key.start_offset), item }
     }
 
     /// The index of the in-memory LRU cache for this kind of item.
@@ -114,6 +115,7 @@ impl Key {
     }
 }
 
+/// The content of a cache entry.
 #[derive(Clone)]
 pub(super) enum Value {
     Manifest(Arc<Manifest>),
@@ -131,6 +133,7 @@ pub(super) struct Download {
 
 /// Makes the download of an entry that the cache lacks.
 type Source<'a> = &'a (dyn Fn() -> Download + Sync);
+/// The result of a download; `None` while it runs.
 type Outcome = Option<Result<Value, Error>>;
 
 /// A read that has begun.
@@ -141,6 +144,7 @@ pub(super) struct Reading {
     place: Place,
 }
 
+/// Where a read gets its entry from.
 enum Place {
     Memory(Value),
     Disk(Stored),
@@ -153,6 +157,7 @@ enum Place {
 struct State {
     /// The LRU caches of pieces, indexes and manifests.
     memory: [Lru<Value>; 3],
+    /// The entries on the disk.
     files: Lru<Stored>,
     /// The pieces that were read ahead, and that no reader has asked for yet.
     ahead: Lru<()>,
@@ -162,9 +167,11 @@ struct State {
     writing: BTreeMap<Key, u64>,
     /// The size of the entries being written, including those that were forgotten meanwhile.
     writing_bytes: u64,
+    /// The number of the latest download.
     numbers: u64,
     /// The disk has failed, and is not used until this time.
     resting_until: Option<Millis>,
+    /// Whether the task that removes old entries is running.
     has_janitor: bool,
     counts: Statistics,
 }
@@ -175,20 +182,22 @@ pub(super) struct Cache {
     disk: Option<Disk>,
     clock: Clock,
     worker: Worker,
+    /// The memory budgets of downloads, in MiB: see [`LANE_MIB`].
     lanes: [Semaphore; 2],
     prefetches: Arc<Semaphore>,
     state: Mutex<State>,
 }
 
 /// A guard for a registered download. Unregisters it however its task ends.
-struct Running {
+struct DownloadGuard {
     cache: Arc<Cache>,
     key: Key,
     number: u64,
+    /// Whether the download has its permit, and so counts as running.
     has_turn: bool,
 }
 
-impl Drop for Running {
+impl Drop for DownloadGuard {
     fn drop(&mut self) {
         let mut state = self.cache.state.lock();
         state.end_download(&self.key, self.number);
@@ -203,7 +212,7 @@ impl Drop for Running {
 impl State {
     /// Unregisters a download; false if its entry was invalidated meanwhile.
     fn end_download(&mut self, key: &Key, number: u64) -> bool {
-        let is_listed = self.downloads.get(key).is_some_and(|listed| listed.0 == number);
+        let is_listed = self.downloads.get(key).is_some_and(|(listed, _)| *listed == number);
         is_listed && self.downloads.remove(key).is_some()
     }
 
@@ -216,7 +225,7 @@ impl State {
     }
 
     /// Registers a new download. The caller starts it after releasing the cache's lock.
-    fn list_download(&mut self, key: Key) -> (u64, watch::Sender<Outcome>) {
+    fn register_download(&mut self, key: Key) -> (u64, watch::Sender<Outcome>) {
         let (sender, receiver) = watch::channel(None);
         self.numbers += 1;
         self.counts.downloads_waiting += 1;
@@ -229,9 +238,12 @@ impl Cache {
     pub(super) fn new(limits: &Limits, dependencies: Dependencies, worker: Worker) -> Arc<Self> {
         let Dependencies { files, cache_dir, clock, .. } = dependencies;
         let dir = cache_dir.map(|usual| limits.dir.clone().unwrap_or(usual));
+        // Opening removes the files of earlier processes, also if the disk cache is switched off
+        // now.
+        let disk = dir.map(|dir| Disk::open(files, dir));
         Arc::new(Self {
             limits: limits.clone(),
-            disk: dir.map(|dir| Disk::open(files, dir)).filter(|_| limits.disk > 0),
+            disk: if limits.disk > 0 { disk } else { None },
             clock,
             worker,
             lanes: LANE_MIB.map(|shares| Semaphore::new(shares as usize)),
@@ -246,15 +258,18 @@ impl Cache {
         Statistics { memory_bytes, disk_bytes: state.files.bytes(), ..state.counts }
     }
 
-    /// Finds an entry, and starts its download if there is none.
+    /// Begins a read: finds the entry, and starts its download if there is none.
     pub(super) fn begin(
         self: &Arc<Self>,
         key: Key,
         range: Option<Range<u64>>,
         source: Source<'_>,
     ) -> Reading {
-        let (mut guard, now) = (self.state.lock(), self.clock.monotonic());
-        let (state, mut new) = (&mut *guard, None);
+        let mut guard = self.state.lock();
+        let now = self.clock.monotonic();
+        let state = &mut *guard;
+
+        let mut new_download = None;
         // A hit in memory also marks the entry's disk cache file as recently used.
         let stored = state.files.get(&key, now).cloned();
         let place = if let Some(value) = state.memory[key.lru()].get(&key, now) {
@@ -264,18 +279,24 @@ impl Cache {
         } else if let Some((_, outcome)) = state.downloads.get(&key) {
             Place::Download(outcome.clone())
         } else if state.download_count() < DOWNLOADS_MAX {
-            Place::Download(new.insert(state.list_download(key)).1.subscribe())
+            let (number, sender) = state.register_download(key);
+            let outcome = sender.subscribe();
+            new_download = Some((number, sender));
+            Place::Download(outcome)
         } else {
             Place::Nowhere
         };
-        match place {
-            _ if !key.is_piece() => {}
-            Place::Memory(_) | Place::Disk(_) => state.counts.hits += 1,
-            Place::Download(_) | Place::Nowhere => state.counts.misses += 1,
+
+        if key.is_piece() {
+            match place {
+                Place::Memory(_) | Place::Disk(_) => state.counts.hits += 1,
+                Place::Download(_) | Place::Nowhere => state.counts.misses += 1,
+            }
         }
         drop(guard);
-        if let Some(listed) = new {
-            self.start(key, listed, source());
+
+        if let Some((number, sender)) = new_download {
+            self.start(key, number, sender, source());
         }
         Reading { key, range, place }
     }
@@ -303,6 +324,7 @@ impl Cache {
         }
     }
 
+    /// Completes a read: waits for the disk or for the download, and cuts out the wanted range.
     async fn value(
         self: &Arc<Self>,
         mut reading: Reading,
@@ -314,7 +336,8 @@ impl Cache {
             let range = reading.range.clone();
             match reading.place {
                 Place::Memory(value) => break value,
-                // A file that cannot be read is removed from the LRU cache.
+                // A file that cannot be read is removed from the LRU cache, so the next round finds
+                // the entry elsewhere or downloads it.
                 Place::Disk(stored) => match self.read_file(key, stored, range.clone()).await {
                     Some(bytes) => return Ok(Value::Bytes(bytes)),
                     None => reading = self.begin(key, range, source),
@@ -330,6 +353,7 @@ impl Cache {
                 }
             }
         };
+
         Ok(match (whole, reading.range) {
             (Value::Bytes(bytes), Some(range)) => {
                 Value::Bytes(bytes.slice(range.start as usize..range.end as usize))
@@ -347,10 +371,12 @@ impl Cache {
     /// Starts the download of a piece that nobody has asked for yet, unless it is there. False if there is no room.
     pub(super) fn fetch_ahead(self: &Arc<Self>, key: Key, source: Source<'_>) -> bool {
         let Item::Piece { start, end } = key.item else { return false };
-        let (mut state, now) = (self.state.lock(), self.clock.monotonic());
+        let mut state = self.state.lock();
+        let now = self.clock.monotonic();
         if state.has(&key) {
             return true;
         }
+
         // Caps read-ahead at a third of the cache: more would evict data before its readers reach it.
         let disk =
             if self.disk.is_some() && state.resting_until.is_none() { self.limits.disk } else { 0 };
@@ -360,27 +386,34 @@ impl Cache {
         if state.download_count() >= DOWNLOADS_AHEAD_MAX || state.ahead.bytes() + bytes > room {
             return false;
         }
+
         state.ahead.insert(key, (), bytes, now);
-        let listed = state.list_download(key);
+        let (number, sender) = state.register_download(key);
         drop(state);
-        self.start(key, listed, source());
+        self.start(key, number, sender, source());
         true
     }
 
     /// A permit to prefetch the beginning of a remote segment; none if many prefetches run, or one for this segment.
     pub(super) fn turn_to_prefetch(&self, key: &SegmentKey) -> Option<OwnedSemaphorePermit> {
         let is_begun = self.state.lock().downloads.contains_key(&Key::new(key, Item::Manifest));
-        let turn = self.prefetches.clone().try_acquire_owned().ok();
-        turn.filter(|_| !is_begun && self.limits.read_ahead > 0)
+        let permit = self.prefetches.clone().try_acquire_owned().ok()?;
+        if is_begun || self.limits.read_ahead == 0 {
+            return None;
+        }
+        Some(permit)
     }
 
+    /// Runs a registered download in a task of its own, once its share of the memory budget is
+    /// free. Then caches the result, and sends it to the readers.
     fn start(
         self: &Arc<Self>,
         key: Key,
-        (number, sender): (u64, watch::Sender<Outcome>),
+        number: u64,
+        sender: watch::Sender<Outcome>,
         download: Download,
     ) {
-        let mut running = Running { cache: self.clone(), key, number, has_turn: false };
+        let mut running = DownloadGuard { cache: self.clone(), key, number, has_turn: false };
         self.worker.spawn(async move {
             let cache = running.cache.clone();
             let lane = usize::from(!key.is_piece());
@@ -396,6 +429,7 @@ impl Cache {
                     "timed out waiting for other downloads to finish".to_owned(),
                 )),
             };
+
             cache.finish(key, number, outcome.as_ref().ok());
             drop(running);
             vltava_runtime::wake_order::in_order(|| sender.send_replace(Some(outcome)));
@@ -406,19 +440,24 @@ impl Cache {
     fn finish(self: &Arc<Self>, key: Key, number: u64, value: Option<&Value>) {
         let mut state = self.state.lock();
         let is_wanted = state.end_download(&key, number);
-        let Some(value) = value.filter(|_| is_wanted) else {
-            state.ahead.remove(&key);
-            return;
+        let value = match value {
+            Some(value) if is_wanted => value,
+            _ => {
+                state.ahead.remove(&key);
+                return;
+            }
         };
-        let pushed_out = self.keep(&mut state, key, value.clone());
+
+        let evicted = self.keep(&mut state, key, value.clone());
         let write = match value {
-            Value::Bytes(bytes) => self.plan_write(&mut state, (key, number), bytes),
+            Value::Bytes(bytes) => self.plan_write(&mut state, key, number, bytes),
             Value::Manifest(_) | Value::Absent => None,
         };
         let needs_janitor = !std::mem::replace(&mut state.has_janitor, true);
         drop(state);
+
         // Drops the evicted entries outside the lock, because freeing large buffers takes time.
-        drop(pushed_out);
+        drop(evicted);
         if let Some(write) = write {
             self.worker.spawn(self.clone().write_file(write));
         }
@@ -437,9 +476,9 @@ impl Cache {
         let Limits { memory, indexes, manifests, .. } = self.limits;
         let limit = [memory, indexes, manifests.saturating_mul(ENTRY_BYTES_MIN)][key.lru()];
         let lru = &mut state.memory[key.lru()];
-        let pushed_out = lru.shrink(limit.saturating_sub(bytes), Millis::MIN);
+        let evicted = lru.shrink(limit.saturating_sub(bytes), Millis::MIN);
         lru.insert(key, value, bytes, self.clock.monotonic());
-        pushed_out
+        evicted
     }
 
     /// Drops the pieces of a remote segment that overlap `range`, and its other entries.
@@ -450,6 +489,7 @@ impl Cache {
             Item::Piece { start, end } => start < range.end && range.start < end,
             Item::Manifest | Item::Index(_) => true,
         };
+
         let mut state = self.state.lock();
         for lru in &mut state.memory {
             lru.remove_among(keys.clone(), &unwanted);
@@ -463,7 +503,7 @@ impl Cache {
     }
 }
 
-impl Running {
+impl DownloadGuard {
     fn take_turn(&mut self) {
         let counts = &mut self.cache.state.lock().counts;
         counts.downloads_waiting -= 1;

@@ -21,10 +21,11 @@ const WRITING_BYTES_MAX: u64 = 64 << 20;
 const FILES_MAX: u64 = 100_000;
 /// The longest wait of a reader for the disk cache. Beyond that, the object store is faster.
 const READ_MAX: Duration = Duration::from_secs(3);
+/// How long the disk is not used after an error.
 const REST_MS: Millis = 60_000;
 /// How long downloaded segment data stays in memory after its last use, if there is a disk cache.
 const IN_MEMORY_MS: Millis = 30_000;
-const ROUND: Duration = Duration::from_secs(10);
+const JANITOR_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A planned write to the disk cache, for which space is available.
 pub(super) struct Write {
@@ -32,7 +33,7 @@ pub(super) struct Write {
     number: u64,
     bytes: Bytes,
     /// The files that must be evicted first.
-    pushed_out: Vec<Stored>,
+    evicted: Vec<Stored>,
 }
 
 impl Cache {
@@ -55,7 +56,8 @@ impl Cache {
     pub(super) fn plan_write(
         &self,
         state: &mut State,
-        (key, number): (Key, u64),
+        key: Key,
+        number: u64,
         bytes: &Bytes,
     ) -> Option<Write> {
         self.disk.as_ref()?;
@@ -65,32 +67,34 @@ impl Cache {
         if state.resting_until.is_some() || state.writing_bytes >= WRITING_BYTES_MAX {
             return None;
         }
+
         state.writing.insert(key, number);
         state.writing_bytes += weight;
-        let pushed_out = state.files.shrink(room, Millis::MIN);
-        Some(Write { key, number, bytes: bytes.clone(), pushed_out })
+        let evicted = state.files.shrink(room, Millis::MIN);
+        Some(Write { key, number, bytes: bytes.clone(), evicted })
     }
 
+    /// Carries out a planned write. The file is removed again if its entry was forgotten meanwhile.
     pub(super) async fn write_file(self: Arc<Self>, write: Write) {
-        let Write { key, number, bytes, pushed_out } = write;
+        let Write { key, number, bytes, evicted } = write;
         let weight = self.weight(&bytes);
         let written = self.clone().on_disk(move |disk| {
-            disk.remove(&pushed_out);
+            disk.remove(&evicted);
             disk.write(number, &bytes)
         });
         let written = written.await;
+
         let mut state = self.state.lock();
         state.writing_bytes -= weight;
         let is_wanted =
             state.writing.get(&key) == Some(&number) && state.writing.remove(&key).is_some();
         let unwanted = match written {
-            Ok(stored) if is_wanted => state
-                .files
-                .insert(key, stored, weight, self.clock.monotonic())
-                .into_iter()
-                .collect(),
+            Ok(stored) if is_wanted => {
+                let replaced = state.files.insert(key, stored, weight, self.clock.monotonic());
+                Vec::from_iter(replaced)
+            }
             Ok(stored) => vec![stored],
-            Err(error) => self.rest(&mut state, &error),
+            Err(error) => self.suspend_disk(&mut state, &error),
         };
         drop(state);
         self.remove_files(unwanted);
@@ -105,6 +109,7 @@ impl Cache {
     ) -> Option<Bytes> {
         let reading = self.clone().on_disk(move |disk| disk.read(&stored, range));
         let read = timeout(READ_MAX, reading).await;
+
         let mut state = self.state.lock();
         let unwanted = match read.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
             Ok(bytes) => {
@@ -118,7 +123,7 @@ impl Cache {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 state.files.remove(&key).into_iter().collect()
             }
-            Err(error) => self.rest(&mut state, &error),
+            Err(error) => self.suspend_disk(&mut state, &error),
         };
         drop(state);
         self.remove_files(unwanted);
@@ -126,10 +131,10 @@ impl Cache {
     }
 
     /// Stops using the disk cache for a while after `error`, and returns all its files for removal.
-    fn rest(&self, state: &mut State, error: &io::Error) -> Vec<Stored> {
+    fn suspend_disk(&self, state: &mut State, error: &io::Error) -> Vec<Stored> {
         state.counts.disk_errors += 1;
         let was_resting = state.resting_until.replace(self.clock.monotonic() + REST_MS).is_some();
-        if let (Some(disk), false) = (&self.disk, was_resting) {
+        if !was_resting && let Some(disk) = &self.disk {
             tracing::warn!(
                 "the disk cache of remote records in {} failed: emptying it, and not using it for a minute: {error}",
                 disk.place()
@@ -150,30 +155,37 @@ impl Cache {
 
     /// Removes the entries that nobody has used for long. False if nothing is left, and the janitor ends.
     fn expire(self: &Arc<Self>) -> bool {
-        let (mut state, now) = (self.state.lock(), self.clock.monotonic());
+        let mut state = self.state.lock();
+        let now = self.clock.monotonic();
         let since = now.saturating_sub(self.limits.retention_ms);
         let has_disk = self.disk.is_some() && state.resting_until.is_none();
         let pieces_since = if has_disk { since.max(now - IN_MEMORY_MS) } else { since };
-        let shelves = state.memory.iter_mut().zip([pieces_since, since, since]);
-        let values: Vec<_> = shelves.map(|(lru, since)| lru.shrink(u64::MAX, since)).collect();
+
+        let values: Vec<_> = state
+            .memory
+            .iter_mut()
+            .zip([pieces_since, since, since])
+            .map(|(lru, since)| lru.shrink(u64::MAX, since))
+            .collect();
         let files = state.files.shrink(u64::MAX, since);
         let in_memory = state.memory.iter().any(|lru| lru.bytes() > 0);
         let goes_on = in_memory || state.files.bytes() + state.writing_bytes > 0;
         state.has_janitor = goes_on;
         drop(state);
+
         drop(values);
         self.remove_files(files);
         goes_on
     }
 
     /// Drops the latest cache files from the page cache, and empties the disk cache if its disk is nearly full.
-    async fn look_at_disk(self: Arc<Self>) {
+    async fn check_disk(self: Arc<Self>) {
         let checked = self.clone().on_disk(|disk| {
             disk.settle(0);
             disk.check_room(0)
         });
         if let Ok(Err(error)) = timeout(READ_MAX, checked).await {
-            let files = self.rest(&mut self.state.lock(), &error);
+            let files = self.suspend_disk(&mut self.state.lock(), &error);
             self.remove_files(files);
         }
     }
@@ -182,11 +194,11 @@ impl Cache {
 /// Periodically removes expired cache entries, for as long as the cache has any.
 pub(super) async fn janitor(cache: Weak<Cache>) {
     loop {
-        sleep(ROUND).await;
+        sleep(JANITOR_INTERVAL).await;
         let Some(cache) = cache.upgrade() else { return };
         let uses_disk = cache.disk.is_some() && cache.state.lock().resting_until.is_none();
         if uses_disk {
-            cache.clone().look_at_disk().await;
+            cache.clone().check_disk().await;
         }
         if !cache.expire() {
             return;

@@ -55,43 +55,51 @@ impl Account {
         names: &Names<'_>,
         value: &mut dyn FnMut(&str) -> Option<String>,
     ) -> Result<Self, String> {
-        Self::read_at(("https", "core.windows.net"), names, value)
+        Self::read_at("https", "core.windows.net", names, value)
     }
 
     /// Reads a connection string, as Azure's portal shows it. An error quotes no value.
-    pub(crate) fn of_connection_string(text: &str) -> Result<Self, String> {
+    pub(crate) fn from_connection_string(text: &str) -> Result<Self, String> {
         let mut pairs = Vec::new();
         let parts = text.trim().trim_matches(['"', '\'']).split(';');
         for part in parts.filter(|part| !part.trim().is_empty()) {
             pairs.push(part.split_once('=').ok_or("it must have the form NAME=VALUE;NAME=VALUE")?);
         }
+
         let mut value = |name: &str| {
             let (_, value) =
-                pairs.iter().rfind(|(one, _)| one.trim().eq_ignore_ascii_case(name))?;
-            Some(value.trim().to_owned()).filter(|value| !value.is_empty())
+                pairs.iter().rfind(|(key, _)| key.trim().eq_ignore_ascii_case(name))?;
+            let value = value.trim();
+            (!value.is_empty()).then(|| value.to_owned())
         };
         if value("UseDevelopmentStorage").is_some() {
             return Err("UseDevelopmentStorage is not supported: give the emulator's AccountName, AccountKey and \
                         BlobEndpoint"
                 .to_owned());
         }
+
         let protocol = value("DefaultEndpointsProtocol").unwrap_or_else(|| "https".to_owned());
         let suffix = value("EndpointSuffix").unwrap_or_else(|| "core.windows.net".to_owned());
-        Self::read_at((&protocol, &suffix), &IN_CONNECTION_STRING, &mut value)
+        Self::read_at(&protocol, &suffix, &IN_CONNECTION_STRING, &mut value)
     }
 
-    /// `protocol` and `suffix` make the URL of an account that is given only by its name.
+    /// As [`Account::read`]. `protocol` and `suffix` make the URL of an account that is given only
+    /// by its name.
     fn read_at(
-        (protocol, suffix): (&str, &str),
+        protocol: &str,
+        suffix: &str,
         names: &Names<'_>,
         value: &mut dyn FnMut(&str) -> Option<String>,
     ) -> Result<Self, String> {
         let [account, key, sas, endpoint] =
             [names.account, names.key, names.sas, names.endpoint].map(value);
-        if account.as_ref().is_some_and(|name| !name.bytes().all(|one| one.is_ascii_alphanumeric()))
+        if account
+            .as_ref()
+            .is_some_and(|name| !name.bytes().all(|byte| byte.is_ascii_alphanumeric()))
         {
             return Err(format!("{} must have only letters and digits", names.account));
         }
+
         let endpoint = endpoint
             .or_else(|| Some(format!("{protocol}://{}.blob.{suffix}", account.as_ref()?)))
             .ok_or_else(|| format!("{} or {} is needed", names.account, names.endpoint))?;
@@ -103,6 +111,7 @@ impl Account {
                 names.endpoint
             )
         })?;
+
         let access = match (key, sas) {
             (Some(key), _) => Access::Key {
                 account: account
@@ -122,7 +131,7 @@ impl Account {
 /// Checks a SAS token, which may begin with a question mark, or with the URL that it was made for.
 fn sas_token(text: &str, name: &str) -> Result<Access, String> {
     let token = text.split_once('?').map_or(text, |(_, token)| token);
-    let is_query = token.bytes().all(|one| one.is_ascii_graphic() && !b"#\"'<>".contains(&one));
+    let is_query = token.bytes().all(|byte| byte.is_ascii_graphic() && !b"#\"'<>".contains(&byte));
     if is_query && parameter(token, "sig").is_some() {
         Ok(Access::Sas(token.to_owned()))
     } else {

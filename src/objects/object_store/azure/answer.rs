@@ -8,13 +8,13 @@ use vltava_network::http::{Response, unescaped};
 use vltava_protocol::types::Millis;
 
 /// The text of the XML element `name` in an error response.
-fn part(answer: &Response, name: &str) -> Option<String> {
+fn error_field(answer: &Response, name: &str) -> Option<String> {
     xml::text(&String::from_utf8_lossy(&answer.body), name)
 }
 
 /// The code of an error. The answer to a HEAD has it only in a header.
 fn code(answer: &Response) -> Option<String> {
-    answer.header("x-ms-error-code").map(str::to_owned).or_else(|| part(answer, "Code"))
+    answer.header("x-ms-error-code").map(str::to_owned).or_else(|| error_field(answer, "Code"))
 }
 
 /// Whether the answer is an error with one of these codes.
@@ -46,9 +46,10 @@ pub(super) fn is_unauthenticated(answer: &Response) -> bool {
 /// The error as a text.
 pub(super) fn refusal(answer: &Response) -> String {
     // The further lines have only the request's id and time.
-    let message = part(answer, "Message").and_then(|text| Some(text.lines().next()?.to_owned()));
+    let message =
+        error_field(answer, "Message").and_then(|text| Some(text.lines().next()?.to_owned()));
     // Other details quote the signature.
-    let expiry = part(answer, "AuthenticationErrorDetail").filter(|text| {
+    let expiry = error_field(answer, "AuthenticationErrorDetail").filter(|text| {
         ["Signature not valid in", "Signed expiry"].iter().any(|start| text.starts_with(start))
     });
     let why: Vec<_> = [code(answer), message, expiry].into_iter().flatten().collect();
@@ -57,8 +58,8 @@ pub(super) fn refusal(answer: &Response) -> String {
 }
 
 /// The error for a response that lacks a required element or header.
-pub(super) fn lacks(part: &str) -> Error {
-    Error::Refused(format!("the answer lacks {part}: is this Azure Blob Storage?"))
+pub(super) fn lacks(what: &str) -> Error {
+    Error::Refused(format!("the answer lacks {what}: is this Azure Blob Storage?"))
 }
 
 /// Parses a time such as `Sun, 06 Nov 1994 08:49:37 GMT`.
@@ -73,29 +74,31 @@ pub(super) fn page(text: &str, base: &str) -> Result<Page, Error> {
     if !text.trim_end().ends_with("</EnumerationResults>") || !text.contains("<NextMarker") {
         return Err(Error::Unavailable("the store's list of objects is incomplete".to_owned()));
     }
-    let key = |entry: &str| {
-        // A name with characters that XML forbids is percent-encoded.
-        let name = xml::text(entry, "Name").or_else(|| {
-            Some(unescaped(&xml::text(
-                &entry.replace("<Name Encoded=\"true\">", "<Name>"),
-                "Name",
-            )?))
-        });
-        Some(name?.strip_prefix(base)?.to_owned())
-    };
-    let object = |entry: &str| {
-        let size = xml::text(entry, "Content-Length")?.parse().ok()?;
-        Some(Object {
-            key: key(entry)?,
-            size,
-            modified: time(&xml::text(entry, "Last-Modified")?)?,
-        })
-    };
-    let objects: Option<_> = xml::elements(text, "Blob").map(object).collect();
-    let folders: Option<_> = xml::elements(text, "BlobPrefix").map(key).collect();
+
+    let objects: Option<_> =
+        xml::elements(text, "Blob").map(|entry| read_object(entry, base)).collect();
+    let folders: Option<_> =
+        xml::elements(text, "BlobPrefix").map(|entry| read_key(entry, base)).collect();
     Ok(Page {
         objects: objects.ok_or_else(|| lacks("the key, size or time of an object"))?,
         folders: folders.ok_or_else(|| lacks("the prefix of a folder"))?,
         next: xml::text(text, "NextMarker").filter(|marker| !marker.is_empty()),
     })
+}
+
+/// The name in an entry of a list, without `base`.
+fn read_key(entry: &str, base: &str) -> Option<String> {
+    let name = match xml::text(entry, "Name") {
+        Some(name) => name,
+        // A name with characters that XML forbids is percent-encoded.
+        None => unescaped(&xml::text(&entry.replace("<Name Encoded=\"true\">", "<Name>"), "Name")?),
+    };
+    Some(name.strip_prefix(base)?.to_owned())
+}
+
+fn read_object(entry: &str, base: &str) -> Option<Object> {
+    let size = xml::text(entry, "Content-Length")?.parse().ok()?;
+    let key = read_key(entry, base)?;
+    let modified = time(&xml::text(entry, "Last-Modified")?)?;
+    Some(Object { key, size, modified })
 }

@@ -41,6 +41,7 @@ const SIGNED: [&str; 11] = [
     "range",
 ];
 
+/// A request to the container, before it is authorized.
 pub(super) struct Call<'a> {
     pub(super) method: &'static str,
     /// The blob's key; none for a request to the container itself.
@@ -53,9 +54,14 @@ pub(super) struct Call<'a> {
 
 impl<'a> Call<'a> {
     pub(super) fn new(method: &'static str, key: Option<&'a str>) -> Self {
-        let query = Vec::new();
-        let headers = Vec::new();
-        Self { method, key, query, headers, body: None, answer_max: ANSWER_MAX }
+        Self {
+            method,
+            key,
+            query: Vec::new(),
+            headers: Vec::new(),
+            body: None,
+            answer_max: ANSWER_MAX,
+        }
     }
 }
 
@@ -80,10 +86,12 @@ pub(super) struct Link {
     skew_ms: AtomicI64,
 }
 
-fn expiry_of(access: &Access) -> Option<Arc<Dependency>> {
+/// Registers the end of a SAS token, so that the node warns of it. `None` for other kinds of
+/// access.
+fn watch_expiry(access: &Access) -> Option<Arc<Dependency>> {
     let Access::Sas(sas) = access else { return None };
     // The time of day is optional.
-    let end = xml::time_in(&(unescaped(parameter(sas, "se")?) + "000000"))?;
+    let end = xml::parse_time(&(unescaped(parameter(sas, "se")?) + "000000"))?;
     let left = Duration::from_millis((end - Clock::System.now()).max(0).unsigned_abs());
     let dependency = Dependency::on("cloud-credentials");
     dependency.expires(Some(("the SAS token", left)));
@@ -91,18 +99,21 @@ fn expiry_of(access: &Access) -> Option<Arc<Dependency>> {
 }
 
 impl Link {
+    /// Checks the settings, and prepares the connection. It sends nothing.
     pub(super) fn new(settings: &Settings, variables: &Variables) -> Result<Self, String> {
         let (container, prefix) = http::split_place(&settings.place);
         let url = &settings.account.url;
         let access = settings.account.access.clone();
         let base = url.path().trim_end_matches('/');
         let container = encoded(container);
+
         // Azure's portal shows an address with the container at its end. An emulator's path is the account.
         let is_azure = url.host().contains(".blob.");
         if is_azure && !base.is_empty() && base != format!("/{container}") {
             return Err(format!("the endpoint {url} names another container than {container}"));
         }
         let path = format!("{}/{container}", if is_azure { "" } else { base });
+
         if matches!(access, Access::Sas(_)) && !http::is_private(url) {
             tracing::warn!("the SAS token is sent unencrypted to {}: use https://", url.origin());
         }
@@ -112,7 +123,7 @@ impl Link {
         };
         let server = Server::new(url.clone(), "Azure Blob Storage", tokens.is_some())?;
         Ok(Self {
-            _expiry: expiry_of(&access),
+            _expiry: watch_expiry(&access),
             server,
             path,
             prefix,
@@ -127,7 +138,8 @@ impl Link {
         format!("{}{}/{}", self.server.endpoint.url.origin(), self.path, encoded(&self.prefix))
     }
 
-    /// Sends a request, and once more if another token or time may help. A busy store is a failure.
+    /// Sends a request. If the store does not accept its authorization, sends it once more with a
+    /// new token or with the store's time, if either may help. A busy store is a failure.
     pub(super) async fn send(&self, call: Call<'_>) -> Result<Answer, Failure> {
         let mut may_repeat = true;
         loop {
@@ -140,6 +152,7 @@ impl Link {
             if answer::is_foreign(&response) {
                 return Err(self.server.foreign(&response).into());
             }
+
             self.server.note_answer();
             let refusal = self.refusal(&response, token.as_deref());
             if answer::is_busy(&response) {
@@ -147,11 +160,13 @@ impl Link {
                 let pause = response.retry_after();
                 return Err(Failure { error, pause });
             }
-            let is_corrected = std::mem::take(&mut may_repeat)
-                && answer::is_unauthenticated(&response)
+
+            let may_correct =
+                std::mem::take(&mut may_repeat) && answer::is_unauthenticated(&response);
+            let is_corrected = may_correct
                 && match self.tokens.as_ref().zip(token) {
                     Some((tokens, refused)) => tokens.replace(&refused).await?,
-                    None => self.adopts_time(&response, now),
+                    None => self.adopt_store_time(&response, now),
                 };
             if !is_corrected {
                 return Ok(Answer { response, refusal });
@@ -159,8 +174,9 @@ impl Link {
         }
     }
 
-    /// Takes the store's time for further requests, if it is far from the time `sent` in a refused one.
-    fn adopts_time(&self, response: &Response, sent: Millis) -> bool {
+    /// Takes the store's time for further requests, if it is far from the time `sent` in a refused
+    /// one. Returns whether it has done so.
+    fn adopt_store_time(&self, response: &Response, sent: Millis) -> bool {
         let time = response.header("date").and_then(answer::time);
         let Some(time) = time.filter(|time| time.abs_diff(sent) > SKEW_MAX_MS) else {
             return false;
@@ -174,6 +190,7 @@ impl Link {
         true
     }
 
+    /// The response as the text of an error, without the secret of the request.
     fn refusal(&self, response: &Response, token: Option<&Token>) -> String {
         let secret = match &self.access {
             Access::Sas(sas) => parameter(sas, "sig"),
@@ -186,6 +203,7 @@ impl Link {
         }
     }
 
+    /// Dates a request with the time `now`, authorizes it and sends it.
     async fn send_once(
         &self,
         call: &Call<'_>,
@@ -201,6 +219,7 @@ impl Link {
         let mut headers = call.headers.clone();
         let mut query = http::query(&call.query);
         headers.extend([("x-ms-date", date), ("x-ms-version", VERSION.to_owned())]);
+
         match &self.access {
             Access::Key { account, key } => {
                 let text = text_to_sign(call, &headers, &format!("/{account}{path}"));
@@ -214,10 +233,11 @@ impl Link {
                 headers.extend(token.map(|token| ("authorization", token.header().to_owned())));
             }
         }
+
         let path = if query.is_empty() { path } else { format!("{path}?{query}") };
         let endpoint = &self.server.endpoint;
         let body = call.body.clone();
-        http::send(endpoint, (call.method, &path), &headers, body, call.answer_max).await
+        http::send(endpoint, call.method, &path, &headers, body, call.answer_max).await
     }
 }
 
@@ -233,6 +253,7 @@ fn text_to_sign(call: &Call<'_>, headers: &Headers, resource: &str) -> String {
         pairs.sort();
         pairs.iter().map(|(name, value)| format!("{name}:{value}")).collect::<Vec<_>>()
     };
+
     let mut lines = vec![call.method.to_owned()];
     lines.extend(SIGNED.map(|name| standard(name).unwrap_or_default()));
     lines.extend(sorted(headers, "x-ms-"));

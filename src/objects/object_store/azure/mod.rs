@@ -16,7 +16,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use md5::{Digest as _, Md5};
 
-use super::backend::{Attempt, Backend, Begun, Failure, Found, Page};
+use super::backend::{Attempt, Backend, Failure, Found, MultipartUpload, Page};
 use super::receipt::{self, Receipt};
 use super::tokens::{AzureIdentity, Tokens};
 use super::{Error, Variables, http};
@@ -48,17 +48,19 @@ pub(crate) struct Settings {
 
 impl Settings {
     /// The settings for a command-line tool, taken only from the environment.
-    pub(super) fn of_tools(place: &str, variables: &Variables) -> Result<Self, String> {
+    pub(super) fn for_tools(place: &str, variables: &Variables) -> Result<Self, String> {
         let place = place.trim_end_matches('/').to_owned();
         if http::split_place(&place).0.is_empty() || place.contains('?') {
             return Err(
                 "the location must be az://CONTAINER/PREFIX, without a SAS token".to_owned()
             );
         }
-        let mut value =
-            |name: &str| Some(variables(name)?.trim().to_owned()).filter(|value| !value.is_empty());
+        let mut value = |name: &str| {
+            let value = variables(name)?.trim().to_owned();
+            (!value.is_empty()).then_some(value)
+        };
         let account = match value(CONNECTION_STRING) {
-            Some(text) => Account::of_connection_string(&text)
+            Some(text) => Account::from_connection_string(&text)
                 .map_err(|why| format!("{CONNECTION_STRING} is not valid: {why}"))?,
             None => Account::read(&VARIABLES, &mut value)
                 .map_err(|why| format!("{why}; or set {CONNECTION_STRING}"))?,
@@ -67,12 +69,13 @@ impl Settings {
     }
 }
 
+/// The backend for one container.
 pub(super) struct Azure {
     link: Link,
 }
 
 /// The response if it has the status `expected`, else its error.
-fn expect(Answer { response, refusal }: Answer, expected: u16) -> Result<Response, Error> {
+fn expect_status(Answer { response, refusal }: Answer, expected: u16) -> Result<Response, Error> {
     match response.status {
         status if status == expected => Ok(response),
         _ if is_missing(&response) => Err(Error::NotFound(refusal)),
@@ -95,7 +98,7 @@ impl Azure {
     }
 
     async fn delete_one(&self, key: &str) -> Result<(), Failure> {
-        match expect(self.link.send(Call::new("DELETE", Some(key))).await?, 202) {
+        match expect_status(self.link.send(Call::new("DELETE", Some(key))).await?, 202) {
             Ok(_) | Err(Error::NotFound(_)) => Ok(()),
             Err(error) => Err(error.into()),
         }
@@ -103,8 +106,8 @@ impl Azure {
 }
 
 /// The receipt for a blob or a block whose checksum is `md5`. If the store names none, the bytes are read back.
-fn receipt_in(answer: Answer, md5: &str, tag: String) -> Result<Receipt, Error> {
-    match expect(answer, 201)?.header("content-md5") {
+fn read_receipt(answer: Answer, md5: &str, tag: String) -> Result<Receipt, Error> {
+    match expect_status(answer, 201)?.header("content-md5") {
         Some(named) if named == md5 => Ok(Receipt::verified(tag)),
         Some(_) => Err(receipt::other_checksum()),
         None => Ok(Receipt { tag: Some(tag), ..Receipt::default() }),
@@ -120,13 +123,15 @@ impl Backend for Azure {
         Box::pin(async move {
             let mut call = Call::new("PUT", Some(key));
             call.headers.push(("x-ms-blob-type", "BlockBlob".to_owned()));
-            call.headers.extend(is_new.then(|| ("if-none-match", "*".to_owned())));
+            if is_new {
+                call.headers.push(("if-none-match", "*".to_owned()));
+            }
             let (answer, md5) = self.write(call, body).await?;
             // The statuses 409 and 412 alone may also be about a lease, or a retention policy.
             if is_new && has_code(&answer.response, &["BlobAlreadyExists", "ConditionNotMet"]) {
                 return Err(Error::exists().into());
             }
-            Ok(receipt_in(answer, &md5, String::new())?)
+            Ok(read_receipt(answer, &md5, String::new())?)
         })
     }
 
@@ -156,7 +161,7 @@ impl Backend for Azure {
 
     fn size<'a>(&'a self, key: &'a str) -> Attempt<'a, u64> {
         Box::pin(async move {
-            let response = expect(self.link.send(Call::new("HEAD", Some(key))).await?, 200)?;
+            let response = expect_status(self.link.send(Call::new("HEAD", Some(key))).await?, 200)?;
             let size = response.header("content-length").and_then(|size| size.parse().ok());
             Ok(size.ok_or_else(|| answer::lacks("the size"))?)
         })
@@ -177,7 +182,7 @@ impl Backend for Azure {
             let given = parameters.into_iter().filter(|(_, value)| !value.is_empty());
             call.query = given.map(|(name, value)| (name, value.to_owned())).collect();
             call.answer_max = http::LIST_BYTES_MAX;
-            let response = expect(self.link.send(call).await?, 200)?;
+            let response = expect_status(self.link.send(call).await?, 200)?;
             Ok(answer::page(&String::from_utf8_lossy(&response.body), &self.link.prefix)?)
         })
     }
@@ -196,18 +201,18 @@ impl Backend for Azure {
         Box::pin(async { Ok(hex(&entropy()[..15])) })
     }
 
-    fn part<'a>(&'a self, upload: &'a Begun, body: Bytes) -> Attempt<'a, Receipt> {
+    fn part<'a>(&'a self, upload: &'a MultipartUpload, body: Bytes) -> Attempt<'a, Receipt> {
         Box::pin(async move {
             // All ids of a blob must have one length. Those of Azure's Java library have 36 bytes too.
             let id = STANDARD.encode(format!("{}{:06}", upload.id, upload.tags.len()));
             let mut call = Call::new("PUT", Some(&upload.key));
             call.query = vec![("comp", "block".to_owned()), ("blockid", id.clone())];
             let (answer, md5) = self.write(call, body).await?;
-            Ok(receipt_in(answer, &md5, id)?)
+            Ok(read_receipt(answer, &md5, id)?)
         })
     }
 
-    fn complete<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()> {
+    fn complete<'a>(&'a self, upload: &'a MultipartUpload) -> Attempt<'a, ()> {
         Box::pin(async move {
             // `Latest` also finds the blocks that an attempt with a lost answer has committed.
             let blocks = upload.tags.join("</Latest><Latest>");
@@ -216,13 +221,13 @@ impl Backend for Azure {
             );
             let mut call = Call::new("PUT", Some(&upload.key));
             call.query.push(("comp", "blocklist".to_owned()));
-            expect(self.write(call, body.into()).await?.0, 201)?;
+            expect_status(self.write(call, body.into()).await?.0, 201)?;
             Ok(())
         })
     }
 
     /// Azure removes uncommitted blocks after a week, and has no request for it.
-    fn abort<'a>(&'a self, _: &'a Begun) -> Attempt<'a, ()> {
+    fn abort<'a>(&'a self, _: &'a MultipartUpload) -> Attempt<'a, ()> {
         Box::pin(async { Ok(()) })
     }
 

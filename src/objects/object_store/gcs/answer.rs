@@ -36,8 +36,8 @@ fn size(object: &Value) -> Option<u64> {
 
 /// The error in the answer, if it has the form of the JSON interface. That of a download is plain text.
 fn error(answer: &Response) -> Option<Value> {
-    let mut all: Value = serde_json::from_slice(&answer.body).ok()?;
-    Some(all.get_mut("error")?.take()).filter(|error| error["code"] == answer.status)
+    let mut body: Value = serde_json::from_slice(&answer.body).ok()?;
+    Some(body.get_mut("error")?.take()).filter(|error| error["code"] == answer.status)
 }
 
 /// The store's explanation of an error. A web page gives none.
@@ -100,30 +100,34 @@ pub(super) fn received(answer: &Response) -> Option<u64> {
 /// A page of a list, with `base` taken off the front of each key.
 pub(super) fn page(body: &[u8], base: &str) -> Result<Page, Error> {
     // An empty list has nothing but its kind, so any other JSON would pass for one.
-    let list =
-        serde_json::from_slice(body).ok().filter(|it: &Value| it["kind"] == "storage#objects");
-    let list = list.ok_or_else(|| {
-        Error::Unavailable("the store's list of objects is incomplete".to_owned())
-    })?;
+    let list = serde_json::from_slice(body)
+        .ok()
+        .filter(|list: &Value| list["kind"] == "storage#objects")
+        .ok_or_else(|| {
+            Error::Unavailable("the store's list of objects is incomplete".to_owned())
+        })?;
+    read_page(&list, base).ok_or_else(|| {
+        Error::Refused("the list has an invalid entry: is this Google Cloud Storage?".to_owned())
+    })
+}
+
+/// Reads the entries of a list. Returns `None` if any is invalid.
+fn read_page(list: &Value, base: &str) -> Option<Page> {
     let entries = |name: &str| match &list[name] {
         Value::Null => Some(&[][..]),
         other => other.as_array().map(Vec::as_slice),
     };
     let key = |name: &Value| Some(name.as_str()?.strip_prefix(base)?.to_owned());
     let object = |item: &Value| {
-        let modified = xml::time_in(item["updated"].as_str()?)?;
+        let modified = xml::parse_time(item["updated"].as_str()?)?;
         Some(Object { key: key(&item["name"])?, size: size(item)?, modified })
     };
-    let read = || {
-        let next = match &list["nextPageToken"] {
-            Value::Null => None,
-            token => Some(token.as_str()?.to_owned()).filter(|token| !token.is_empty()),
-        };
-        let objects = entries("items")?.iter().map(object).collect::<Option<_>>()?;
-        let folders = entries("prefixes")?.iter().map(key).collect::<Option<_>>()?;
-        Some(Page { objects, folders, next })
+
+    let next = match &list["nextPageToken"] {
+        Value::Null => None,
+        token => Some(token.as_str()?.to_owned()).filter(|token| !token.is_empty()),
     };
-    read().ok_or_else(|| {
-        Error::Refused("the list has an invalid entry: is this Google Cloud Storage?".to_owned())
-    })
+    let objects = entries("items")?.iter().map(object).collect::<Option<_>>()?;
+    let folders = entries("prefixes")?.iter().map(key).collect::<Option<_>>()?;
+    Some(Page { objects, folders, next })
 }

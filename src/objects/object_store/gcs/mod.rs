@@ -13,7 +13,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use crc_fast::CrcAlgorithm;
 
-use super::backend::{Attempt, Backend, Begun, Failure, Found, Page};
+use super::backend::{Attempt, Backend, Failure, Found, MultipartUpload, Page};
 use super::http::{self, Headers, Server, encoded, encoded_word};
 use super::receipt::{self, Receipt};
 use super::tokens::{GoogleIdentity, Token, Tokens};
@@ -48,7 +48,7 @@ pub(crate) fn endpoint(name: &str, text: Option<&str>) -> Result<Url, String> {
 
 impl Settings {
     /// The settings for a command-line tool, taken only from the environment.
-    pub(super) fn of_tools(place: &str, variables: &Variables) -> Result<Self, String> {
+    pub(super) fn for_tools(place: &str, variables: &Variables) -> Result<Self, String> {
         let place = place.trim_end_matches('/').to_owned();
         if http::split_place(&place).0.is_empty() {
             return Err("gs:// needs the name of a bucket".to_owned());
@@ -65,6 +65,7 @@ impl Settings {
     }
 }
 
+/// A request to the store, before it is authorized.
 struct Call {
     method: &'static str,
     /// The encoded path with the query.
@@ -86,6 +87,7 @@ struct Answer {
     refusal: String,
 }
 
+/// The backend for one bucket.
 pub(super) struct Gcs {
     server: Server,
     tokens: Option<Tokens>,
@@ -99,6 +101,7 @@ pub(super) struct Gcs {
     prefix: String,
 }
 
+/// Computes the size and the CRC-32C of `body`.
 async fn summary(body: &Bytes) -> Result<Summary, Error> {
     let crc = receipt::hashing(body, |body| crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, body));
     Ok(Summary { size: body.len() as u64, crc: crc.await? as u32 })
@@ -137,6 +140,7 @@ impl Gcs {
 
     /// Sends a request, and once more with another token if the store refuses the first. A busy store is a failure.
     async fn send(&self, call: Call) -> Result<Answer, Failure> {
+        // The id of an upload's session is a secret, like the token.
         let query = call.path.split_once('?').unwrap_or_default().1;
         let session = http::parameter(query, "upload_id").unwrap_or_default();
         let mut may_repeat = true;
@@ -147,13 +151,17 @@ impl Gcs {
             };
             let mut headers = call.headers.clone();
             let body = call.body.clone();
-            headers.extend(token.as_ref().map(|one| ("authorization", one.header().to_owned())));
+            headers
+                .extend(token.as_ref().map(|token| ("authorization", token.header().to_owned())));
             let endpoint = &self.server.endpoint;
-            let line = (call.method, call.path.as_str());
-            let response = http::send(endpoint, line, &headers, body, call.answer_max).await?;
+            let response =
+                http::send(endpoint, call.method, &call.path, &headers, body, call.answer_max)
+                    .await?;
+            // A web page comes from a proxy, and does not count as an answer of the store.
             if !response.body.trim_ascii_start().starts_with(b"<") {
                 self.server.note_answer();
             }
+
             let secrets = [session, token.as_deref().map(Token::secret).unwrap_or_default()];
             let refusal = match response.status {
                 200..300 => String::new(),
@@ -164,10 +172,14 @@ impl Gcs {
                 let pause = response.retry_after();
                 return Err(Failure { error, pause });
             }
+
             let may_be_stale = std::mem::take(&mut may_repeat) && response.status == 401;
-            match self.tokens.as_ref().zip(token).filter(|_| may_be_stale) {
-                Some((tokens, refused)) if tokens.replace(&refused).await? => {}
-                _ => return Ok(Answer { response, refusal }),
+            let has_new_token = match self.tokens.as_ref().zip(token) {
+                Some((tokens, refused)) if may_be_stale => tokens.replace(&refused).await?,
+                _ => false,
+            };
+            if !has_new_token {
+                return Ok(Answer { response, refusal });
             }
         }
     }
@@ -198,8 +210,9 @@ impl Gcs {
         }
         // A key comes first among those that begin with it.
         let Page { objects, next, .. } = self.list(key, None).await?;
-        Ok(objects.iter().all(|object| object.key != key)
-            && (next.is_none() || !objects.is_empty()))
+        let is_listed = objects.iter().any(|object| object.key == key);
+        let is_conclusive = next.is_none() || !objects.is_empty();
+        Ok(!is_listed && is_conclusive)
     }
 
     async fn delete_one(&self, key: &str) -> Result<(), Failure> {
@@ -207,9 +220,10 @@ impl Gcs {
         match answer.response.status {
             204 => Ok(()),
             // Google answers 204. Any other success may be that of a proxy.
-            200..300 => {
-                self.describe(key).await?.map_or(Ok(()), |_| Err(http::not_deleted().into()))
-            }
+            200..300 => match self.describe(key).await? {
+                None => Ok(()),
+                Some(_) => Err(http::not_deleted().into()),
+            },
             _ if self.shows_absence(key, &answer.response).await? => Ok(()),
             _ => Err(self.failure(answer).into()),
         }
@@ -229,6 +243,7 @@ impl Backend for Gcs {
             call.headers = vec![sent.header(), ("content-type", "application/octet-stream".into())];
             call.body = Some(body);
             let answer = self.send(call).await?;
+
             let error = match (answer.response.status, Summary::read(&answer.response.body)) {
                 (200, Some(stored)) if stored == sent => {
                     return Ok(Receipt::verified(String::new()));
@@ -258,6 +273,7 @@ impl Backend for Gcs {
                 200 | 206 if response.header("x-goog-generation").is_some() => {
                     Ok(Found::Object(http::content(answer.response, range, bytes_max)?))
                 }
+                // The range begins beyond the object. Its metadata must confirm that.
                 416 => match self.describe(key).await?.zip(range) {
                     Some((stored, range)) if stored.size <= range.start => {
                         Ok(Found::Object(Bytes::new()))
@@ -302,15 +318,15 @@ impl Backend for Gcs {
         Box::pin(self.begin_session(key))
     }
 
-    fn part<'a>(&'a self, upload: &'a Begun, body: Bytes) -> Attempt<'a, Receipt> {
+    fn part<'a>(&'a self, upload: &'a MultipartUpload, body: Bytes) -> Attempt<'a, Receipt> {
         Box::pin(self.send_chunk(upload, body))
     }
 
-    fn complete<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()> {
+    fn complete<'a>(&'a self, upload: &'a MultipartUpload) -> Attempt<'a, ()> {
         Box::pin(self.check_object(upload))
     }
 
-    fn abort<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()> {
+    fn abort<'a>(&'a self, upload: &'a MultipartUpload) -> Attempt<'a, ()> {
         Box::pin(self.cancel_session(upload))
     }
 

@@ -11,7 +11,7 @@ use crc_fast::CrcAlgorithm;
 use super::answer::{self, Summary};
 use super::{Call, Gcs, summary};
 use crate::object_store::Error;
-use crate::object_store::backend::{Begun, Failure};
+use crate::object_store::backend::{Failure, MultipartUpload};
 use crate::object_store::http::parameter;
 use crate::object_store::receipt::{self, Receipt};
 
@@ -21,12 +21,13 @@ const INCOMPLETE: u16 = 308;
 const CANCELLED: u16 = 499;
 
 /// The summary of the chunks that are uploaded.
-fn uploaded(upload: &Begun) -> Summary {
+fn uploaded(upload: &MultipartUpload) -> Summary {
     let crc = upload.tags.last().and_then(|tag| tag.parse().ok());
     Summary { size: upload.size, crc: crc.unwrap_or(0) }
 }
 
 impl Gcs {
+    /// Begins a resumable upload, and returns its id.
     pub(super) async fn begin_session(&self, key: &str) -> Result<String, Failure> {
         let mut call = Call::new("POST", self.upload_path(key, "resumable"));
         call.body = Some(Bytes::new());
@@ -39,27 +40,39 @@ impl Gcs {
         }
     }
 
-    fn in_session(&self, method: &'static str, upload: &Begun, body: Bytes) -> Call {
+    fn in_session(&self, method: &'static str, upload: &MultipartUpload, body: Bytes) -> Call {
         let mut call = Call::new(method, format!("{}?{}", self.uploads, upload.id));
         call.body = Some(body);
         call
     }
 
-    pub(super) async fn send_chunk(&self, upload: &Begun, body: Bytes) -> Result<Receipt, Failure> {
+    /// Sends the next chunk, and resends the rest of it while the store takes only a part. The
+    /// receipt's tag is the CRC-32C of the whole upload so far.
+    pub(super) async fn send_chunk(
+        &self,
+        upload: &MultipartUpload,
+        body: Bytes,
+    ) -> Result<Receipt, Failure> {
         let before = uploaded(upload);
         let chunk = summary(&body).await?;
-        let first = before.crc.into();
-        let second = chunk.crc.into();
-        let crc = crc_fast::checksum_combine(CrcAlgorithm::Crc32Iscsi, first, second, chunk.size);
+        let crc = crc_fast::checksum_combine(
+            CrcAlgorithm::Crc32Iscsi,
+            before.crc.into(),
+            chunk.crc.into(),
+            chunk.size,
+        );
         let after = Summary { size: before.size + chunk.size, crc: crc as u32 };
         let total = if upload.is_ending { after.size.to_string() } else { "*".to_owned() };
+
         let mut start = before.size;
         loop {
             let mut call =
                 self.in_session("PUT", upload, body.slice((start - before.size) as usize..));
             let last = after.size.saturating_sub(1);
             call.headers.push(("content-range", format!("bytes {start}-{last}/{total}")));
-            call.headers.extend(upload.is_ending.then(|| after.header()));
+            if upload.is_ending {
+                call.headers.push(after.header());
+            }
             let answer = self.send(call).await?;
             match (answer.response.status, answer::received(&answer.response)) {
                 (INCOMPLETE, Some(size)) if size == after.size && !upload.is_ending => break,
@@ -86,7 +99,7 @@ impl Gcs {
     }
 
     /// Fails unless the store has an object with the bytes of all chunks.
-    pub(super) async fn check_object(&self, upload: &Begun) -> Result<(), Failure> {
+    pub(super) async fn check_object(&self, upload: &MultipartUpload) -> Result<(), Failure> {
         // Not retriable: the session has ended, so asking again would find the same.
         let why = match self.describe(&upload.key).await? {
             Some(stored) if stored == uploaded(upload) => return Ok(()),
@@ -96,7 +109,7 @@ impl Gcs {
         Err(Error::Refused(why.to_owned()).into())
     }
 
-    pub(super) async fn cancel_session(&self, upload: &Begun) -> Result<(), Failure> {
+    pub(super) async fn cancel_session(&self, upload: &MultipartUpload) -> Result<(), Failure> {
         let answer = self.send(self.in_session("DELETE", upload, Bytes::new())).await?;
         match answer.response.status {
             200..300 | 404 | 410 | CANCELLED => Ok(()),

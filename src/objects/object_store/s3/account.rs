@@ -60,17 +60,19 @@ fn profile(name: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Prof
         "AWS_EC2_METADATA_SERVICE_ENDPOINT",
     ];
     let has_role = roles.into_iter().any(|name| variable(name).is_some());
-    let is_spare = has_role && variable("AWS_PROFILE").is_none();
-    for (named, file) in
+    let is_optional = has_role && variable("AWS_PROFILE").is_none();
+
+    for (file_variable, file) in
         [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")]
     {
-        let path = variable(named).or_else(|| Some(format!("{}/.aws/{file}", variable("HOME")?)));
+        let path =
+            variable(file_variable).or_else(|| Some(format!("{}/.aws/{file}", variable("HOME")?)));
         let Some(path) = path else { continue };
         match std::fs::read(&path).map(|bytes| encoding::decode(&bytes)) {
             Ok(Some(text)) => add_section(&mut profile, &text, name),
             Ok(None) => return Err(format!("{path} is neither UTF-8 nor UTF-16")),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
-            Err(_) if is_spare && variable(named).is_none() => {}
+            Err(_) if is_optional && variable(file_variable).is_none() => {}
             Err(error) => return Err(format!("{path} cannot be read: {error}")),
         }
     }

@@ -25,13 +25,13 @@ const BUSY: [&str; 6] = [
 ];
 
 /// The text of the XML element `name` in an S3 error response.
-fn part(answer: &Response, name: &str) -> Option<String> {
+fn error_field(answer: &Response, name: &str) -> Option<String> {
     xml::text(&String::from_utf8_lossy(&answer.body), name)
 }
 
 /// Whether the answer is an error with one of these codes.
 pub(super) fn has_code(answer: &Response, codes: &[&str]) -> bool {
-    answer.status >= 300 && part(answer, "Code").is_some_and(|code| codes.contains(&&*code))
+    answer.status >= 300 && error_field(answer, "Code").is_some_and(|code| codes.contains(&&*code))
 }
 
 /// Whether the store says that it has no such file.
@@ -45,7 +45,7 @@ pub(super) fn is_foreign(method: &str, answer: &Response) -> bool {
     let is_html = content_type(answer).starts_with("text/html");
     match answer.status {
         404 if method == "HEAD" => is_html,
-        404 => part(answer, "Code").is_none(),
+        404 => error_field(answer, "Code").is_none(),
         200 => {
             let begins = |with: &[u8]| {
                 let front = answer.body.trim_ascii_start().get(..with.len());
@@ -86,7 +86,7 @@ pub(super) fn receipt(answer: &Response) -> Receipt {
 }
 
 /// The store's time, if it has rejected a request because of clock skew.
-pub(super) fn time_of_store(answer: &Response) -> Option<Millis> {
+pub(super) fn store_time(answer: &Response) -> Option<Millis> {
     const MONTHS: [&str; 12] =
         ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
     if !has_code(answer, &["RequestTimeTooSkewed"]) {
@@ -97,7 +97,7 @@ pub(super) fn time_of_store(answer: &Response) -> Option<Millis> {
         let words: Vec<_> = answer.header("date")?.split(' ').collect();
         let [_, day, month, year, time, "GMT"] = words[..] else { return None };
         let month = MONTHS.iter().position(|name| *name == month)? + 1;
-        xml::time_in(&format!("{year}{month:02}{day}{time}"))
+        xml::parse_time(&format!("{year}{month:02}{day}{time}"))
     })
 }
 
@@ -105,7 +105,8 @@ pub(super) fn time_of_store(answer: &Response) -> Option<Millis> {
 /// of an encrypted file shows that the file is there.
 pub(super) fn may_be_missing(answer: &Response) -> bool {
     has_code(answer, &["AccessDenied"])
-        && !part(answer, "Message").is_some_and(|why| why.to_ascii_lowercase().contains("kms"))
+        && !error_field(answer, "Message")
+            .is_some_and(|why| why.to_ascii_lowercase().contains("kms"))
 }
 
 /// Whether the same request may succeed later.
@@ -123,13 +124,14 @@ pub(super) fn region(answer: &Response) -> Option<String> {
     let is_name = |name: &String| {
         !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
     };
-    named.or_else(|| part(answer, "Region")).filter(is_name)
+    named.or_else(|| error_field(answer, "Region")).filter(is_name)
 }
 
 /// Whether the store lacks a function. Some that lack conditional writes only name the header.
 pub(super) fn is_unsupported(answer: &Response) -> bool {
     let names_header = || {
-        part(answer, "Message").is_some_and(|it| it.to_ascii_lowercase().contains("if-none-match"))
+        error_field(answer, "Message")
+            .is_some_and(|why| why.to_ascii_lowercase().contains("if-none-match"))
     };
     answer.status == 501
         || (answer.status == 400 && (has_code(answer, &["NotImplemented"]) || names_header()))
@@ -137,17 +139,19 @@ pub(super) fn is_unsupported(answer: &Response) -> bool {
 
 /// The error as a text, without `secrets`: a store may quote the request.
 pub(super) fn refusal(answer: &Response, secrets: &[&str]) -> String {
-    let why: Vec<_> = ["Code", "Message"].iter().filter_map(|name| part(answer, name)).collect();
+    let why: Vec<_> =
+        ["Code", "Message"].iter().filter_map(|name| error_field(answer, name)).collect();
     let comma = if why.is_empty() { "" } else { ", " };
-    let place = part(answer, "Endpoint").or_else(|| Some(answer.header("location")?.to_owned()));
+    let place =
+        error_field(answer, "Endpoint").or_else(|| Some(answer.header("location")?.to_owned()));
     let place = place.map(|place| format!(" (it points to {place})")).unwrap_or_default();
     let text = format!("the store answers {}{comma}{}{place}", answer.status, why.join(": "));
     quoted(&text, secrets)
 }
 
 /// The error for an S3 response that lacks a required element or header.
-pub(super) fn lacks(part: &str) -> Error {
-    Error::Refused(format!("the answer lacks {part}: is this a store that speaks S3?"))
+pub(super) fn lacks(what: &str) -> Error {
+    Error::Refused(format!("the answer lacks {what}: is this a store that speaks S3?"))
 }
 
 /// A page of a list, with `base` taken off the front of each key.
@@ -155,6 +159,7 @@ pub(super) fn page(text: &str, base: &str) -> Result<Page, Error> {
     if !text.contains("</ListBucket") {
         return Err(lacks("the list"));
     }
+
     let key =
         |entry: &str, name: &str| Some(xml::text(entry, name)?.strip_prefix(base)?.to_owned());
     let object = |entry: &str| {
@@ -162,8 +167,10 @@ pub(super) fn page(text: &str, base: &str) -> Result<Page, Error> {
         let modified = xml::time(entry, "LastModified")?;
         Some(Object { key: key(entry, "Key")?, size: size.parse().ok()?, modified })
     };
+
     let objects: Option<_> = xml::elements(text, "Contents").map(object).collect();
     let folders: Option<_> = xml::elements(text, "CommonPrefixes")
+        // An element may hold several prefixes.
         .flat_map(|entry| entry.split_inclusive("</Prefix>"))
         .filter(|entry| entry.contains("<Prefix>"))
         .map(|entry| key(entry, "Prefix"))
@@ -174,6 +181,7 @@ pub(super) fn page(text: &str, base: &str) -> Result<Page, Error> {
         }
         _ => None,
     };
+
     let objects = objects.ok_or_else(|| lacks("the key, size or time of an object"))?;
     Ok(Page { objects, folders: folders.ok_or_else(|| lacks("the prefix of a folder"))?, next })
 }

@@ -52,9 +52,9 @@ pub(crate) enum Origin {
 
 impl Origin {
     /// The order of Amazon's library for Java, which the plug-in uses.
-    pub(crate) const OF_NODES: &[Self] =
+    pub(crate) const FOR_NODES: &[Self] =
         &[Self::Variables, Self::WebIdentity, Self::Profile, Self::Container, Self::Instance];
-    pub(super) const OF_TOOLS: &[Self] =
+    pub(super) const FOR_TOOLS: &[Self] =
         &[Self::Variables, Self::Profile, Self::WebIdentity, Self::Container, Self::Instance];
 }
 
@@ -112,10 +112,11 @@ impl Credentials {
             Given::Role(_) | Given::MachineRole(_) => None,
         };
         let issuer = Arc::<Issuer>::default();
-        let own = issuer.clone();
-        let renew =
-            move || renew(source.clone(), variables.clone(), region.clone(), issuer.clone());
-        Ok(Self(Cache::new(first, renew), own))
+        let renewing_issuer = issuer.clone();
+        let renew = move || {
+            renew(source.clone(), variables.clone(), region.clone(), renewing_issuer.clone())
+        };
+        Ok(Self(Cache::new(first, renew), issuer))
     }
 
     /// The keys for a request.
@@ -129,6 +130,7 @@ impl Credentials {
     }
 }
 
+/// Reads the source again, and asks for a role's keys if it names one.
 async fn renew(
     mut source: Source,
     variables: Variables,
@@ -144,33 +146,38 @@ async fn renew(
 }
 
 impl Source {
-    /// Narrows a chain to the location that has keys: a profile that is being rewritten must not give way to the
-    /// machine's role.
+    /// Reads the keys, or the role that gives them, from local files and variables.
+    ///
+    /// A chain is narrowed to the first location that has any. So a profile that is being rewritten
+    /// later does not give way to the machine's role.
     fn read(&mut self, variables: &Variables, region: &str) -> Result<Given, String> {
         let Chain { origins, address } = match self {
             Self::Fixed(keys) => return Ok(Given::Keys(keys.clone())),
-            Self::File(path) => return in_file(path).map(Given::Keys),
+            Self::File(path) => return keys_from_file(path).map(Given::Keys),
             Self::First(chain) => chain,
         };
+
         let account = Account::read(variables, false)?;
         let address = address.as_ref();
         // A profile that assumes a role asks for another identity than the machine's.
         let wants_other = origins.len() > 1 && account.setting(&[], "role_arn").is_some();
         let boxed = |role| Given::MachineRole(Box::new(role));
+
         for origin in origins.clone() {
             let given = match origin {
-                Origin::Variables => in_variables(&account)?.map(Given::Keys),
+                Origin::Variables => keys_from_variables(&account)?.map(Given::Keys),
                 Origin::WebIdentity => Role::read(&account, region)?.map(Given::Role),
-                Origin::Profile => in_profile(&account).map(Given::Keys),
+                Origin::Profile => keys_from_profile(&account).map(Given::Keys),
                 Origin::Container | Origin::Instance if wants_other => None,
-                Origin::Container => MachineRole::of_container(variables, address)?.map(boxed),
-                Origin::Instance => MachineRole::of_instance(&account, address)?.map(boxed),
+                Origin::Container => MachineRole::for_container(variables, address)?.map(boxed),
+                Origin::Instance => MachineRole::for_instance(&account, address)?.map(boxed),
             };
             if let Some(given) = given {
                 *origins = vec![origin];
                 return Ok(given);
             }
         }
+
         Err(format!(
             "S3 needs the environment variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, keys in the profile {} \
              of ~/.aws/credentials, a web identity (AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE), or a container's \
@@ -183,7 +190,7 @@ impl Source {
     }
 }
 
-fn in_variables(account: &Account) -> Result<Option<Keys>, String> {
+fn keys_from_variables(account: &Account) -> Result<Option<Keys>, String> {
     let Some(id) = account.variable("AWS_ACCESS_KEY_ID") else { return Ok(None) };
     let secret = account
         .variable("AWS_SECRET_ACCESS_KEY")
@@ -191,7 +198,7 @@ fn in_variables(account: &Account) -> Result<Option<Keys>, String> {
     Ok(Some(Keys { id, secret, token: account.variable("AWS_SESSION_TOKEN") }))
 }
 
-fn in_profile(account: &Account) -> Option<Keys> {
+fn keys_from_profile(account: &Account) -> Option<Keys> {
     // A profile with `role_arn` is skipped: its access keys only serve to assume that role.
     if account.setting(&[], "role_arn").is_some() {
         return None;
@@ -203,14 +210,15 @@ fn in_profile(account: &Account) -> Option<Keys> {
     })
 }
 
-fn in_file(path: &Path) -> Result<Keys, String> {
+fn keys_from_file(path: &Path) -> Result<Keys, String> {
     let name = path.display();
     let bytes = std::fs::read(path).map_err(|error| format!("{name} cannot be read: {error}"))?;
     // The parser's error is not shown: it might quote a line with a secret.
-    let all = parse_properties(&bytes).map_err(|_| format!("{name} is not a properties file"))?;
+    let properties =
+        parse_properties(&bytes).map_err(|_| format!("{name} is not a properties file"))?;
     let value = |key: &str| {
-        let of = |key: &str| all.iter().rfind(|(name, _)| name == key);
-        let (_, value) = of(&format!("rsm.config.storage.{key}")).or_else(|| of(key))?;
+        let find = |key: &str| properties.iter().rfind(|(name, _)| name == key);
+        let (_, value) = find(&format!("rsm.config.storage.{key}")).or_else(|| find(key))?;
         Some(value.trim().to_owned()).filter(|value| !value.is_empty())
     };
     let needed = |key: &str| value(key).ok_or_else(|| format!("{name} lacks {key}"));

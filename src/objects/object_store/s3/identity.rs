@@ -16,10 +16,12 @@ use vltava_protocol::clock::Clock;
 pub struct Identity(Arc<OnceLock<Credentials>>);
 
 impl Identity {
-    /// The credentials, and the region of a host of one of these `services`.
-    pub(super) fn at(
+    /// Returns the credentials, and the region of `host`, which belongs to one of these `services`.
+    /// The credentials are looked for in `origins` at the first call, and kept.
+    pub(super) fn credentials_for(
         &self,
-        (host, services): (&str, &[&str]),
+        host: &str,
+        services: &[&str],
         origins: &[Origin],
         variables: &Variables,
     ) -> Result<(&Credentials, String), String> {
@@ -30,12 +32,13 @@ impl Identity {
         };
         let region = region
             .ok_or_else(|| format!("The name {host} does not tell its region: set AWS_REGION."))?;
-        if let Some(known) = self.0.get() {
-            return Ok((known, region));
+
+        if let Some(credentials) = self.0.get() {
+            return Ok((credentials, region));
         }
-        let found = Credentials::new(&Source::First(Chain::new(origins)), variables, &region)
+        let credentials = Credentials::new(&Source::First(Chain::new(origins)), variables, &region)
             .map_err(|why| format!("A login by IAM takes the credentials for S3. {why}"))?;
-        Ok((self.0.get_or_init(|| found), region))
+        Ok((self.0.get_or_init(|| credentials), region))
     }
 
     /// The headers that sign a node's GET, or its POST of `body`. The query of `target` must be canonical.
@@ -47,8 +50,9 @@ impl Identity {
     ) -> Result<Vec<(&'static str, String)>, String> {
         let variables: Variables = Arc::new(|name| std::env::var(name).ok());
         let (credentials, region) =
-            self.at((server.host_name(), &[service]), Origin::OF_NODES, &variables)?;
+            self.credentials_for(server.host_name(), &[service], Origin::FOR_NODES, &variables)?;
         let keys = credentials.keys().await.map_err(|error| error.to_string())?;
+
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let hash = digest(&SHA256, body.unwrap_or_default().as_bytes());
         let request = Unsigned {
@@ -68,5 +72,7 @@ impl Identity {
 pub(super) fn region_in<'a>(host: &'a str, services: &[&str]) -> Option<&'a str> {
     let rest = host.strip_suffix(".cn").unwrap_or(host).strip_suffix(".amazonaws.com")?;
     let mut parts = rest.rsplit('.');
-    parts.next().filter(|_| parts.next().is_some_and(|it| services.contains(&it)))
+    let region = parts.next()?;
+    let service = parts.next()?;
+    services.contains(&service).then_some(region)
 }

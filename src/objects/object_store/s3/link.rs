@@ -18,7 +18,7 @@ use ring::digest::{Digest, SHA256, digest};
 use super::Settings;
 use super::account::{Account, Variables, amazon};
 use super::answer::{
-    self, has_code, is_busy, is_missing, is_unsupported, refusal, region, time_of_store,
+    self, has_code, is_busy, is_missing, is_unsupported, refusal, region, store_time,
 };
 use super::credentials::{Credentials, Keys, Source};
 use super::signature::{Unsigned, signed};
@@ -28,6 +28,7 @@ use crate::object_store::receipt::HASHED_HERE_MAX;
 use crate::object_store::{Error, aside};
 use vltava_network::http::{Endpoint, Response, Url};
 use vltava_protocol::clock::Clock;
+use vltava_protocol::types::Millis;
 
 /// The most adaptations of one request: one each for the region, the clock, the keys and the checksum.
 const ADAPTATIONS_MAX: usize = 4;
@@ -44,6 +45,7 @@ pub(super) enum Checksum {
     Md5,
 }
 
+/// A request to the bucket, before it is signed.
 pub(super) struct Call<'a> {
     method: &'static str,
     /// The object's key; none for a request to the bucket itself.
@@ -56,9 +58,14 @@ pub(super) struct Call<'a> {
 
 impl<'a> Call<'a> {
     pub(super) fn new(method: &'static str, key: Option<&'a str>) -> Self {
-        let query = Vec::new();
-        let headers = Vec::new();
-        Self { method, key, query, headers, body: None, answer_max: ANSWER_MAX }
+        Self {
+            method,
+            key,
+            query: Vec::new(),
+            headers: Vec::new(),
+            body: None,
+            answer_max: ANSWER_MAX,
+        }
     }
 
     /// This request with a further parameter.
@@ -117,6 +124,8 @@ pub(super) fn endpoint(url: Url, authorities: Option<&str>) -> Result<Endpoint, 
 }
 
 impl Address {
+    /// Resolves the server and the path of the bucket in `region`. It may read the file of
+    /// authorities.
     fn route(&self, region: &str) -> Result<Route, String> {
         let address = self.endpoint.clone().unwrap_or_else(|| amazon("s3", region));
         let wrong = || {
@@ -134,6 +143,7 @@ impl Address {
                  have: use a general purpose bucket"
             ));
         }
+
         // Some stores show their users an address with the bucket at its end.
         let base = url.path().trim_end_matches('/');
         let mut path = base.strip_suffix(&format!("/{bucket}")).unwrap_or(base).to_owned();
@@ -154,30 +164,35 @@ fn fits_into_host(bucket: &str, url: &Url) -> bool {
     let host = url.host();
     let takes_dots = url.origin().starts_with("http:");
     let name = host.split(':').next().unwrap_or_default();
-    let is_number = name.starts_with('[') || name == "localhost" || name.parse::<IpAddr>().is_ok();
+    let has_no_subdomains =
+        name.starts_with('[') || name == "localhost" || name.parse::<IpAddr>().is_ok();
     let fits =
         |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-') || (byte == b'.' && takes_dots);
-    !is_number && bucket.bytes().all(fits)
+    !has_no_subdomains && bucket.bytes().all(fits)
 }
 
 impl Link {
+    /// Completes the settings from the environment and the profile, and prepares the connection. It
+    /// sends nothing.
     pub(super) fn new(settings: &Settings, variables: Variables) -> Result<Self, String> {
         let account = Account::read(&variables, !matches!(settings.keys, Source::First(_)))?;
-        let or_else = |own: &Option<String>, names: &[&str], key: &str| {
-            own.clone().or_else(|| account.setting(names, key))
+        let setting_or = |configured: &Option<String>, names: &[&str], key: &str| {
+            configured.clone().or_else(|| account.setting(names, key))
         };
-        let region = or_else(&settings.region, &["AWS_REGION", "AWS_DEFAULT_REGION"], "region")
+        let region = setting_or(&settings.region, &["AWS_REGION", "AWS_DEFAULT_REGION"], "region")
             .unwrap_or_else(|| "us-east-1".to_owned());
         let credentials = Credentials::new(&settings.keys, &variables, &region)?;
+
         let (bucket, prefix) = http::split_place(&settings.place);
         let style = account.setting(&[], "s3.addressing_style");
         let names = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"];
         let address = Address {
             bucket: bucket.to_owned(),
-            endpoint: or_else(&settings.endpoint, &names, "endpoint_url"),
+            endpoint: setting_or(&settings.endpoint, &names, "endpoint_url"),
             authorities: account.setting(&["AWS_CA_BUNDLE"], "ca_bundle"),
             is_virtual: settings.is_virtual.unwrap_or(style.as_deref() == Some("virtual")),
         };
+
         Ok(Self {
             route: Mutex::new(Arc::new(address.route(&region)?)),
             address,
@@ -230,7 +245,8 @@ impl Link {
         Ok(self.successful(answer)?)
     }
 
-    /// Sends a request, and again with the correction that the store's error suggests. A busy store is a failure.
+    /// Sends a request, and again with each correction that the store's error suggests: another
+    /// region, the store's time, new keys, or an MD5 checksum. A busy store is a failure.
     pub(super) async fn send(&self, call: Call<'_>) -> Result<Response, Failure> {
         let mut adaptations = 0;
         let mut is_old = self.is_old.load(Ordering::Relaxed);
@@ -246,6 +262,7 @@ impl Link {
                 );
                 return Err(Error::Unavailable(why).into());
             }
+
             self.has_answered.store(true, Ordering::Relaxed);
             *self.latest_keys.lock() = Some(keys.clone());
             if is_busy(&answer) {
@@ -253,8 +270,10 @@ impl Link {
                 return Err(Failure { error, pause: answer.retry_after() });
             }
             if answer.status < 300 {
+                // MD5 is remembered for later requests only once it has led to a success.
                 self.is_old.fetch_or(is_old, Ordering::Relaxed);
             }
+
             if adaptations == ADAPTATIONS_MAX {
                 return Ok(answer);
             }
@@ -263,15 +282,8 @@ impl Link {
                 let address = self.address.clone();
                 let route = aside(move || address.route(&moved).map_err(Error::Refused)).await?;
                 *self.route.lock() = Arc::new(route);
-            } else if let Some(time) = time_of_store(&answer) {
-                let skew_ms = time.saturating_sub(Clock::System.now());
-                if self.skew_ms.swap(skew_ms, Ordering::Relaxed).abs_diff(skew_ms) > 60_000 {
-                    let seconds = skew_ms / 1_000;
-                    tracing::warn!(
-                        seconds,
-                        "the store's clock differs from this node's: signing requests with the store's time"
-                    );
-                }
+            } else if let Some(time) = store_time(&answer) {
+                self.adopt_store_time(time);
             } else if has_code(&answer, &STALE_KEYS) {
                 if self.credentials.replace(&keys).await? == keys {
                     return Ok(answer);
@@ -284,6 +296,18 @@ impl Link {
         }
     }
 
+    /// Signs further requests with the store's clock, which shows `time` now.
+    fn adopt_store_time(&self, time: Millis) {
+        let skew_ms = time.saturating_sub(Clock::System.now());
+        if self.skew_ms.swap(skew_ms, Ordering::Relaxed).abs_diff(skew_ms) > 60_000 {
+            let seconds = skew_ms / 1_000;
+            tracing::warn!(
+                seconds,
+                "the store's clock differs from this node's: signing requests with the store's time"
+            );
+        }
+    }
+
     /// Whether a proxy has answered in the store's place.
     fn is_foreign(&self, call: &Call<'_>, answer: &Response) -> bool {
         if answer::is_foreign(call.method, answer) {
@@ -293,6 +317,9 @@ impl Link {
         if !is_object || !matches!(answer.status, 200 | 206) {
             return false;
         }
+
+        // An object without S3's usual headers is suspect if the store has sent them before, or if
+        // it looks like a message.
         if answer::has_object_headers(answer) {
             self.sends_headers.store(true, Ordering::Relaxed);
             return false;
@@ -301,6 +328,7 @@ impl Link {
             && (self.sends_headers.load(Ordering::Relaxed) || answer::is_message(answer))
     }
 
+    /// Signs a request and sends it. With `is_old`, a PUT gets an MD5 checksum.
     async fn send_once(
         &self,
         route: &Route,
@@ -319,6 +347,7 @@ impl Link {
         } else {
             aside(move || Ok(checksums(&content, checksum))).await?
         };
+
         let url = &route.endpoint.url;
         let method = call.method;
         let mut headers = call.headers.clone();
@@ -330,10 +359,11 @@ impl Link {
         };
         let query = query(&call.query);
         let request = Unsigned { method, path: &path, query: &query, headers, hash: hash.as_ref() };
+
         let now = Clock::System.now().saturating_add(self.skew_ms.load(Ordering::Relaxed));
         let headers = signed(request, keys, &route.region, now);
         let path = if query.is_empty() { path } else { format!("{path}?{query}") };
-        http::send(&route.endpoint, (method, &path), &headers, body, call.answer_max).await
+        http::send(&route.endpoint, method, &path, &headers, body, call.answer_max).await
     }
 }
 

@@ -21,7 +21,7 @@ pub(super) enum MachineRole {
 
 impl MachineRole {
     /// The container's role, if the variables name one. `base` is the setting that a relative URI needs.
-    pub(super) fn of_container(
+    pub(super) fn for_container(
         variables: &Variables,
         base: Option<&Named>,
     ) -> Result<Option<Self>, String> {
@@ -45,19 +45,23 @@ impl MachineRole {
             }
             (None, None, None) => return Ok(None),
         };
+
         let authorization = match variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") {
             Some(file) => Some(file.read()?),
-            None => variable("AWS_CONTAINER_AUTHORIZATION_TOKEN").map(|it| it.value().to_owned()),
+            None => {
+                variable("AWS_CONTAINER_AUTHORIZATION_TOKEN").map(|token| token.value().to_owned())
+            }
         };
         if authorization.as_ref().is_some_and(|token| token.contains(char::is_control)) {
             return Err("the container's authorization token must be one line".to_owned());
         }
+
         let advice = "Check that the task has a role, or that the pod's service account is associated with one";
-        Ok(Some(Self::Container { server: Server::of_machine(&address, advice)?, authorization }))
+        Ok(Some(Self::Container { server: Server::for_machine(&address, advice)?, authorization }))
     }
 
     /// The instance's role, if `address`, a variable or the profile names its metadata service.
-    pub(super) fn of_instance(
+    pub(super) fn for_instance(
         account: &Account,
         address: Option<&Named>,
     ) -> Result<Option<Self>, String> {
@@ -72,7 +76,7 @@ impl MachineRole {
             );
         }
         let advice = "Check that the instance has a role, and that its metadata service is enabled";
-        Ok(Some(Self::Instance(Server::of_machine(&address, advice)?)))
+        Ok(Some(Self::Instance(Server::for_machine(&address, advice)?)))
     }
 
     /// Asks for the role's current keys.
@@ -91,50 +95,57 @@ impl MachineRole {
             Self::Container { server, authorization } => {
                 let secret = authorization.as_deref();
                 let header = secret.map(|token| ("Authorization", token));
-                let target = ("GET", server.path());
-                let body = server.ask(target, header.as_slice(), None, secret.as_slice()).await?;
-                server.read(&body, keys_in)
+                let body = server
+                    .ask("GET", server.path(), header.as_slice(), None, secret.as_slice())
+                    .await?;
+                server.read(&body, read_keys)
             }
-            Self::Instance(server) => server.read(&ask_instance(server).await?, keys_in),
+            Self::Instance(server) => server.read(&ask_instance(server).await?, read_keys),
         }
     }
 }
 
 /// Opens a session, asks for the name of the role, and then for its keys.
 async fn ask_instance(server: &Server) -> Asked<Vec<u8>> {
-    let word = |body: Vec<u8>, lacks: &str| {
-        let text = String::from_utf8(body).unwrap_or_default();
-        let line = text.lines().next().unwrap_or_default().trim();
-        let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"+=,.@_-/".contains(&byte);
-        let is_word = !line.is_empty() && line.bytes().all(fits);
-        is_word.then(|| line.to_owned()).ok_or_else(|| server.unavailable(lacks))
-    };
     let base = server.path().trim_end_matches('/');
     let path = format!("{base}/latest/api/token");
     let lifetime = [("X-aws-ec2-metadata-token-ttl-seconds", "300")];
-    let session = server.ask(("PUT", &path), &lifetime, Some(String::new()), &[]).await;
-    let session = session.map_err(|error| match error {
-        (Setback::Away, why) => (
-            Setback::Away,
-            format!(
-                "{why}. In a container, the instance's hop limit for metadata must be 2 or more"
+    let session = server.ask("PUT", &path, &lifetime, Some(String::new()), &[]).await.map_err(
+        |error| match error {
+            (Setback::Away, why) => (
+                Setback::Away,
+                format!(
+                    "{why}. In a container, the instance's hop limit for metadata must be 2 or more"
+                ),
             ),
-        ),
-        other => other,
-    })?;
-    let session = word(session, "its answer has no session token")?;
+            other => other,
+        },
+    )?;
+    let session =
+        first_word(session).ok_or_else(|| server.unavailable("its answer has no session token"))?;
+
     let headers = [("X-aws-ec2-metadata-token", session.as_str())];
     let secrets = [session.as_str()];
     let path = format!("{base}/latest/meta-data/iam/security-credentials/");
-    let roles = server.ask(("GET", &path), &headers, None, &secrets).await?;
-    let path = format!("{path}{}", word(roles, "its answer names no role")?);
-    server.ask(("GET", &path), &headers, None, &secrets).await
+    let roles = server.ask("GET", &path, &headers, None, &secrets).await?;
+    let role = first_word(roles).ok_or_else(|| server.unavailable("its answer names no role"))?;
+
+    server.ask("GET", &format!("{path}{role}"), &headers, None, &secrets).await
 }
 
-fn keys_in(answer: &Value) -> Option<Issued<Keys>> {
+/// The first line of an answer, if it is one word that is safe in a path or a header.
+fn first_word(body: Vec<u8>) -> Option<String> {
+    let text = String::from_utf8(body).unwrap_or_default();
+    let line = text.lines().next().unwrap_or_default().trim();
+    let is_word = !line.is_empty()
+        && line.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+=,.@_-/".contains(&byte));
+    is_word.then(|| line.to_owned())
+}
+
+fn read_keys(answer: &Value) -> Option<Issued<Keys>> {
     let text = |name: &str| answer[name].as_str().filter(|text| !text.is_empty());
     let id = text("AccessKeyId")?.to_owned();
     let secret = text("SecretAccessKey")?.to_owned();
     let keys = Keys { id, secret, token: text("Token").map(str::to_owned) };
-    Some(keys.until(text("Expiration").and_then(xml::time_in)))
+    Some(keys.until(text("Expiration").and_then(xml::parse_time)))
 }

@@ -27,7 +27,7 @@ fn issued(id: &str) -> (u16, String) {
 }
 
 fn usual(environment: &[(&str, &str)]) -> Result<Credentials, String> {
-    Credentials::new(&Source::First(Chain::new(Origin::OF_NODES)), &variables(environment), "r")
+    Credentials::new(&Source::First(Chain::new(Origin::FOR_NODES)), &variables(environment), "r")
 }
 
 fn at(origin: Origin, address: &str, environment: &[(&str, &str)]) -> Result<Credentials, String> {

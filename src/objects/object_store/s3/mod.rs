@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 
-use super::backend::{Attempt, Backend, Begun, Failure, Found, Page};
+use super::backend::{Attempt, Backend, Failure, Found, MultipartUpload, Page};
 use super::http::{self, LIST_BYTES_MAX};
 use super::receipt::Receipt;
 use super::{Error, xml};
@@ -50,7 +50,7 @@ pub(crate) struct Settings {
 
 impl Settings {
     /// The settings for a command-line tool, taken only from the environment and the profile.
-    pub(super) fn of_tools(place: &str) -> Result<Self, String> {
+    pub(super) fn for_tools(place: &str) -> Result<Self, String> {
         let place = place.trim_end_matches('/').to_owned();
         if place.is_empty() {
             return Err("s3:// needs the name of a bucket".to_owned());
@@ -60,13 +60,14 @@ impl Settings {
             region: None,
             endpoint: None,
             is_virtual: None,
-            keys: Source::First(Chain::new(Origin::OF_TOOLS)),
+            keys: Source::First(Chain::new(Origin::FOR_TOOLS)),
             storage_class: None,
             is_old: false,
         })
     }
 }
 
+/// The backend for one bucket.
 pub(super) struct S3 {
     link: Link,
     storage_class: Option<String>,
@@ -82,7 +83,7 @@ impl S3 {
     }
 
     /// Builds a request that creates an object.
-    fn making<'a>(&self, method: &'static str, key: &'a str) -> Call<'a> {
+    fn create_call<'a>(&self, method: &'static str, key: &'a str) -> Call<'a> {
         let mut call = Call::new(method, Some(key));
         call.headers.extend(self.storage_class.clone().map(|class| ("x-amz-storage-class", class)));
         call
@@ -100,6 +101,8 @@ impl S3 {
         }
     }
 
+    /// Deletes objects with one request, and returns those that are left. If the store does not
+    /// know that request, all keys count as left, and later deletions go one by one.
     async fn delete_many(&self, keys: &[String]) -> Result<Vec<(String, Error)>, Failure> {
         let mut body = String::from("<Delete><Quiet>true</Quiet>");
         for key in keys {
@@ -111,15 +114,19 @@ impl S3 {
         call.body = Some(((body + "</Delete>").into(), Checksum::Md5));
         call.answer_max = LIST_BYTES_MAX;
         let answer = self.link.send(call).await?;
+
         if matches!(answer.status, 400 | 405 | 501) && !has_code(&answer, &STALE_KEYS) {
             self.deletes_singly.store(true, Ordering::Relaxed);
             let error = Error::Unavailable(self.link.refusal(&answer));
             return Ok(keys.iter().map(|key| (key.clone(), error.clone())).collect());
         }
+
         let answer = self.link.successful(answer)?;
         let left = answer::undeleted(&String::from_utf8_lossy(&answer.body))?;
-        let of = |key: &String| Some((key.clone(), left.get(&self.link.whole_key(key))?.clone()));
-        Ok(keys.iter().filter_map(of).collect())
+        Ok(keys
+            .iter()
+            .filter_map(|key| Some((key.clone(), left.get(&self.link.whole_key(key))?.clone())))
+            .collect())
     }
 }
 
@@ -130,8 +137,10 @@ impl Backend for S3 {
 
     fn put<'a>(&'a self, key: &'a str, body: Bytes, is_new: bool) -> Attempt<'a, Receipt> {
         Box::pin(async move {
-            let mut call = self.making("PUT", key);
-            call.headers.extend(is_new.then(|| ("if-none-match", "*".to_owned())));
+            let mut call = self.create_call("PUT", key);
+            if is_new {
+                call.headers.push(("if-none-match", "*".to_owned()));
+            }
             call.body = Some((body, Checksum::Sha256));
             Ok(answer::receipt(&self.link.succeed(call).await?))
         })
@@ -191,7 +200,7 @@ impl Backend for S3 {
 
     fn begin<'a>(&'a self, key: &'a str) -> Attempt<'a, String> {
         Box::pin(async move {
-            let mut call = self.making("POST", key).with("uploads", "");
+            let mut call = self.create_call("POST", key).with("uploads", "");
             call.body = Some((Bytes::new(), Checksum::None));
             let answer = self.link.succeed(call).await?;
             let id = xml::text(&String::from_utf8_lossy(&answer.body), "UploadId");
@@ -199,7 +208,7 @@ impl Backend for S3 {
         })
     }
 
-    fn part<'a>(&'a self, upload: &'a Begun, body: Bytes) -> Attempt<'a, Receipt> {
+    fn part<'a>(&'a self, upload: &'a MultipartUpload, body: Bytes) -> Attempt<'a, Receipt> {
         Box::pin(async move {
             let mut call = Call::new("PUT", Some(&upload.key)).with("uploadId", &upload.id);
             call = call.with("partNumber", &(upload.tags.len() + 1).to_string());
@@ -208,7 +217,7 @@ impl Backend for S3 {
         })
     }
 
-    fn complete<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()> {
+    fn complete<'a>(&'a self, upload: &'a MultipartUpload) -> Attempt<'a, ()> {
         Box::pin(async move {
             let mut body = String::from("<CompleteMultipartUpload>");
             for (number, tag) in (1..).zip(&upload.tags) {
@@ -228,7 +237,7 @@ impl Backend for S3 {
         })
     }
 
-    fn abort<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()> {
+    fn abort<'a>(&'a self, upload: &'a MultipartUpload) -> Attempt<'a, ()> {
         let call = Call::new("DELETE", Some(&upload.key)).with("uploadId", &upload.id);
         Box::pin(async move { self.link.succeed(call).await.map(drop) })
     }

@@ -17,7 +17,7 @@ use vltava_protocol::clock::Clock;
 
 const SERVICES: &[&str] = &["kafka", "kafka-serverless"];
 /// The options of Amazon's login module that do not change who logs in.
-const IDLE_OPTIONS: [&str; 4] =
+const IGNORED_OPTIONS: [&str; 4] =
     ["awsDebugCreds", "awsMaxRetries", "awsMaxBackOffTimeMs", "awsStsRegion"];
 
 /// Whether a client's settings ask for IAM, in one of the two spellings of Amazon's library.
@@ -25,46 +25,54 @@ pub fn is_asked(setting: &dyn Fn(&str) -> Option<String>) -> bool {
     match setting("sasl.mechanism").as_deref().map(str::trim) {
         Some("AWS_MSK_IAM") => true,
         Some("OAUTHBEARER") => {
-            setting("sasl.login.callback.handler.class").is_some_and(|it| is_amazons(&it))
+            setting("sasl.login.callback.handler.class").is_some_and(|class| is_amazons(&class))
         }
         _ => false,
     }
 }
 
 impl Identity {
-    /// The login for a client's settings. `hosts` are the ones that a link may log in at; none for a tool.
+    /// The login for a client's settings. `hosts` are those at which a mirror link may log in. A
+    /// tool passes `None`, and may log in anywhere, and name a profile.
     pub fn login(
         self,
         setting: &dyn Fn(&str) -> Option<String>,
         hosts: Option<Vec<String>>,
     ) -> Result<Login, String> {
         if !setting("security.protocol")
-            .is_some_and(|it| it.trim().eq_ignore_ascii_case("SASL_SSL"))
+            .is_some_and(|protocol| protocol.trim().eq_ignore_ascii_case("SASL_SSL"))
         {
             return Err("A login by IAM needs security.protocol=SASL_SSL.".to_owned());
         }
+
         let mut options = setting("sasl.jaas.config")
             .as_deref()
             .map(module_options)
             .transpose()?
             .unwrap_or_default();
-        let profile = hosts.is_none().then(|| options.remove("awsProfileName")).flatten();
-        if let Some(option) = options.keys().find(|it| !IDLE_OPTIONS.contains(&it.as_str())) {
+        let profile = if hosts.is_none() { options.remove("awsProfileName") } else { None };
+        if let Some(option) =
+            options.keys().find(|option| !IGNORED_OPTIONS.contains(&option.as_str()))
+        {
             return Err(format!(
                 "A login by IAM cannot use the option {option} here: see docs/cloud-credentials.md."
             ));
         }
+
         let origins = match (&hosts, &profile) {
-            (Some(_), _) => Origin::OF_NODES,
+            (Some(_), _) => Origin::FOR_NODES,
             (None, Some(_)) => &[Origin::Profile],
-            (None, None) => Origin::OF_TOOLS,
+            (None, None) => Origin::FOR_TOOLS,
         };
-        let variables: Variables = Arc::new(move |name| {
-            profile.clone().filter(|_| name == "AWS_PROFILE").or_else(|| std::env::var(name).ok())
+        let variables: Variables = Arc::new(move |name| match &profile {
+            Some(profile) if name == "AWS_PROFILE" => Some(profile.clone()),
+            _ => std::env::var(name).ok(),
         });
+
         Ok(Login::with_tokens(Box::new(move |host| {
-            let is_allowed =
-                hosts.as_ref().is_none_or(|all| all.iter().any(|it| covers(it, &host)));
+            let is_allowed = hosts
+                .as_ref()
+                .is_none_or(|allowed| allowed.iter().any(|entry| covers(entry, &host)));
             let identity = self.clone();
             let variables = variables.clone();
             Box::pin(async move {
@@ -77,19 +85,21 @@ impl Identity {
         })))
     }
 
+    /// Makes the token for a login at `host`.
     async fn token(
         &self,
         origins: &[Origin],
         variables: &Variables,
         host: &str,
     ) -> Result<String, String> {
-        let (credentials, region) = self.at((host, SERVICES), origins, variables)?;
+        let (credentials, region) = self.credentials_for(host, SERVICES, origins, variables)?;
         let keys = credentials.keys().await.map_err(|error| error.to_string())?;
         let address = signature::kafka_address(&keys, &region, Clock::System.now());
         Ok(URL_SAFE_NO_PAD.encode(address + "&User-Agent=vltava"))
     }
 }
 
+/// Whether an entry of `mirror.aws.hosts`, which may begin with `*`, matches `host`.
 fn covers(entry: &str, host: &str) -> bool {
     entry.strip_prefix('*').map_or(entry == host, |end| host.ends_with(end))
 }

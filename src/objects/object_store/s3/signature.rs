@@ -11,6 +11,7 @@ use vltava_protocol::calendar;
 use vltava_protocol::encoding::hex;
 use vltava_protocol::types::Millis;
 
+/// The parts of a request that a signature covers.
 pub(super) struct Unsigned<'a> {
     pub(super) method: &'a str,
     pub(super) path: &'a str,
@@ -27,6 +28,7 @@ pub(super) fn signed(request: Unsigned<'_>, keys: &Keys, region: &str, now: Mill
     signed_for("s3", request, keys, region, now)
 }
 
+/// Like [`signed`], for any `service` of AWS.
 pub(super) fn signed_for(
     service: &str,
     request: Unsigned<'_>,
@@ -40,12 +42,14 @@ pub(super) fn signed_for(
     headers.extend([("x-amz-content-sha256", content.clone()), ("x-amz-date", time.clone())]);
     headers.extend(keys.token.clone().map(|token| ("x-amz-security-token", token)));
     headers.sort();
+
     let mut lines = String::new();
     for (name, value) in &headers {
         writeln!(lines, "{name}:{value}").expect("writing to a String cannot fail");
     }
     let names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
     let canonical = format!("{method}\n{path}\n{query}\n{lines}\n{names}\n{content}");
+
     let scope = format!("{}/{region}/{service}/aws4_request", &time[..8]);
     let id = &keys.id;
     let signature = signature(&canonical, keys, &time, &scope);
@@ -65,7 +69,7 @@ pub(super) fn kafka_address(keys: &Keys, region: &str, now: Millis) -> String {
     let token = keys
         .token
         .as_ref()
-        .map(|it| format!("&X-Amz-Security-Token={}", encoded_word(it)))
+        .map(|token| format!("&X-Amz-Security-Token={}", encoded_word(token)))
         .unwrap_or_default();
     let query = format!(
         "Action=kafka-cluster%3AConnect&X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={credential}\
@@ -79,10 +83,13 @@ pub(super) fn kafka_address(keys: &Keys, region: &str, now: Millis) -> String {
     )
 }
 
+/// The time in the form `20260801T123456Z`.
 fn stamp(now: Millis) -> String {
     calendar::iso(now / 1_000).replace(['-', ':'], "") + "Z"
 }
 
+/// Signs a canonical request, with a key that is derived from the secret and from each part of
+/// `scope`.
 fn signature(canonical: &str, keys: &Keys, time: &str, scope: &str) -> String {
     let canonical = hex(digest(&SHA256, canonical.as_bytes()).as_ref());
     let secret = format!("AWS4{}", keys.secret).into_bytes();

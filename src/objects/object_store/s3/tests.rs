@@ -453,7 +453,7 @@ async fn an_error_names_the_address_that_does_not_answer() {
 
 /// The bucket URL that results from the environment variables `pairs`.
 fn address(pairs: &[(&str, &str)]) -> Result<String, String> {
-    Ok(Link::new(&Settings::of_tools("backups/a b")?, variables(pairs))?.location())
+    Ok(Link::new(&Settings::for_tools("backups/a b")?, variables(pairs))?.location())
 }
 
 #[test]
@@ -481,7 +481,7 @@ fn a_bucket_goes_into_the_host_only_where_it_can() {
         ("my.logs", "https://store", "https://store/my.logs/"),
         ("logs", "http://127.0.0.1:9000", "http://127.0.0.1:9000/logs/"),
     ] {
-        let usual = Settings::of_tools(bucket).expect("a name");
+        let usual = Settings::for_tools(bucket).expect("a name");
         let settings =
             Settings { endpoint: Some(endpoint.to_owned()), is_virtual: Some(true), ..usual };
         assert_eq!(Link::new(&settings, variables(&KEYS)).expect("valid").location(), expected);

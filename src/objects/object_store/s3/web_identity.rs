@@ -37,11 +37,12 @@ impl Role {
             std::fs::read(&file).map_err(|error| format!("{file} cannot be read: {error}"))?;
         let token = encoding::decode(&bytes).ok_or_else(|| format!("{file} is not a text file"))?;
         let session = account.setting(&["AWS_ROLE_SESSION_NAME"], "role_session_name");
+
         let address =
             account.setting(&["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"], "endpoint_url");
         // A private network may reach only the service of its own region, which need not be the bucket's.
-        let own = account.variable("AWS_REGION");
-        let region = own.as_deref().unwrap_or(region);
+        let local_region = account.variable("AWS_REGION");
+        let region = local_region.as_deref().unwrap_or(region);
         let url = Url::parse(&address.unwrap_or_else(|| amazon("sts", region)))
             .ok_or("AWS_ENDPOINT_URL_STS is not http(s)://HOST[:PORT]")?;
         let authorities = account.setting(&["AWS_CA_BUNDLE"], "ca_bundle");
@@ -59,6 +60,7 @@ impl Role {
         issuer.ask(credential, self.ask()).await
     }
 
+    /// Sends AssumeRoleWithWebIdentity, and sorts a failure by whether another attempt may help.
     async fn ask(&self) -> Asked<Issued<Keys>> {
         let body = query(&[
             ("Action", "AssumeRoleWithWebIdentity".to_owned()),
@@ -74,6 +76,7 @@ impl Role {
             body: Some(body.into()),
             answer_max: ANSWER_MAX,
         };
+
         let about = format!(
             "cannot get keys for the role {} from {}",
             self.name,
@@ -84,6 +87,7 @@ impl Role {
             .call(&message, TIMES)
             .await
             .map_err(|why| (Setback::Away, format!("{about}: {why}")))?;
+
         let text = String::from_utf8_lossy(&answer.body);
         let part = |name| xml::text(&text, name).map(|part| part.trim().to_owned());
         let (200, Some(id), Some(secret)) =

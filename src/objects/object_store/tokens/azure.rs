@@ -41,8 +41,9 @@ impl Choice {
         self.all().iter().any(|value| value.is_some())
     }
 
-    /// Refuses the kinds of identity that are not supported, so that no other takes their place.
-    fn of_environment(variables: &Variables) -> Result<Self, String> {
+    /// Reads the choice from the variables. Refuses the kinds of identity that are not supported,
+    /// so that no other takes their place.
+    fn from_environment(variables: &Variables) -> Result<Self, String> {
         let variable = |name| Named::variable(variables, name);
         let choice = Self {
             token_file: variable("AZURE_ACCESS_TOKEN_FILE"),
@@ -53,6 +54,7 @@ impl Choice {
         if choice.is_made() {
             return Ok(choice);
         }
+
         for (name, kind) in [
             ("AZURE_CLIENT_CERTIFICATE_PATH", "a client certificate"),
             ("IMDS_ENDPOINT", "the managed identity of Azure Arc"),
@@ -122,17 +124,20 @@ impl AzureIdentity {
         self.choice.is_made() || others.iter().any(|value| value.is_some())
     }
 
+    /// Chooses the source of tokens: by the settings if they name one, otherwise by the variables.
+    /// A file is read once here, so that a mistake stops the start.
     pub(super) fn source(&self, variables: &Variables) -> Result<Source, String> {
         let variable = |name| Named::variable(variables, name);
         let choice = if self.choice.is_made() {
             self.choice.clone()
         } else {
-            Choice::of_environment(variables)?
+            Choice::from_environment(variables)?
         };
         let client = self.client.clone().or_else(|| variable("AZURE_CLIENT_ID"));
+
         let proof = match choice {
             Choice { token_file: Some(file), .. } => {
-                return token_in(&file).map(|_| Source::File(file));
+                return read_token(&file).map(|_| Source::File(file));
             }
             Choice { secret: Some(secret), .. } => Proof::Secret(secret),
             Choice { assertion_file: Some(file), .. } => {
@@ -141,15 +146,17 @@ impl AzureIdentity {
             }
             Choice { managed: Some(address), .. } => {
                 // The header is a secret of the variable's address, and of no other.
-                let header = variable("IDENTITY_HEADER").filter(|_| self.choice.managed.is_none());
+                let header =
+                    if self.choice.managed.is_none() { variable("IDENTITY_HEADER") } else { None };
                 let advice = "Check that the machine has a managed identity. If it has several, name one in \
                               storage.azure.client.id or AZURE_CLIENT_ID";
                 // The service answers so while it is updated.
-                let server = Server::of_machine(&address, advice)?.busy_with(&[404, 410]);
+                let server = Server::for_machine(&address, advice)?.busy_with(&[404, 410]);
                 return Ok(Source::Managed { server, client, header });
             }
             _ => return Err(NO_SOURCE.to_owned()),
         };
+
         let (Proof::Secret(chosen) | Proof::Assertion(chosen)) = &proof;
         let lacks = |names: &str| format!("{} needs {names} as well", chosen.name);
         let client = client.ok_or_else(|| lacks("storage.azure.client.id or AZURE_CLIENT_ID"))?;
@@ -169,6 +176,7 @@ const NO_SOURCE: &str = "Azure needs credentials: an account key, a SAS token or
     address of the metadata service in storage.azure.managed.identity.url or IDENTITY_ENDPOINT: Vltava has none built \
     in. See docs/cloud-credentials.md";
 
+/// The server that gives tokens to the applications of `tenant`.
 fn token_endpoint(authority: Option<Named>, tenant: &Named) -> Result<Server, String> {
     if !tenant.value().bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte)) {
         return Err(format!("{} must be the id or the domain of a tenant", tenant.name));
@@ -179,11 +187,11 @@ fn token_endpoint(authority: Option<Named>, tenant: &Named) -> Result<Server, St
     let base = authority.value().trim_end_matches('/');
     let address = format!("{protocol}{base}/{}/oauth2/v2.0/token", tenant.value());
     let advice = "Check the ids of the tenant and the client, and the client's secret or federated credential";
-    Server::of_logins(&authority.with(&address), advice)
+    Server::for_logins(&authority.with(&address), advice)
 }
 
 /// Reads `{"access_token": …}`, the output of `az account get-access-token`, or a bare token.
-fn token_in(file: &Named) -> Result<Token, String> {
+fn read_token(file: &Named) -> Result<Token, String> {
     let text = file.read()?;
     let token = if text.starts_with('{') {
         serde_json::from_str::<Value>(&text).ok().and_then(|json| {
@@ -198,6 +206,7 @@ fn token_in(file: &Named) -> Result<Token, String> {
 }
 
 impl Source {
+    /// Gets a new token.
     pub(super) async fn fetch(
         self: Arc<Self>,
         issuer: Arc<Issuer>,
@@ -205,47 +214,68 @@ impl Source {
         match &*self {
             Self::File(file) => {
                 let file = file.clone();
-                reread(move || token_in(&file)).await.map(Issued::local)
+                reread(move || read_token(&file)).await.map(Issued::local)
             }
             Self::Application { server, client, proof } => {
-                let scope = format!("{RESOURCE}.default");
-                let mut fields = vec![
-                    ("grant_type", "client_credentials"),
-                    ("client_id", client.value()),
-                    ("scope", scope.as_str()),
-                ];
-                let (name, secret) = match proof.clone() {
-                    Proof::Secret(secret) => ("client_secret", secret.value().to_owned()),
-                    Proof::Assertion(file) => {
-                        fields.push(("client_assertion_type", JWT_BEARER));
-                        ("client_assertion", reread(move || file.read()).await?)
-                    }
-                };
-                fields.push((name, &secret));
-                let request =
-                    async { server.read(&server.post(&fields, &[&secret]).await?, Token::issued) };
-                issuer.ask(server.fingerprint(&[client.value(), &secret]), request).await
+                fetch_for_application(server, client, proof, &issuer).await
             }
             Self::Managed { server, client, header } => {
-                let secret = header.as_ref().map(Named::value);
-                let (version, header) = match secret {
-                    Some(secret) => ("2019-08-01", ("X-IDENTITY-HEADER", secret)),
-                    None => ("2018-02-01", ("Metadata", "true")),
-                };
-                let mut fields = vec![("api-version", version), ("resource", RESOURCE)];
-                fields.extend(client.as_ref().map(|client| ("client_id", client.value())));
-                let path = match server.path().split('?').next() {
-                    None | Some("/") => "/metadata/identity/oauth2/token",
-                    Some(path) => path,
-                };
-                let path = format!("{path}?{}", form(&fields));
-                let request = async {
-                    let body =
-                        server.ask(("GET", &path), &[header], None, secret.as_slice()).await?;
-                    server.read(&body, Token::issued)
-                };
-                issuer.ask(server.fingerprint(&[&path]), request).await
+                fetch_managed(server, client.as_ref(), header.as_ref(), &issuer).await
             }
         }
     }
+}
+
+/// Asks for a token by the client credentials grant.
+async fn fetch_for_application(
+    server: &Server,
+    client: &Named,
+    proof: &Proof,
+    issuer: &Issuer,
+) -> Result<Issued<Token>, Error> {
+    let scope = format!("{RESOURCE}.default");
+    let mut fields = vec![
+        ("grant_type", "client_credentials"),
+        ("client_id", client.value()),
+        ("scope", scope.as_str()),
+    ];
+    let (name, secret) = match proof.clone() {
+        Proof::Secret(secret) => ("client_secret", secret.value().to_owned()),
+        Proof::Assertion(file) => {
+            fields.push(("client_assertion_type", JWT_BEARER));
+            ("client_assertion", reread(move || file.read()).await?)
+        }
+    };
+    fields.push((name, &secret));
+
+    let request = async { server.read(&server.post(&fields, &[&secret]).await?, Token::issued) };
+    issuer.ask(server.fingerprint(&[client.value(), &secret]), request).await
+}
+
+/// Asks the machine's service for the token of a managed identity. `header` is the secret that App
+/// Service and Container Apps demand, which also have another version of the interface.
+async fn fetch_managed(
+    server: &Server,
+    client: Option<&Named>,
+    header: Option<&Named>,
+    issuer: &Issuer,
+) -> Result<Issued<Token>, Error> {
+    let secret = header.map(Named::value);
+    let (version, header) = match secret {
+        Some(secret) => ("2019-08-01", ("X-IDENTITY-HEADER", secret)),
+        None => ("2018-02-01", ("Metadata", "true")),
+    };
+    let mut fields = vec![("api-version", version), ("resource", RESOURCE)];
+    fields.extend(client.map(|client| ("client_id", client.value())));
+    let path = match server.path().split('?').next() {
+        None | Some("/") => "/metadata/identity/oauth2/token",
+        Some(path) => path,
+    };
+    let path = format!("{path}?{}", form(&fields));
+
+    let request = async {
+        let body = server.ask("GET", &path, &[header], None, secret.as_slice()).await?;
+        server.read(&body, Token::issued)
+    };
+    issuer.ask(server.fingerprint(&[&path]), request).await
 }

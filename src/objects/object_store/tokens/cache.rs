@@ -83,13 +83,16 @@ impl<T: PartialEq + Send + Sync + 'static> Cache<T> {
     /// The credential for a request. If it has expired and cannot be renewed, the store decides: clocks may differ.
     pub(crate) async fn get(&self) -> Result<Arc<T>, Error> {
         let (is_valid, is_local) = {
-            let (state, now) = (self.state.lock(), Instant::now());
+            let state = self.state.lock();
+            let now = Instant::now();
             if now < state.renewal {
                 return state.current.clone();
             }
             let has_expired = state.expiry.is_some_and(|expiry| expiry <= now);
             (state.current.is_ok() && !has_expired, state.expiry.is_none())
         };
+
+        // With a valid credential, do not wait for a renewal that another request has begun.
         let turn = if is_valid {
             self.turn.clone().try_lock_owned().ok()
         } else {
@@ -118,6 +121,8 @@ impl<T: PartialEq + Send + Sync + 'static> Cache<T> {
         self.get().await
     }
 
+    /// Starts a renewal, which holds `turn` until it ends. Returns `None` if another request has
+    /// renewed meanwhile.
     fn renew_if_due(&self, turn: OwnedMutexGuard<()>) -> Option<JoinHandle<()>> {
         if Instant::now() < self.state.lock().renewal {
             return None;
@@ -133,6 +138,7 @@ impl<T: PartialEq + Send + Sync + 'static> Cache<T> {
 }
 
 impl<T> State<T> {
+    /// Applies the outcome of a renewal. After a failure, an old credential stays in use.
     fn record(&mut self, outcome: Result<Issued<T>, Error>, now: Instant) {
         match outcome {
             Ok(Issued { value, lifetime }) => {
@@ -147,7 +153,10 @@ impl<T> State<T> {
                 );
                 self.renewal = now + REREAD;
             }
-            Err(error) => (self.current, self.renewal) = (Err(error), now + ERROR_KEPT),
+            Err(error) => {
+                self.current = Err(error);
+                self.renewal = now + ERROR_KEPT;
+            }
         }
     }
 }

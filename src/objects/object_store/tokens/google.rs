@@ -71,12 +71,16 @@ impl GoogleIdentity {
         let metadata = setting("metadata.url");
         let default = setting("credentials.default");
         at_most_one(&[&json, &file, &metadata])?;
+
         let is_anonymous = match &default {
             Some(flag) if flag.value().eq_ignore_ascii_case("false") => true,
             Some(flag) if !flag.value().eq_ignore_ascii_case("true") => {
                 return Err(format!("{} must be true or false", flag.name));
             }
-            _ => at_most_one(&[&json, &file, &default]).map(|()| false)?,
+            _ => {
+                at_most_one(&[&json, &file, &default])?;
+                false
+            }
         };
         Ok(Self { json, file, metadata, is_anonymous })
     }
@@ -86,6 +90,8 @@ impl GoogleIdentity {
         Self { is_anonymous: true, ..Self::default() }
     }
 
+    /// Chooses the source of tokens: by the settings, else by Google's variables and gcloud's file.
+    /// Returns `None` if requests go without credentials.
     pub(super) fn source(&self, variables: &Variables) -> Result<Option<Source>, String> {
         let variable = |name| Named::variable(variables, name);
         let credentials = match self.clone() {
@@ -95,7 +101,7 @@ impl GoogleIdentity {
             Self { is_anonymous: true, .. } => return Ok(None),
             _ => {
                 let file = variable("GOOGLE_APPLICATION_CREDENTIALS");
-                let Some(file) = file.or_else(|| of_gcloud(variables)) else {
+                let Some(file) = file.or_else(|| gcloud_credentials_file(variables)) else {
                     let address = variable("GCE_METADATA_HOST").ok_or(NO_SOURCE)?;
                     return Source::metadata(&address).map(Some);
                 };
@@ -109,7 +115,7 @@ impl GoogleIdentity {
 }
 
 /// The file of `gcloud auth application-default login`, if there is one.
-fn of_gcloud(variables: &Variables) -> Option<Named> {
+fn gcloud_credentials_file(variables: &Variables) -> Option<Named> {
     let variable = |name| Some(Named::variable(variables, name)?.value().to_owned());
     let in_home = || Some(format!("{}/.config/gcloud", variable("HOME")?));
     let folder = variable("CLOUDSDK_CONFIG").or_else(in_home)?;
@@ -125,9 +131,11 @@ impl Source {
         let address = address.with(&format!("{protocol}{base}{METADATA_PATH}"));
         let advice =
             "Check that the machine has a service account, or that the pod has a workload identity";
-        Ok(Self::Metadata(Box::new(Server::of_machine(&address, advice)?)))
+        Ok(Self::Metadata(Box::new(Server::for_machine(&address, advice)?)))
     }
 
+    /// Gets a new token: from the metadata server, or by the steps that the JSON credentials
+    /// describe.
     pub(super) async fn fetch(
         self: Arc<Self>,
         issuer: Arc<Issuer>,
@@ -137,12 +145,13 @@ impl Source {
             Self::Metadata(server) => {
                 let headers = [("Metadata-Flavor", "Google")];
                 let request = async {
-                    let body = server.ask(("GET", server.path()), &headers, None, &[]).await?;
+                    let body = server.ask("GET", server.path(), &headers, None, &[]).await?;
                     server.read(&body, Token::issued)
                 };
                 return issuer.ask(server.fingerprint(&[]), request).await;
             }
         };
+
         let Plan { first, impersonation, credential } = reread(move || credentials.plan()).await?;
         let grant = match first {
             First::Token(token) => return Ok(Issued::local(token)),
@@ -179,9 +188,11 @@ impl Credentials {
 struct Plan {
     first: First,
     impersonation: Option<Impersonation>,
+    /// Identifies the credentials, so that refused ones are not sent again at once.
     credential: Fingerprint,
 }
 
+/// The first step to a token: one that the JSON has, or a request for one.
 enum First {
     Token(Token),
     Grant(Box<Grant>),
@@ -206,6 +217,8 @@ fn needed<'a>(json: &'a Value, name: &str) -> Result<&'a str, String> {
 }
 
 impl Plan {
+    /// Reads Google's JSON credentials: a bare token, or an identity that may impersonate a service
+    /// account.
     fn read(json: &Value) -> Result<Self, String> {
         if let Some(token) = field(json, "access_token")
             && json["type"].is_null()
@@ -214,18 +227,19 @@ impl Plan {
             let credential = Fingerprint::of(&[token.secret()]);
             return Ok(Self { first: First::Token(token), impersonation: None, credential });
         }
+
         let url = "service_account_impersonation_url";
-        let (own, address) = match needed(json, "type")? {
+        let (identity, address) = match needed(json, "type")? {
             "impersonated_service_account" => {
                 (&json["source_credentials"], Some(needed(json, url)?))
             }
             _ => (json, field(json, url)),
         };
         let scope = if address.is_some() { PLATFORM_SCOPE } else { STORAGE_SCOPE };
-        let grant = match needed(own, "type")? {
-            "service_account" => Grant::of_service_account(own, scope)?,
-            "authorized_user" => Grant::of_user(own)?,
-            "external_account" => Grant::of_external_account(own)?,
+        let grant = match needed(identity, "type")? {
+            "service_account" => Grant::for_service_account(identity, scope)?,
+            "authorized_user" => Grant::for_user(identity)?,
+            "external_account" => Grant::for_external_account(identity)?,
             _ => {
                 return Err(
                     "the type must be service_account, authorized_user, external_account or \
@@ -234,25 +248,28 @@ impl Plan {
                 );
             }
         };
+
         let advice = "Check that the identity has the role Workload Identity User or Service Account Token Creator \
                       for the service account";
-        let server = address.map(|address| Server::of_logins(&Named::new(url, address), advice));
+        let server = address.map(|address| Server::for_logins(&Named::new(url, address), advice));
         let lifetime_s = json["service_account_impersonation"]["token_lifetime_seconds"].as_u64();
         let impersonation = server.transpose()?.map(|server| Impersonation {
             server,
             delegates: json["delegates"].clone(),
             lifetime_s: lifetime_s.unwrap_or(HOUR_S.unsigned_abs()),
         });
+
         // An assertion differs each time, and its key is in the JSON.
-        let outside = grant.secrets.iter().find(|(name, _)| *name == "subject_token");
+        let subject_token = grant.secrets.iter().find(|(name, _)| *name == "subject_token");
         let credential =
-            Fingerprint::of(&[&*json.to_string(), outside.map_or("", |(_, token)| token)]);
+            Fingerprint::of(&[&*json.to_string(), subject_token.map_or("", |(_, token)| token)]);
         Ok(Self { first: First::Grant(Box::new(grant)), impersonation, credential })
     }
 }
 
 impl Grant {
-    fn of_service_account(json: &Value, scope: &str) -> Result<Self, String> {
+    /// The grant for a service account: a JWT that is signed with its key.
+    fn for_service_account(json: &Value, scope: &str) -> Result<Self, String> {
         let address = field(json, "token_uri").unwrap_or(TOKEN_URI);
         // Google refuses an assertion from the future.
         let start_s = Clock::System.now() / 1_000 - 10;
@@ -267,29 +284,33 @@ impl Grant {
             "iat": start_s,
             "exp": start_s + HOUR_S,
         });
+
         let text = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
         let signature = sign(needed(json, "private_key")?, &text)
             .ok_or("the field private_key is not an RSA key in PKCS #8 of 2048 bits or more")?;
+
         let advice =
             "Check that the service account and its key still exist, and this machine's clock";
         Ok(Self {
-            server: Server::of_logins(&Named::new("token_uri", address), advice)?,
+            server: Server::for_logins(&Named::new("token_uri", address), advice)?,
             fields: vec![("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer".to_owned())],
             secrets: vec![("assertion", format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature)))],
         })
     }
 
-    fn of_user(json: &Value) -> Result<Self, String> {
+    /// The grant for a user's refresh token.
+    fn for_user(json: &Value) -> Result<Self, String> {
         let address = Named::new("token_uri", field(json, "token_uri").unwrap_or(TOKEN_URI));
         let copy = |name| needed(json, name).map(|value| (name, value.to_owned()));
         Ok(Self {
             fields: vec![("grant_type", "refresh_token".to_owned()), copy("client_id")?],
             secrets: vec![copy("client_secret")?, copy("refresh_token")?],
-            server: Server::of_logins(&address, "Run `gcloud auth application-default login`")?,
+            server: Server::for_logins(&address, "Run `gcloud auth application-default login`")?,
         })
     }
 
-    fn of_external_account(json: &Value) -> Result<Self, String> {
+    /// The grant that exchanges the token of another issuer (workload identity federation).
+    fn for_external_account(json: &Value) -> Result<Self, String> {
         let copy = |name| needed(json, name).map(|value| (name, value.to_owned()));
         let mut fields = vec![
             ("grant_type", "urn:ietf:params:oauth:grant-type:token-exchange".to_owned()),
@@ -303,18 +324,17 @@ impl Grant {
         let secrets = vec![("subject_token", subject_token(&json["credential_source"])?)];
         let address = Named::new("token_url", needed(json, "token_url")?);
         let advice = "Check that the provider of the workload identity pool accepts the token's issuer and audience";
-        Ok(Self { server: Server::of_logins(&address, advice)?, fields, secrets })
+        Ok(Self { server: Server::for_logins(&address, advice)?, fields, secrets })
     }
 
     async fn send(&self) -> Asked<Issued<Token>> {
-        let mut fields = Vec::new();
-        let mut secrets = Vec::new();
-        for (name, value) in self.fields.iter().chain(&self.secrets) {
-            fields.push((*name, value.as_str()));
-        }
-        for (_, secret) in &self.secrets {
-            secrets.push(secret.as_str());
-        }
+        let fields: Vec<_> = self
+            .fields
+            .iter()
+            .chain(&self.secrets)
+            .map(|(name, value)| (*name, value.as_str()))
+            .collect();
+        let secrets: Vec<_> = self.secrets.iter().map(|(_, secret)| secret.as_str()).collect();
         self.server.read(&self.server.post(&fields, &secrets).await?, Token::issued)
     }
 }
@@ -343,17 +363,18 @@ fn subject_token(source: &Value) -> Result<String, String> {
 }
 
 impl Impersonation {
-    async fn send(&self, own: &Token) -> Asked<Issued<Token>> {
+    /// Exchanges the identity's `own_token` for that of the service account.
+    async fn send(&self, own_token: &Token) -> Asked<Issued<Token>> {
         let server = &self.server;
         let mut body =
             json!({"scope": [STORAGE_SCOPE], "lifetime": format!("{}s", self.lifetime_s)});
         if self.delegates.is_array() {
             body["delegates"] = self.delegates.clone();
         }
-        let headers = [("Authorization", own.header()), ("Content-Type", "application/json")];
-        let target = ("POST", server.path());
+        let headers = [("Authorization", own_token.header()), ("Content-Type", "application/json")];
         let body = Some(body.to_string());
-        let answer = server.ask(target, &headers, body, &[own.secret()]).await?;
+        let answer =
+            server.ask("POST", server.path(), &headers, body, &[own_token.secret()]).await?;
         let token = server.read(&answer, |answer| Token::new(field(answer, "accessToken")?))?;
         Ok(Issued::expiring(token, Some(Duration::from_secs(self.lifetime_s))))
     }

@@ -1,4 +1,5 @@
-//! The settings, variables and files that describe an identity. An error names them, and never shows their content.
+//! Reads the settings, environment variables and files that describe a cloud identity. Errors name
+//! them, but never show their content.
 
 use std::fmt;
 use std::fs::File;
@@ -35,9 +36,10 @@ impl Named {
         Self { name: name.into(), value: Secret(value.trim().to_owned()) }
     }
 
-    /// A variable of the environment, unless it is blank.
+    /// Reads an environment variable. Returns `None` if it is unset or blank.
     pub(crate) fn variable(variables: &Variables, name: &str) -> Option<Self> {
-        Some(Self::new(name, &variables(name)?)).filter(|named| !named.value().is_empty())
+        let variable = Self::new(name, &variables(name)?);
+        if variable.value().is_empty() { None } else { Some(variable) }
     }
 
     pub(crate) fn value(&self) -> &str {
@@ -49,31 +51,37 @@ impl Named {
         Self::new(&self.name, value)
     }
 
-    /// The text of the file that the value names, without white space around it. Blocks.
+    /// Treats the value as a path, and returns the trimmed text of that file. Blocks the thread.
     pub(crate) fn read(&self) -> Result<String, String> {
+        let mut bytes = Vec::new();
+        File::open(self.value())
+            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+            .map_err(|error| self.file_error(&format!("cannot be read: {error}")))?;
+        if bytes.len() as u64 > FILE_BYTES_MAX {
+            return Err(self.file_error("is larger than 1 MiB"));
+        }
+
+        let text = encoding::decode(&bytes)
+            .ok_or_else(|| self.file_error("is neither UTF-8 nor UTF-16"))?;
+        let text = text.trim();
+        if text.is_empty() { Err(self.file_error("is empty")) } else { Ok(text.to_owned()) }
+    }
+
+    /// Describes a problem with the file. Omits the path if it looks like a secret that was given
+    /// in place of a path.
+    fn file_error(&self, why: &str) -> String {
         let name = &self.name;
         let path = self.value();
-        let mut bytes = Vec::new();
-        let wrong = |why: &str| {
-            if path.len() > PATH_SHOWN_MAX || path.contains(['{', '\n']) {
-                format!("{name} must be the path of a file, not its content: the file {why}")
-            } else {
-                format!("the file {path} of {name} {why}")
-            }
-        };
-        File::open(path)
-            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-            .map_err(|error| wrong(&format!("cannot be read: {error}")))?;
-        if bytes.len() as u64 > FILE_BYTES_MAX {
-            return Err(wrong("is larger than 1 MiB"));
+        if path.len() > PATH_SHOWN_MAX || path.contains(['{', '\n']) {
+            format!("{name} must be the path of a file, not its content: the file {why}")
+        } else {
+            format!("the file {path} of {name} {why}")
         }
-        let text = encoding::decode(&bytes).ok_or_else(|| wrong("is neither UTF-8 nor UTF-16"))?;
-        let text = text.trim();
-        if text.is_empty() { Err(wrong("is empty")) } else { Ok(text.to_owned()) }
     }
 }
 
-/// Reads files again that were in order at the start. A failure may pass: another program may be writing them.
+/// Runs `read` on a blocking thread, to reload files that were valid at startup. A failure counts
+/// as temporary, because another program may be writing the files.
 pub(super) async fn reread<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, Error> {
@@ -84,8 +92,8 @@ pub(super) async fn reread<T: Send + 'static>(
 pub(super) fn at_most_one(settings: &[&Option<Named>]) -> Result<(), String> {
     let mut set = settings.iter().filter_map(|setting| setting.as_ref());
     match (set.next(), set.next()) {
-        (Some(one), Some(other)) => {
-            Err(format!("{} and {} exclude each other: set only one", one.name, other.name))
+        (Some(first), Some(second)) => {
+            Err(format!("{} and {} exclude each other: set only one", first.name, second.name))
         }
         _ => Ok(()),
     }

@@ -1,4 +1,5 @@
-//! The token service of a store as a dependency: sorts its failures, and holds a refused credential back.
+//! Tracks the health of a store's token service. Sorts its failures into temporary and lasting
+//! ones, and does not send a credential again soon after the service has refused it.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -6,21 +7,23 @@ use std::sync::{Arc, OnceLock};
 use crate::object_store::Error;
 use vltava_network::dependency::{Dependency, Fingerprint, PAUSE};
 
-/// So many doubtful refusals in a row count as a real one.
+/// This many `Setback::Doubtful` refusals without a success in between count as a real refusal.
 const DOUBTS_MAX: u32 = 5;
 
 /// The kinds of failures of a token service.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Setback {
-    /// It gives no answer of its own, so its address may be wrong.
+    /// The service itself did not answer, so its address may be wrong.
     Away,
+    /// The service answered, and asks to try again later.
     Busy,
     /// A refusal that the service also gives when it has trouble itself.
     Doubtful,
+    /// The service rejected the credential.
     Refused,
 }
 
-/// The result of asking a token service. A failure has its reason.
+/// The result of a request to a token service. A failure has its kind and a message.
 pub(crate) type Asked<T> = Result<T, (Setback, String)>;
 
 /// The source of one store's credentials.
@@ -29,11 +32,13 @@ pub(crate) struct Issuer {
     /// Unset if the credentials need no service.
     dependency: OnceLock<Arc<Dependency>>,
     is_busy: AtomicBool,
+    /// The number of doubtful refusals since the last success.
     doubts: AtomicU32,
 }
 
 impl Issuer {
-    /// Runs `requests`, unless the service has lately refused `credential`.
+    /// Runs `requests` and records the outcome. Fails at once, without running them, if the service
+    /// has recently refused `credential`.
     pub(crate) async fn ask<T>(
         &self,
         credential: Fingerprint,
@@ -41,21 +46,18 @@ impl Issuer {
     ) -> Result<T, Error> {
         let dependency = self.dependency.get_or_init(|| Dependency::on("cloud-credentials"));
         dependency.admit(credential).map_err(Error::Refused)?;
+
         let outcome = requests.await;
         let is_busy = matches!(outcome, Err((Setback::Busy | Setback::Doubtful, _)));
         self.is_busy.store(is_busy, Ordering::Relaxed);
-        let may_pass = |setback| match setback {
-            Setback::Away | Setback::Busy => true,
-            Setback::Doubtful => self.doubts.fetch_add(1, Ordering::Relaxed) + 1 < DOUBTS_MAX,
-            Setback::Refused => false,
-        };
+
         match outcome {
             Ok(issued) => {
                 self.doubts.store(0, Ordering::Relaxed);
                 dependency.accepted();
                 Ok(issued)
             }
-            Err((setback, why)) if may_pass(setback) => {
+            Err((setback, why)) if self.record_setback(setback) => {
                 dependency.unavailable(&why);
                 Err(Error::Unavailable(why))
             }
@@ -66,7 +68,16 @@ impl Issuer {
         }
     }
 
-    /// Whether the service has last asked for patience.
+    /// Counts a failure, and returns whether it is to be treated as temporary.
+    fn record_setback(&self, setback: Setback) -> bool {
+        match setback {
+            Setback::Away | Setback::Busy => true,
+            Setback::Doubtful => self.doubts.fetch_add(1, Ordering::Relaxed) + 1 < DOUBTS_MAX,
+            Setback::Refused => false,
+        }
+    }
+
+    /// Whether the last request failed as `Busy` or `Doubtful`.
     pub(crate) fn is_busy(&self) -> bool {
         self.is_busy.load(Ordering::Relaxed)
     }

@@ -75,8 +75,8 @@ impl Tokens {
     pub(crate) fn azure(identity: &AzureIdentity, variables: &Variables) -> Result<Self, String> {
         let source = Arc::new(identity.source(variables)?);
         let issuer = Arc::<Issuer>::default();
-        let own = issuer.clone();
-        Ok(Self(Cache::new(None, move || source.clone().fetch(issuer.clone())), own))
+        let fetching_issuer = issuer.clone();
+        Ok(Self(Cache::new(None, move || source.clone().fetch(fetching_issuer.clone())), issuer))
     }
 
     /// Chooses the source of tokens for Google Cloud Storage; none if requests go without credentials. Reads local
@@ -85,15 +85,16 @@ impl Tokens {
         identity: &GoogleIdentity,
         variables: &Variables,
     ) -> Result<Option<Self>, String> {
-        let source = identity.source(variables)?.map(Arc::new);
+        let Some(source) = identity.source(variables)?.map(Arc::new) else { return Ok(None) };
         let issuer = Arc::<Issuer>::default();
-        let own = issuer.clone();
-        Ok(source.map(|source| {
-            Self(Cache::new(None, move || source.clone().fetch(issuer.clone())), own)
-        }))
+        let fetching_issuer = issuer.clone();
+        Ok(Some(Self(
+            Cache::new(None, move || source.clone().fetch(fetching_issuer.clone())),
+            issuer,
+        )))
     }
 
-    /// Whether the token service has last asked for patience.
+    /// Whether the token service's last answer was that it is busy.
     pub(crate) fn is_busy(&self) -> bool {
         self.1.is_busy()
     }

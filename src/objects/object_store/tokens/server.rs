@@ -1,4 +1,5 @@
-//! A server that issues credentials: one attempt at a request, and its failure as a message for the operator.
+//! A client for a server that issues credentials. It makes one attempt at a request, and turns a
+//! failure into a message for the operator.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,11 +14,12 @@ use crate::object_store::http::is_private;
 use vltava_network::dependency::Fingerprint;
 use vltava_network::http::{Endpoint, Message, Response, Url};
 
-/// The connect and response timeouts. Short, so that a request that waits for credentials learns why there are none.
+/// The connect and response timeouts. They are short, so that a request that waits for credentials
+/// learns why there are none.
 const TIMES: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(5)];
 const ANSWER_MAX: usize = 64 << 10;
 /// The most characters of a server's own message that an error quotes.
-const LETTERS_MAX: usize = 600;
+const QUOTED_CHARS_MAX: usize = 600;
 /// The places in a JSON answer where the three clouds explain an error.
 const REASONS: [&str; 7] =
     ["/error", "/error_description", "/error/message", "/Code", "/Message", "/code", "/message"];
@@ -34,14 +36,16 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// The service of a machine or pod. A proxy would get its secrets, and could answer with another identity.
-    pub(crate) fn of_machine(address: &Named, advice: &'static str) -> Result<Self, String> {
+    /// Returns the metadata service of a machine or pod. It is never reached through a proxy, which
+    /// would get its secrets and could answer with another identity.
+    pub(crate) fn for_machine(address: &Named, advice: &'static str) -> Result<Self, String> {
         let server = Self::new(address, advice)?;
         Ok(Self { endpoint: server.endpoint.direct(), ..server })
     }
 
-    /// A token endpoint. It gets secrets that last, so they leave this machine only in TLS.
-    pub(super) fn of_logins(address: &Named, advice: &'static str) -> Result<Self, String> {
+    /// Returns a token endpoint. It is sent long-lived secrets, so it must use TLS unless it is on
+    /// this machine.
+    pub(super) fn for_logins(address: &Named, advice: &'static str) -> Result<Self, String> {
         let server = Self::new(address, advice)?;
         let url = &server.endpoint.url;
         if url.origin().starts_with("https:") {
@@ -76,18 +80,24 @@ impl Server {
         Fingerprint::of(&[&[&self.endpoint.url.origin(), self.path()], parts].concat())
     }
 
-    /// Sends a request, and returns the body of a success. An error shows none of `secrets`.
+    /// Sends a request, and returns the body if the status is 200. An error shows none of
+    /// `secrets`.
     pub(crate) async fn ask(
         &self,
-        (method, path): (&str, &str),
+        method: &str,
+        path: &str,
         headers: &[(&str, &str)],
         body: Option<String>,
         secrets: &[&str],
     ) -> Asked<Vec<u8>> {
         let body = body.map(Bytes::from);
         let message = Message { method, path, headers, body, answer_max: ANSWER_MAX };
-        let answer =
-            self.endpoint.call(&message, TIMES).await.map_err(|it| self.unavailable(&it.why))?;
+        let answer = self
+            .endpoint
+            .call(&message, TIMES)
+            .await
+            .map_err(|error| self.unavailable(&error.why))?;
+
         let why = match answer.status {
             200 => return Ok(answer.body),
             300..400 => "a redirection, which is not followed".to_owned(),
@@ -95,6 +105,7 @@ impl Server {
         };
         let comma = if why.is_empty() { "" } else { ", " };
         let why = format!("it answers {}{comma}{why}", answer.status);
+
         let is_busy =
             matches!(answer.status, 408 | 429 | 500..) || self.busy.contains(&answer.status);
         if is_busy || why.contains("temporarily_unavailable") {
@@ -107,20 +118,23 @@ impl Server {
     /// Posts a form to the address.
     pub(super) async fn post(&self, fields: &[(&str, &str)], secrets: &[&str]) -> Asked<Vec<u8>> {
         let headers = [("Content-Type", "application/x-www-form-urlencoded")];
-        self.ask(("POST", self.path()), &headers, Some(form(fields)), secrets).await
+        self.ask("POST", self.path(), &headers, Some(form(fields)), secrets).await
     }
 
-    /// Takes the credentials out of a successful JSON answer. One without them may be from a proxy.
+    /// Extracts the credentials from a successful JSON answer. An answer without them counts as
+    /// temporary, since it may be from a proxy.
     pub(crate) fn read<T>(&self, body: &[u8], read: impl FnOnce(&Value) -> Option<T>) -> Asked<T> {
-        let found = serde_json::from_slice(body).ok().and_then(|answer| read(&answer));
-        found.ok_or_else(|| self.unavailable(&format!("its answer has none. {}", self.advice)))
+        let credentials = serde_json::from_slice(body).ok().and_then(|answer| read(&answer));
+        credentials
+            .ok_or_else(|| self.unavailable(&format!("its answer has none. {}", self.advice)))
     }
 
     pub(crate) fn unavailable(&self, why: &str) -> (Setback, String) {
         (Setback::Away, self.about(why))
     }
 
-    /// Shows no path: that of a container's credentials is a secret.
+    /// Prefixes `why` with the server's address. Omits the path, which is a secret in the case of a
+    /// container's credentials.
     fn about(&self, why: &str) -> String {
         let origin = self.endpoint.url.origin();
         format!("cannot get credentials from {origin} ({}): {why}", self.name)
@@ -139,7 +153,8 @@ pub(super) fn form(fields: &[(&str, &str)]) -> String {
     pairs.collect::<Vec<_>>().join("&")
 }
 
-/// The server's explanation on one line, without `secrets`: it may quote the request.
+/// Returns the server's explanation of an error on one line. Hides `secrets`, because the server
+/// may quote the request.
 fn reason(answer: &Response, secrets: &[&str]) -> String {
     let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     let parts: Vec<_> = REASONS.iter().filter_map(|place| body.pointer(place)?.as_str()).collect();
@@ -148,9 +163,14 @@ fn reason(answer: &Response, secrets: &[&str]) -> String {
     if body.is_null() && !answer.body.trim_ascii().starts_with(b"<") {
         text = String::from_utf8_lossy(answer.body.trim_ascii()).into_owned();
     }
+
     for secret in secrets.iter().filter(|secret| !secret.is_empty()) {
         text = text.replace(secret, "[hidden]").replace(&escaped(secret), "[hidden]");
     }
-    let letters = text.trim_end_matches('.').chars().take(LETTERS_MAX);
-    letters.map(|letter| if letter.is_control() { ' ' } else { letter }).collect()
+
+    text.trim_end_matches('.')
+        .chars()
+        .take(QUOTED_CHARS_MAX)
+        .map(|character| if character.is_control() { ' ' } else { character })
+        .collect()
 }
