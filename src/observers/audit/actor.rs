@@ -21,7 +21,7 @@ use vltava_protocol::wire::records::BatchBuilder;
 use vltava_runtime::supervision::DeathWatch;
 
 /// How often events are written.
-const EVERY: Duration = Duration::from_secs(1);
+const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 /// The most events of one batch.
 const BATCH_MAX: usize = 500;
 /// How long one attempt may take.
@@ -53,18 +53,20 @@ pub struct AuditWriter {
 }
 
 impl AuditWriter {
-    /// An actor that has written nothing.
+    /// Creates the writer, which connects when it has its first events.
     pub fn new(spec: AuditSpec, watch: DeathWatch) -> Self {
         Self { spec, is_failing: false, cluster: None, watch }
     }
 
+    /// Schedules the next write, which schedules the one after it when it ends.
     fn write_later(&self, ctx: &mut Context<Self>) {
-        ctx.run_later(EVERY, |writer, ctx| {
+        ctx.run_later(WRITE_INTERVAL, |writer, ctx| {
             let spec = writer.spec.clone();
             let cluster = writer.cluster.take();
             let writing = wrap_future::<_, Self>(write(spec, cluster));
             ctx.spawn(writing.map(|(cluster, written), writer, ctx| {
-                writer.cluster = cluster.filter(|_| written.is_ok());
+                // After a failure, start again with new connections.
+                writer.cluster = if written.is_ok() { cluster } else { None };
                 writer.report(written);
                 writer.write_later(ctx);
             }));
@@ -102,11 +104,11 @@ async fn write(
 ) -> (Option<Cluster>, Result<(), ClientError>) {
     loop {
         let events = spec.audit.next_batch(BATCH_MAX);
-        let Some(last) = events.last().map(|event| event.timestamp) else {
+        let Some(last_timestamp) = events.last().map(|event| event.timestamp) else {
             return (cluster, Ok(()));
         };
-        let at = cluster.get_or_insert_with(|| connect(&spec));
-        if let Err(error) = produce(at, &spec, &events, last).await {
+        let connected = cluster.get_or_insert_with(|| connect(&spec));
+        if let Err(error) = produce(connected, &spec, &events, last_timestamp).await {
             spec.audit.put_back(events);
             return (cluster, Err(error));
         }
@@ -118,7 +120,8 @@ fn connect(spec: &AuditSpec) -> Cluster {
     let config = spec.config.load();
     let image = spec.image.load();
     let endpoint = image.cluster.endpoint(config.node_id(), &config.inter_broker_listener_name());
-    let address = endpoint.map(|at| host_port(&at.host, at.port)).unwrap_or_default();
+    let address =
+        endpoint.map(|endpoint| host_port(&endpoint.host, endpoint.port)).unwrap_or_default();
     let settings = Settings {
         client_id: format!("audit-{}", config.node_id()),
         route: spec.route.clone(),
@@ -127,11 +130,13 @@ fn connect(spec: &AuditSpec) -> Cluster {
     Cluster::new(&address, settings, TIME_LIMIT)
 }
 
+/// Writes `events` as one batch of JSON records, and creates the topic first if it is missing. No
+/// record gets a timestamp after `timestamp_max`.
 async fn produce(
     cluster: &mut Cluster,
     spec: &AuditSpec,
     events: &[Event],
-    now: Millis,
+    timestamp_max: Millis,
 ) -> Result<(), ClientError> {
     let topic: &str = &spec.audit.topic;
     let topics = [topic.to_owned()];
@@ -141,12 +146,14 @@ async fn produce(
         create(cluster, topic, factor).await?;
         cluster.metadata(Some(&topics), false).await?;
     }
+
     let mut batch = BatchBuilder::new();
     for event in events {
         let text =
             serde_json::to_vec(event).map_err(|error| ClientError::Protocol(error.to_string()))?;
-        batch.append(event.timestamp.min(now), None, Some(&text));
+        batch.append(event.timestamp.min(timestamp_max), None, Some(&text));
     }
+
     let leader = cluster.connect_to_leader(topic, 0).await?;
     produce::send(&*leader, Target::new(topic, 0), batch.build(), REPLICATION_MS).await.map(drop)
 }
@@ -166,6 +173,7 @@ async fn create(
     let request =
         CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
     let response = cluster.ask(&request).await?;
+
     let refused = response.topics.into_iter().find(|topic| {
         let exists = ErrorCode::TopicAlreadyExists.code();
         topic.error_code != 0 && topic.error_code != exists

@@ -18,7 +18,7 @@ use vltava_protocol::types::Millis;
 use vltava_security::authorizer::{Rule, Subject};
 use vltava_security::vocabulary::CLUSTER_NAME;
 
-/// How many events wait at most.
+/// The most events in the queue. Further events are dropped.
 const WAITING_MAX: usize = 10_000;
 /// The size limit for each text field of an audit event, in bytes. Clients control most of these fields.
 const TEXT_BYTES_MAX: usize = 1_024;
@@ -83,7 +83,8 @@ impl Event {
         if is_allowed { "allowed" } else { "denied" }
     }
 
-    /// Adds the group or role whose ACL has decided, if one has, or that Open Policy Agent has.
+    /// Adds the reason for the decision: the ACL and its group or role if such an ACL has decided,
+    /// or the rule alone if Open Policy Agent has.
     pub fn decided_by(self, who: Subject<'_>, rule: &Rule<'_>) -> Self {
         match who.through(rule) {
             Some(through) => Self { through, rule: rule.to_string(), ..self },
@@ -96,17 +97,19 @@ impl Event {
 
     /// An upper bound for the size of the event's JSON, in which a control character takes six bytes.
     fn json_bytes_max(&self) -> usize {
-        let texts = [&self.principal, &self.client_id, &self.resource, &self.reason];
-        let of_groups = [&self.groups, &self.through, &self.rule];
-        // The text has the name and the values of its change too.
-        let of_change = [&self.text, &self.text];
-        1_000
-            + 6 * texts
-                .into_iter()
-                .chain(of_groups)
-                .chain(of_change)
-                .map(String::len)
-                .sum::<usize>()
+        let texts = [
+            &self.principal,
+            &self.client_id,
+            &self.resource,
+            &self.reason,
+            &self.groups,
+            &self.through,
+            &self.rule,
+            &self.text,
+            // Counted again for `change`, whose name and values are all in the text.
+            &self.text,
+        ];
+        1_000 + 6 * texts.into_iter().map(String::len).sum::<usize>()
     }
 }
 
@@ -114,19 +117,24 @@ impl Event {
 #[derive(Debug)]
 pub struct Audit {
     topic: String,
+    /// Whether denied requests and logins are recorded.
     has_denied: bool,
+    /// Whether allowed requests and logins are recorded.
     has_allowed: bool,
-    /// Whether it records the changes that users make.
+    /// Whether the changes that users make are recorded.
     pub has_changes: bool,
     waiting: Mutex<VecDeque<Event>>,
     dropped: AtomicU64,
 }
 
 impl Audit {
-    /// The audit log of this configuration; none without `audit.log.topic`.
+    /// Creates the queue. Returns `None` if `audit.log.topic` is unset, or the node is no broker.
     pub fn of(config: &Config) -> Option<Self> {
         let topic = config.audit_log_topic();
-        (!topic.is_empty() && config.is_broker()).then(|| Self {
+        if topic.is_empty() || !config.is_broker() {
+            return None;
+        }
+        Some(Self {
             topic: topic.to_owned(),
             has_denied: config.audit_log_events() != "changes",
             has_allowed: config.audit_log_events().starts_with("all"),
@@ -165,20 +173,20 @@ impl Audit {
         }
     }
 
-    /// Queues an event, unless the queue is full.
+    /// Shortens the event's texts and queues it. Counts it as dropped if the queue is full.
     pub fn record(&self, mut event: Event) {
-        let texts =
-            [&mut event.principal, &mut event.client_id, &mut event.resource, &mut event.reason];
-        for text in
-            texts.into_iter().chain([&mut event.groups, &mut event.through, &mut event.rule])
-        {
-            while text.len() > TEXT_BYTES_MAX {
-                let last = text.char_indices().rev().find(|(at, _)| *at <= TEXT_BYTES_MAX);
-                text.truncate(last.map_or(0, |(at, _)| at));
-                // A text that is cut keeps the memory of the whole one, which may have been a megabyte long.
-                text.shrink_to_fit();
-            }
+        for text in [
+            &mut event.principal,
+            &mut event.client_id,
+            &mut event.resource,
+            &mut event.reason,
+            &mut event.groups,
+            &mut event.through,
+            &mut event.rule,
+        ] {
+            shorten(text);
         }
+
         let mut waiting = self.waiting.lock();
         if waiting.len() < WAITING_MAX {
             waiting.push_back(event);
@@ -192,15 +200,19 @@ impl Audit {
         self.dropped.load(Ordering::Relaxed)
     }
 
-    /// The first events, as many as fit into one batch: a topic would refuse a longer one again and again.
+    /// Takes up to `max` of the oldest events, but only as many as fit into one batch. The topic
+    /// would refuse a larger batch at every attempt.
     fn next_batch(&self, max: usize) -> Vec<Event> {
         let mut waiting = self.waiting.lock();
         let mut bytes = 0;
-        let fits = |event: &&Event| {
+        let mut count = 0;
+        for event in waiting.iter().take(max) {
             bytes += event.json_bytes_max();
-            bytes <= TAKEN_BYTES_MAX
-        };
-        let count = waiting.iter().take(max).take_while(fits).count();
+            if bytes > TAKEN_BYTES_MAX {
+                break;
+            }
+            count += 1;
+        }
         waiting.drain(..count).collect()
     }
 
@@ -214,6 +226,16 @@ impl Audit {
                 self.dropped.fetch_add(1, Ordering::Relaxed);
             }
         }
+    }
+}
+
+/// Cuts `text` to at most `TEXT_BYTES_MAX` bytes, at a character boundary.
+fn shorten(text: &mut String) {
+    while text.len() > TEXT_BYTES_MAX {
+        let last = text.char_indices().rev().find(|(index, _)| *index <= TEXT_BYTES_MAX);
+        text.truncate(last.map_or(0, |(index, _)| index));
+        // A truncated string keeps its capacity, which may have been a megabyte.
+        text.shrink_to_fit();
     }
 }
 

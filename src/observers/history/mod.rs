@@ -7,10 +7,13 @@
 //!                                                           ╰◀─▶ the active controller's store ◀─▶ all other stores
 //! ```
 //!
-//! The recorder joins events that say the same. `node::history` then has them numbered, logged and stored, and compares
-//! the store with the active controller's, in both directions. So every node has all events, and any broker can answer
-//! `vltava events`, also while there is no quorum (`api::events`). Nothing of this is in a topic or in the metadata, so
-//! Kafka can take any node's place, and no request waits for it.
+//! The recorder merges events that say the same. `node::history` then has them numbered, logged and
+//! stored, and synchronizes the store with the active controller's, in both directions. So every
+//! node has all events, and any broker can answer `vltava events`, also while there is no quorum
+//! (`api::events`). Nothing of this is in a topic or in the metadata, so Kafka can take any node's
+//! place, and no request waits for it.
+//!
+//! A *run* is one process of a node. A *stock* lists which events a node has.
 
 mod store;
 #[cfg(test)]
@@ -36,7 +39,8 @@ use vltava_protocol::types::{Millis, NodeId};
 const WAITING_MAX: usize = 10_000;
 /// The most nodes whose last report is remembered.
 const NODES_MAX: usize = 10_000;
-/// A running node reports several times within this.
+/// A node that has not reported for this long counts as silent. A running node reports several
+/// times within it.
 const SILENT_MS: Millis = 15_000;
 /// The time in which another broker takes over from one that should have written a change to the audit log.
 const AUDITED_WITHIN_MS: Millis = 60_000;
@@ -46,9 +50,11 @@ struct State {
     store: Store,
     /// The number of this run's last event.
     number: u64,
-    /// The events that the file lacks; none if they are too many, so that it must be written anew.
+    /// The events that are not in the file yet. `None` if there were too many to remember, so that
+    /// the whole file must be rewritten.
     unsaved: Option<Vec<Arc<str>>>,
-    /// The changes for the audit log with the monotonic time of their arrival, if it records changes.
+    /// The changes for the audit log, with the monotonic time of their arrival. `None` until
+    /// `take_unaudited` is first called, so that a node without an audit log collects nothing.
     unaudited: Option<VecDeque<(Millis, Event)>>,
     /// The monotonic time of each node's last report.
     heard: BTreeMap<NodeId, Millis>,
@@ -63,7 +69,8 @@ pub struct History {
     pub encrypts_groups: AtomicBool,
     /// Counts the calls of [`History::refresh`].
     pub asked: watch::Sender<u64>,
-    /// The last of them that the node has tried to serve, and whether the active controller has answered.
+    /// The number of the last such call that the node has tried to serve, and whether the active
+    /// controller has answered.
     pub refreshed: watch::Sender<(u64, bool)>,
     node: NodeId,
     run: u64,
@@ -90,16 +97,18 @@ impl History {
         }
     }
 
-    /// Logs and stores the recorded events that are complete, or all of them.
-    pub fn collect(&self, all: bool) {
-        for mut event in self.recorder.take(all) {
+    /// Numbers, logs and stores the recorder's events. Events that may still be merged with later
+    /// ones stay in the recorder, unless `include_incomplete` is set.
+    pub fn collect(&self, include_incomplete: bool) {
+        for mut event in self.recorder.take(include_incomplete) {
             event.is_private = !event.group.is_empty()
                 && event.kind != Kind::Setting
                 && self.encrypts_groups.load(Relaxed);
-            // Its owner logs a condition, as a warning if it is one.
+            // A condition is logged by the code that has found it, at a level of its own.
             if event.kind != Kind::Condition {
                 tracing::info!("{event}");
             }
+
             let mut state = self.state.lock();
             state.number += 1;
             let event = Event { node: self.node, run: self.run, number: state.number, ..event };
@@ -107,14 +116,18 @@ impl History {
         }
     }
 
+    /// Stores an event. If it is new, also queues it for the file and, if a user has caused it, for
+    /// the audit log.
     fn add(&self, state: &mut State, json: Arc<str>, event: Event) {
         if !state.store.add(&event, json.clone(), self.clock.now()) {
             return;
         }
+
         state.unsaved.take_if(|unsaved| unsaved.len() >= WAITING_MAX);
         if let Some(unsaved) = &mut state.unsaved {
             unsaved.push(json);
         }
+
         if let Some(unaudited) = state.unaudited.as_mut()
             && !event.user.is_empty()
         {
@@ -123,38 +136,43 @@ impl History {
         }
     }
 
-    /// Adds an event from the file. False if it is unreadable.
+    /// Adds an event from the file. Returns false if it is unreadable.
     pub fn load(&self, json: &str) -> bool {
         decode(json)
             .map(|event| self.state.lock().store.add(&event, json.into(), self.clock.now()))
             .is_ok()
     }
 
-    /// The events that were added since the last call; none if they were too many to remember.
+    /// Takes the events that were added since the last call. Returns `None` if there were too many
+    /// to remember, so that the whole file must be rewritten.
     pub fn take_unsaved(&self) -> Option<Vec<Arc<str>>> {
         self.state.lock().unsaved.replace(Vec::new())
     }
 
-    /// The changes by users that have arrived since the first call. A broker that does not write them to the audit log
-    /// keeps them until it is sure that another one has.
+    /// Takes the changes by users that this broker is to write to the audit log. They are collected
+    /// from the first call on.
+    ///
+    /// `is_writer` says whether this broker is the one that writes them, and is `None` while no
+    /// broker is alive. Any other broker keeps the changes for a while, in case it must take over.
     pub fn take_unaudited(&self, is_writer: Option<bool>) -> Vec<Event> {
         let mut state = self.state.lock();
         let unaudited = state.unaudited.get_or_insert_default();
-        let written = self.clock.monotonic() - AUDITED_WITHIN_MS;
+        let written_until = self.clock.monotonic() - AUDITED_WITHIN_MS;
         match is_writer {
             Some(true) => return unaudited.drain(..).map(|(_, event)| event).collect(),
-            Some(false) => unaudited.retain(|(arrived, _)| *arrived > written),
+            Some(false) => unaudited.retain(|(arrived, _)| *arrived > written_until),
             None => {}
         }
         Vec::new()
     }
 
-    /// Changes with each new event, and with each process.
+    /// Returns a value that changes with each new event, and with each process.
     pub fn version(&self) -> (u64, u64) {
         (self.run, self.state.lock().store.added)
     }
 
-    /// A message without a stock or events, which is all that idle nodes send.
+    /// Returns a message without a stock or events, which is all that idle nodes send. It tells how
+    /// long each node has been silent.
     pub fn greeting(&self) -> Exchange {
         let version = self.version();
         let now = self.clock.monotonic();
@@ -168,8 +186,10 @@ impl History {
     pub fn offer(&self, theirs: &Exchange) -> Exchange {
         let greeting = self.greeting();
         let state = self.state.lock();
-        let events =
-            theirs.stock.as_ref().map(|stock| state.store.lacked_by(stock)).unwrap_or_default();
+        let events = match &theirs.stock {
+            Some(stock) => state.store.lacked_by(stock),
+            None => Vec::new(),
+        };
         Exchange {
             stock: Some(state.store.stock()),
             receiver: theirs.version.0,
@@ -178,25 +198,28 @@ impl History {
         }
     }
 
-    /// Takes in another node's message. False if that node is of another cluster.
+    /// Takes the events of another node's message, and its news of when nodes were last heard from.
+    /// Returns false if that node belongs to another cluster.
     pub fn accept(&self, theirs: &Exchange) -> bool {
         if theirs.cluster != self.cluster {
             return false;
         }
-        // An earlier process may have had events that this one lacks, and these would follow them.
-        for json in
-            theirs.events.iter().filter(|json| theirs.receiver == self.run && !json.contains('\n'))
-        {
-            match decode(json) {
-                Ok(event) => self.add(&mut self.state.lock(), json.as_str().into(), event),
-                Err(why) => tracing::debug!(%why, "another node has sent an unreadable event"),
+
+        // Ignore events that were meant for an earlier process of this node. They continue from
+        // what that process had, so they could leave a gap here.
+        if theirs.receiver == self.run {
+            for json in theirs.events.iter().filter(|json| !json.contains('\n')) {
+                match decode(json) {
+                    Ok(event) => self.add(&mut self.state.lock(), json.as_str().into(), event),
+                    Err(why) => tracing::debug!(%why, "another node has sent an unreadable event"),
+                }
             }
         }
+
         let now = self.clock.monotonic();
         let mut state = self.state.lock();
-        for (id, silence) in
-            theirs.silences.iter().take(NODES_MAX.saturating_sub(state.heard.len()))
-        {
+        let room = NODES_MAX.saturating_sub(state.heard.len());
+        for (id, silence) in theirs.silences.iter().take(room) {
             let then = now - (*silence).clamp(0, now.max(0));
             state.heard.entry(*id).and_modify(|heard| *heard = then.max(*heard)).or_insert(then);
         }
@@ -210,14 +233,18 @@ impl History {
         }
     }
 
-    /// The active controller's answer to a node.
+    /// Handles a node's message on the active controller, and returns the answer. Returns `None` if
+    /// that node belongs to another cluster.
     pub fn answer(&self, theirs: &Exchange) -> Option<Exchange> {
         self.collect(false);
-        self.accept(theirs)
-            .then(|| if theirs.stock.is_some() { self.offer(theirs) } else { self.greeting() })
+        if !self.accept(theirs) {
+            return None;
+        }
+        Some(if theirs.stock.is_some() { self.offer(theirs) } else { self.greeting() })
     }
 
-    /// Has the node compare its history with the active controller's now. False if that has not succeeded in time.
+    /// Has the node synchronize its history with the active controller's now. Returns false if that
+    /// has not succeeded within `limit`.
     pub async fn refresh(&self, limit: Duration) -> bool {
         self.asked.send_modify(|count| *count += 1);
         let count = *self.asked.borrow();
@@ -231,31 +258,34 @@ impl History {
         self.state.lock().store.since(time)
     }
 
-    /// Sentences on what may be missing from a time on: events that had no room, and those of silent `nodes`.
+    /// Returns sentences for the user on what may be missing from the time `since` on: events that
+    /// were dropped for lack of room, and the events of those `nodes` that are silent.
     pub fn gaps(&self, since: Millis, nodes: impl IntoIterator<Item = NodeId>) -> Vec<String> {
         let state = self.state.lock();
-        let dropped = Class::ALL.into_iter().zip(state.store.dropped_until());
-        let mut gaps = Vec::from_iter(dropped.filter(|(_, until)| *until >= since.max(1)).map(
-            |(class, until)| {
-                format!(
+        let mut gaps = Vec::new();
+        for (class, until) in Class::ALL.into_iter().zip(state.store.dropped_until()) {
+            // Zero means that nothing was dropped.
+            if until >= since.max(1) {
+                gaps.push(format!(
                     "The history has no room for {} up to {} UTC.",
                     class.name(),
                     iso(until / 1_000)
-                )
-            },
-        ));
+                ));
+            }
+        }
+
         let now = self.clock.monotonic();
-        gaps.extend(nodes.into_iter().filter(|id| *id != self.node).filter_map(|id| {
+        for id in nodes.into_iter().filter(|id| *id != self.node) {
             let why = match state.heard.get(&id).map(|heard| now - heard) {
-                Some(..SILENT_MS) => return None,
-                Some(ms) => format!(
+                Some(..SILENT_MS) => continue,
+                Some(silent_ms) => format!(
                     "it has not reported since {} UTC",
-                    iso((self.clock.now() - ms) / 1_000)
+                    iso((self.clock.now() - silent_ms) / 1_000)
                 ),
                 None => "it is down, or runs Apache Kafka or Vltava before 0.4.0".to_owned(),
             };
-            Some(format!("Events of node {id} may be missing: {why}."))
-        }));
+            gaps.push(format!("Events of node {id} may be missing: {why}."));
+        }
         gaps
     }
 }

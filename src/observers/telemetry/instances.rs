@@ -18,6 +18,7 @@ pub(super) struct Instance {
     pub(super) terminating: bool,
     /// Whether the client's last push was refused for an outdated subscription, so that it may ask again at once.
     pub(super) must_ask: bool,
+    /// The version of the cluster's subscriptions from which `subscription` was computed.
     version: u64,
     /// The time of the client's last request for its subscription.
     asked: Option<Millis>,
@@ -44,25 +45,28 @@ impl Instance {
         Millis::from(self.subscription.interval_ms)
     }
 
-    /// Whether the client may request its subscription: once per interval, or at any time if `must_ask` is set.
+    /// Whether the client may request its subscription: once per interval, or at any time if
+    /// `must_ask` is set. Records the request if it may.
     pub(super) fn may_ask(&mut self, now: Millis) -> bool {
         let last = self.asked.max(self.pushed);
-        let must = std::mem::take(&mut self.must_ask);
-        let may = must || last.is_none_or(|last| now - last >= self.interval_ms());
-        if may {
+        let must_ask = std::mem::take(&mut self.must_ask);
+        let is_allowed = must_ask || last.is_none_or(|last| now - last >= self.interval_ms());
+        if is_allowed {
             self.asked = Some(now);
         }
-        may
+        is_allowed
     }
 
-    /// Whether the client may push: once per interval, and at any time after it has requested its subscription.
+    /// Whether the client may push: once per interval, and at any time after it has requested its
+    /// subscription. Records the push if it may.
     pub(super) fn may_push(&mut self, now: Millis) -> bool {
         let asked_since = self.asked > self.pushed;
-        let may = asked_since || self.pushed.is_none_or(|last| now - last >= self.interval_ms());
-        if may {
+        let is_allowed =
+            asked_since || self.pushed.is_none_or(|last| now - last >= self.interval_ms());
+        if is_allowed {
             self.pushed = Some(now);
         }
-        may
+        is_allowed
     }
 
     fn is_kept(&self, now: Millis) -> bool {
@@ -75,7 +79,8 @@ impl Instance {
 pub(super) struct Instances(HashMap<Uuid, Instance>);
 
 impl Instances {
-    /// The state of a client. It is reset if the subscriptions have changed.
+    /// Returns the state of a client. Starts it anew with `subscribe` if the client is unknown, or
+    /// if the cluster's subscriptions have changed to another `version`.
     pub(super) fn get(
         &mut self,
         id: Uuid,
@@ -86,13 +91,13 @@ impl Instances {
         if !self.0.contains_key(&id) && self.0.len() >= INSTANCES_MAX {
             self.make_room(now);
         }
-        let known = self.0.remove(&id).filter(|known| known.version == version);
-        let mut instance = known.unwrap_or_else(|| Instance::new(subscribe(), version));
+        let current = self.0.remove(&id).filter(|current| current.version == version);
+        let mut instance = current.unwrap_or_else(|| Instance::new(subscribe(), version));
         instance.used = now;
         self.0.entry(id).or_insert(instance)
     }
 
-    /// The number of clients.
+    /// Removes expired clients, and returns the number of the others.
     pub(super) fn len(&mut self, now: Millis) -> usize {
         self.0.retain(|_, instance| instance.is_kept(now));
         self.0.len()

@@ -8,7 +8,7 @@
 //! client                                             broker
 //! GetTelemetrySubscriptions ─────────────────────►   `subscriptions`: which resources match this client
 //!   ◄──── an id for the client, what and how often   `instances`: remembered, with the subscription's id
-//! PushTelemetry, once an interval ───────────────►   judged, unpacked, `otlp`: points
+//! PushTelemetry, once an interval ───────────────►   checked, unpacked, `otlp`: points
 //!                                                    `series`: what a scrape shows, for three intervals
 //! ```
 //!
@@ -119,7 +119,7 @@ impl Telemetry {
     ) -> Result<(), ErrorCode> {
         let mut state = self.state.lock();
         let instance = state.instance(configs, client, now);
-        let verdict = judge(instance, push, self.push_bytes_max, now);
+        let verdict = validate_push(instance, push, self.push_bytes_max, now);
         instance.terminating = push.terminating;
         instance.must_ask = matches!(
             verdict,
@@ -128,12 +128,14 @@ impl Telemetry {
         let interval_ms = Millis::from(instance.subscription.interval_ms);
         let codec = verdict?;
         drop(state);
+
         if push.metrics.is_empty() {
             return Ok(());
         }
         let unpacked = decompress(codec, &push.metrics, self.push_bytes_max)
             .map_err(|_| ErrorCode::InvalidRecord)?;
         let points = otlp::decode(&unpacked).ok_or(ErrorCode::InvalidRecord)?;
+
         // The pushed series are kept for as long as Kafka remembers a client.
         let keep_until = now + (3 * interval_ms).max(60_000);
         self.state.lock().series.store(client, points, keep_until);
@@ -164,12 +166,12 @@ impl State {
         self.subscriptions.follow(configs);
         let version = self.subscriptions.version();
         let subscriptions = &self.subscriptions;
-        self.instances.get(client.instance, version, now, || subscriptions.of(client))
+        self.instances.get(client.instance, version, now, || subscriptions.for_client(client))
     }
 }
 
 /// Validates a push with Kafka's checks, in Kafka's order. Returns the compression of the metrics.
-fn judge(
+fn validate_push(
     instance: &mut Instance,
     push: &Push,
     push_bytes_max: usize,

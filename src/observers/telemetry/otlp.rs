@@ -32,7 +32,7 @@ enum Field<'a> {
     Bytes(&'a [u8]),
 }
 
-/// Takes the next field with its number off the front; none if the bytes are malformed.
+/// Takes the next field and its number off the front. Returns `None` if the bytes are malformed.
 fn take_field<'a>(rest: &mut &'a [u8]) -> Option<(u64, Field<'a>)> {
     let key = take_unsigned(rest)?;
     let field = match key & 7 {
@@ -48,53 +48,63 @@ fn take_field<'a>(rest: &mut &'a [u8]) -> Option<(u64, Field<'a>)> {
     Some((key >> 3, field))
 }
 
-/// Calls `see` for every field of a message; none if the bytes are malformed, or if `see` returns none.
-fn each<'a>(mut bytes: &'a [u8], mut see: impl FnMut(u64, Field<'a>) -> Option<()>) -> Option<()> {
+/// Calls `visit` with the number and value of every field of a message. Returns `None` if the bytes
+/// are malformed, or as soon as `visit` does.
+fn for_each_field<'a>(
+    mut bytes: &'a [u8],
+    mut visit: impl FnMut(u64, Field<'a>) -> Option<()>,
+) -> Option<()> {
     while !bytes.is_empty() {
         let (number, field) = take_field(&mut bytes)?;
-        see(number, field)?;
+        visit(number, field)?;
     }
     Some(())
 }
 
-/// The points of a push; none if the bytes are no `MetricsData`.
+/// Decodes the points of a push. Returns `None` if the bytes are not a `MetricsData`.
 pub(super) fn decode(bytes: &[u8]) -> Option<Vec<Point>> {
     let mut points = Vec::new();
     // MetricsData.resource_metrics, ResourceMetrics.scope_metrics, ScopeMetrics.metrics.
-    each(bytes, |number, field| match (number, field) {
-        (1, Field::Bytes(resource)) => each(resource, |number, field| match (number, field) {
-            (2, Field::Bytes(scope)) => each(scope, |number, field| match (number, field) {
-                (2, Field::Bytes(one)) => metric(one, &mut points),
+    for_each_field(bytes, |number, field| match (number, field) {
+        (1, Field::Bytes(resource)) => {
+            for_each_field(resource, |number, field| match (number, field) {
+                (2, Field::Bytes(scope)) => {
+                    for_each_field(scope, |number, field| match (number, field) {
+                        (2, Field::Bytes(metric)) => decode_metric(metric, &mut points),
+                        _ => Some(()),
+                    })
+                }
                 _ => Some(()),
-            }),
-            _ => Some(()),
-        }),
+            })
+        }
         _ => Some(()),
     })?;
     Some(points)
 }
 
-fn metric(bytes: &[u8], points: &mut Vec<Point>) -> Option<()> {
+/// Decodes a `Metric`, and appends its points if it is a gauge or a sum. Skips points whose name or
+/// attributes are too long. Returns `None` if the bytes are malformed.
+fn decode_metric(bytes: &[u8], points: &mut Vec<Point>) -> Option<()> {
     let mut name = "";
-    let mut found: Vec<&[u8]> = Vec::new();
+    let mut data_points: Vec<&[u8]> = Vec::new();
     let mut is_delta = false;
     let mut is_counter = false;
-    each(bytes, |number, field| match (number, field) {
+    for_each_field(bytes, |number, field| match (number, field) {
         (1, Field::Bytes(text)) => {
             name = std::str::from_utf8(text).ok()?;
             Some(())
         }
         // Gauge.data_points
-        (5, Field::Bytes(gauge)) => each(gauge, |number, field| {
+        (5, Field::Bytes(gauge)) => for_each_field(gauge, |number, field| {
             if let (1, Field::Bytes(point)) = (number, field) {
-                found.push(point);
+                data_points.push(point);
             }
             Some(())
         }),
         // Sum.data_points, aggregation_temporality, is_monotonic
-        (7, Field::Bytes(sum)) => each(sum, |number, field| {
+        (7, Field::Bytes(sum)) => for_each_field(sum, |number, field| {
             match (number, field) {
-                (1, Field::Bytes(point)) => found.push(point),
+                (1, Field::Bytes(point)) => data_points.push(point),
                 (2, Field::Varint(temporality)) => is_delta = temporality == 1,
                 (3, Field::Varint(monotonic)) => is_counter = monotonic != 0,
                 _ => {}
@@ -103,12 +113,13 @@ fn metric(bytes: &[u8], points: &mut Vec<Point>) -> Option<()> {
         }),
         _ => Some(()),
     })?;
-    for one in found {
+
+    for point in data_points {
         // Points beyond the limit are dropped: a client whose push is refused as a whole never pushes again.
         if points.len() >= POINTS_MAX {
             break;
         }
-        let (value, attributes) = point(one)?;
+        let (value, attributes) = decode_point(point)?;
         if name.len() <= TEXT_BYTES_MAX && attributes.len() <= TEXT_BYTES_MAX {
             let name = name.to_owned();
             points.push(Point { name, attributes, value, is_delta, is_counter });
@@ -117,15 +128,15 @@ fn metric(bytes: &[u8], points: &mut Vec<Point>) -> Option<()> {
     Some(())
 }
 
-/// `NumberDataPoint`: its value and its attributes.
-fn point(bytes: &[u8]) -> Option<(f64, String)> {
+/// Decodes a `NumberDataPoint` into its value and its sorted attributes.
+fn decode_point(bytes: &[u8]) -> Option<(f64, String)> {
     let mut value = 0.0;
     let mut attributes = Vec::new();
-    each(bytes, |number, field| {
+    for_each_field(bytes, |number, field| {
         match (number, field) {
             (4, Field::Fixed64(bits)) => value = f64::from_bits(bits),
             (6, Field::Fixed64(bits)) => value = bits.cast_signed() as f64,
-            (7, Field::Bytes(pair)) => attributes.push(attribute(pair)?),
+            (7, Field::Bytes(pair)) => attributes.push(decode_attribute(pair)?),
             _ => {}
         }
         Some(())
@@ -134,16 +145,17 @@ fn point(bytes: &[u8]) -> Option<(f64, String)> {
     Some((value, attributes.join(",")))
 }
 
-/// A `KeyValue` whose `AnyValue` is a string, a bool or a number.
-fn attribute(bytes: &[u8]) -> Option<String> {
+/// Decodes a `KeyValue` into `key=value`. The value stays empty unless its `AnyValue` is a string,
+/// a bool or a number.
+fn decode_attribute(bytes: &[u8]) -> Option<String> {
     let mut key = "";
     let mut value = String::new();
-    each(bytes, |number, field| match (number, field) {
+    for_each_field(bytes, |number, field| match (number, field) {
         (1, Field::Bytes(text)) => {
             key = std::str::from_utf8(text).ok()?;
             Some(())
         }
-        (2, Field::Bytes(any)) => each(any, |number, field| {
+        (2, Field::Bytes(any)) => for_each_field(any, |number, field| {
             match (number, field) {
                 (1, Field::Bytes(text)) => value = std::str::from_utf8(text).ok()?.to_owned(),
                 (2, Field::Varint(truth)) => value = (truth != 0).to_string(),

@@ -28,12 +28,12 @@ struct StoredSeries {
 #[derive(Debug)]
 pub(super) struct Series {
     max: usize,
-    held: BTreeMap<Key, StoredSeries>,
+    stored: BTreeMap<Key, StoredSeries>,
 }
 
 impl Series {
     pub(super) fn new(max: usize) -> Self {
-        Self { max, held: BTreeMap::new() }
+        Self { max, stored: BTreeMap::new() }
     }
 
     /// Stores the metrics of a client. Series beyond the limit are dropped.
@@ -44,44 +44,45 @@ impl Series {
         for point in points {
             let Point { name, attributes, value, is_delta, is_counter } = point;
             let key = Key { name: series_name(&name), instance: client.instance, attributes };
-            if let Some(held) = self.held.get_mut(&key) {
-                held.value = if is_delta { held.value + value } else { value };
-                held.keep_until = keep_until;
-            } else if self.held.len() < self.max {
+            if let Some(stored) = self.stored.get_mut(&key) {
+                stored.value = if is_delta { stored.value + value } else { value };
+                stored.keep_until = keep_until;
+            } else if self.stored.len() < self.max {
                 let (software, version) = client.software;
-                let held = StoredSeries {
+                let stored = StoredSeries {
                     client_id: client.client_id.to_owned(),
                     software: format!("{software} {version}"),
                     value,
                     is_counter,
                     keep_until,
                 };
-                self.held.insert(key, held);
+                self.stored.insert(key, stored);
             }
         }
     }
 
-    /// The series of recent pushes.
+    /// Removes expired series, and returns the others grouped by their name.
     pub(super) fn families(&mut self, now: Millis) -> Vec<Family> {
-        self.held.retain(|_, held| held.keep_until > now);
+        self.stored.retain(|_, stored| stored.keep_until > now);
+
         let mut families: Vec<Family> = Vec::new();
-        for (key, held) in &self.held {
+        for (key, stored) in &self.stored {
             if families.last().is_none_or(|family| family.name != key.name) {
                 families.push(Family {
                     name: key.name.clone(),
                     help: "Pushed by clients.",
-                    is_counter: held.is_counter,
+                    is_counter: stored.is_counter,
                     samples: Vec::new(),
                 });
             }
             let labels = vec![
                 ("client_instance_id", key.instance.to_string()),
-                ("client_id", held.client_id.clone()),
-                ("client_software", held.software.clone()),
+                ("client_id", stored.client_id.clone()),
+                ("client_software", stored.software.clone()),
                 ("attributes", key.attributes.clone()),
             ];
             if let Some(family) = families.last_mut() {
-                family.samples.push(Sample { labels, value: held.value });
+                family.samples.push(Sample { labels, value: stored.value });
             }
         }
         families

@@ -45,6 +45,7 @@ impl Client<'_> {
     }
 }
 
+/// One `client-metrics` resource of the cluster's configuration, parsed.
 #[derive(Debug)]
 struct Resource {
     /// The settings in the metadata. The same pointer means that nothing has changed.
@@ -58,24 +59,30 @@ struct Resource {
 impl Resource {
     fn new(settings: &Arc<ConfigMap>) -> Self {
         let text = |key: &str| settings.get(key).map_or("", String::as_str);
-        let pattern = |entry: String| {
-            let (attribute, pattern) = entry.split_once('=')?;
-            let pattern = Pattern::new(pattern.trim())?;
-            Some((attribute.trim().to_owned(), pattern))
-        };
         Self {
             metrics: parse_list(text("metrics")),
             interval_ms: text("interval.ms").parse().unwrap_or(INTERVAL_MS),
-            patterns: parse_list(text("match")).into_iter().filter_map(pattern).collect(),
+            patterns: parse_list(text("match"))
+                .iter()
+                .filter_map(|entry| parse_match(entry))
+                .collect(),
             settings: settings.clone(),
         }
     }
 
     fn matches(&self, client: &Client<'_>) -> bool {
         // A pattern that takes too long counts as not matching.
-        let matches = |pattern: &Pattern, text: &str| pattern.matches(text).unwrap_or(false);
-        self.patterns.iter().all(|(name, pattern)| matches(pattern, &client.attribute(name)))
+        self.patterns
+            .iter()
+            .all(|(name, pattern)| pattern.matches(&client.attribute(name)).unwrap_or(false))
     }
+}
+
+/// Parses one `attribute=pattern` entry of the setting `match`.
+fn parse_match(entry: &str) -> Option<(String, Pattern)> {
+    let (attribute, pattern) = entry.split_once('=')?;
+    let pattern = Pattern::new(pattern.trim())?;
+    Some((attribute.trim().to_owned(), pattern))
 }
 
 /// The subscriptions of the cluster.
@@ -86,16 +93,16 @@ pub(super) struct Subscriptions {
 }
 
 impl Subscriptions {
-    /// Applies new metadata.
+    /// Parses the resources again and raises the version, if any has changed in the metadata.
     pub(super) fn follow(&mut self, configs: &ConfigsImage) {
-        let now = || configs.of_kind(ResourceType::CLIENT_METRICS).map(|(_, settings)| settings);
-        let known = self.resources.iter().map(|resource| &resource.settings);
-        if now().count() == self.resources.len()
-            && now().zip(known).all(|(new, known)| Arc::ptr_eq(new, known))
-        {
+        let current =
+            || configs.of_kind(ResourceType::CLIENT_METRICS).map(|(_, settings)| settings);
+        let is_unchanged = current().count() == self.resources.len()
+            && current().zip(&self.resources).all(|(new, old)| Arc::ptr_eq(new, &old.settings));
+        if is_unchanged {
             return;
         }
-        self.resources = now().map(Resource::new).collect();
+        self.resources = current().map(Resource::new).collect();
         self.version += 1;
     }
 
@@ -105,7 +112,7 @@ impl Subscriptions {
     }
 
     /// The subscription of a client: the metrics of all matching resources, at the shortest of their intervals.
-    pub(super) fn of(&self, client: &Client<'_>) -> Subscription {
+    pub(super) fn for_client(&self, client: &Client<'_>) -> Subscription {
         let mut metrics = BTreeSet::new();
         let mut interval_ms = INTERVAL_MS;
         for resource in self.resources.iter().filter(|resource| resource.matches(client)) {
@@ -116,6 +123,7 @@ impl Subscriptions {
             metrics.retain(|prefix| prefix == ALL);
         }
         let metrics: Vec<String> = metrics.into_iter().collect();
+
         let text = format!("[{}]{interval_ms}", metrics.join(", "));
         let id =
             checksum(CrcAlgorithm::Crc32Iscsi, text.as_bytes()) as u32 ^ folded(client.instance);
@@ -125,7 +133,9 @@ impl Subscriptions {
 
 /// Reduces an instance's id to 32 bits.
 fn folded(instance: Uuid) -> u32 {
-    let words = instance.as_bytes().chunks_exact(4);
-    let number = |word: &[u8]| word.iter().fold(0, |all, byte| all << 8 | u32::from(*byte));
-    words.map(number).fold(0, |all, word| all ^ word)
+    instance
+        .as_bytes()
+        .chunks_exact(4)
+        .map(|bytes| bytes.iter().fold(0, |word, byte| word << 8 | u32::from(*byte)))
+        .fold(0, |folded, word| folded ^ word)
 }

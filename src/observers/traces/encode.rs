@@ -1,7 +1,7 @@
-//! Spans as OTLP has them in JSON. Pure.
+//! Encodes spans in the JSON form of OTLP. Pure.
 //!
-//! The span of a request has its whole time. If the request had to wait, the stages are spans below it, under the names
-//! that Kafka's metrics have for them: `queue`, `local` and `remote`.
+//! The span of a request covers its whole time. If the request had to wait, its stages are child
+//! spans, under the names that Kafka's metrics have for them: `queue`, `local` and `remote`.
 
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -25,7 +25,8 @@ pub(super) struct Now {
 }
 
 impl Now {
-    /// Nanoseconds since 1970, as a text: JSON's numbers are too short.
+    /// Returns the time `later_us` after `instant`, in nanoseconds since 1970. It is a text because
+    /// JSON's numbers are not precise enough.
     fn unix_ns(&self, instant: Instant, later_us: u64) -> String {
         let ago = i128::try_from(self.instant.saturating_duration_since(instant).as_nanos());
         let ns = i128::from(self.unix_ms) * 1_000_000 - ago.unwrap_or(0);
@@ -40,7 +41,7 @@ pub(super) fn encode(
     now: Now,
     random: &mut Random,
 ) -> Value {
-    let spans: Vec<_> = spans.iter().flat_map(|span| of_request(span, now, random)).collect();
+    let spans: Vec<_> = spans.iter().flat_map(|span| encode_request(span, now, random)).collect();
     let scope = json!({"name": "vltava", "version": env!("CARGO_PKG_VERSION")});
     let resource: Vec<_> = resource.iter().map(|(key, value)| attribute(key, value)).collect();
     json!({"resourceSpans": [{
@@ -53,16 +54,18 @@ fn attribute(key: &str, text: &str) -> Value {
     json!({"key": key, "value": {"stringValue": text}})
 }
 
-fn of_request(span: &Span, now: Now, random: &mut Random) -> Vec<Value> {
+/// Encodes one request as a new trace: its own span, followed by the spans of its stages.
+fn encode_request(span: &Span, now: Now, random: &mut Random) -> Vec<Value> {
     let asked = &span.asked;
     let took = span.took;
-    let trace = hex(&random.bytes());
-    let own = hex(&random.bytes()[..8]);
+    let trace_id = hex(&random.bytes());
+    let span_id = hex(&random.bytes()[..8]);
     // The span starts when the request was ready, before it waited in the queue.
     let ready = span
         .began
         .checked_sub(std::time::Duration::from_micros(took.queued_us))
         .unwrap_or(span.began);
+
     let mut attributes = vec![
         attribute("messaging.system", "kafka"),
         attribute("enduser.id", asked.principal.as_str()),
@@ -71,12 +74,13 @@ fn of_request(span: &Span, now: Now, random: &mut Random) -> Vec<Value> {
     ];
     attributes.extend(asked.client_id.as_ref().map(|id| attribute("messaging.client.id", id)));
     attributes.extend(span.error.map(|error| attribute("error.type", error.name())));
+
     let times = |from_us: u64, to_us: u64| [now.unix_ns(ready, from_us), now.unix_ns(ready, to_us)];
-    let all_us = took.queued_us + took.handled_us;
-    let [start, end] = times(0, all_us);
+    let total_us = took.queued_us + took.handled_us;
+    let [start, end] = times(0, total_us);
     let mut spans = vec![json!({
-        "traceId": trace,
-        "spanId": own,
+        "traceId": trace_id,
+        "spanId": span_id,
         "name": asked.api,
         "kind": SERVER,
         "startTimeUnixNano": start,
@@ -84,27 +88,27 @@ fn of_request(span: &Span, now: Now, random: &mut Random) -> Vec<Value> {
         "attributes": attributes,
         "status": if span.error.is_some() { json!({"code": FAILED}) } else { json!({}) },
     })];
-    let waits_us = took.queued_us + took.waited_from_us.unwrap_or(took.handled_us);
+
+    let local_end_us = took.queued_us + took.waited_from_us.unwrap_or(took.handled_us);
     let stages = [
         ("queue", 0, took.queued_us),
-        ("local", took.queued_us, waits_us),
-        ("remote", waits_us, all_us),
+        ("local", took.queued_us, local_end_us),
+        ("remote", local_end_us, total_us),
     ];
-    if took.queued_us > 0 || took.waited_from_us.is_some() {
-        spans.extend(stages.into_iter().filter(|(_, from, to)| to > from).map(
-            |(name, from, to)| {
-                let [start, end] = times(from, to);
-                json!({
-                    "traceId": trace,
-                    "spanId": hex(&random.bytes()[..8]),
-                    "parentSpanId": own,
-                    "name": name,
-                    "kind": INTERNAL,
-                    "startTimeUnixNano": start,
-                    "endTimeUnixNano": end,
-                })
-            },
-        ));
+    let has_waited = took.queued_us > 0 || took.waited_from_us.is_some();
+    if has_waited {
+        for (name, from, to) in stages.into_iter().filter(|(_, from, to)| to > from) {
+            let [start, end] = times(from, to);
+            spans.push(json!({
+                "traceId": trace_id,
+                "spanId": hex(&random.bytes()[..8]),
+                "parentSpanId": span_id,
+                "name": name,
+                "kind": INTERNAL,
+                "startTimeUnixNano": start,
+                "endTimeUnixNano": end,
+            }));
+        }
     }
     spans
 }

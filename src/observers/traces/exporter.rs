@@ -25,11 +25,11 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The HTTP statuses after which a batch is sent again.
 const BUSY: [u16; 4] = [429, 502, 503, 504];
 /// The HTTP status for a content type that the collector does not accept.
-const OTHER_TYPE: u16 = 415;
+const UNSUPPORTED_MEDIA_TYPE: u16 = 415;
 /// How long the end of the process waits for the last spans.
 const FLUSH_MAX: Duration = Duration::from_secs(5);
 /// How long the thread waits for the first span of a batch.
-const LONG: Duration = Duration::from_secs(3600);
+const IDLE_WAIT: Duration = Duration::from_secs(3600);
 
 enum Item {
     Span(Span),
@@ -40,8 +40,11 @@ enum Item {
 /// The handle of the thread that sends spans to the collector.
 pub(super) struct Exporter {
     queue: SyncSender<Item>,
+    /// The number of requests so far, traced or not.
     requests: AtomicU64,
+    /// The share of the requests that are traced, from 0 to 1.
     share: f64,
+    /// The number of spans that were dropped since this was last logged.
     lost: Arc<AtomicU64>,
 }
 
@@ -58,8 +61,10 @@ impl Exporter {
         let lost = Arc::<AtomicU64>::default();
         let sender =
             Sender { settings, endpoint, runtime, random: Random::new(seed()), lost: lost.clone() };
-        let thread = std::thread::Builder::new().name("traces".to_owned());
-        thread.spawn(move || sender.run(&received)).map_err(|error| error.to_string())?;
+        std::thread::Builder::new()
+            .name("traces".to_owned())
+            .spawn(move || sender.run(&received))
+            .map_err(|error| error.to_string())?;
         Ok(Self { queue, requests: AtomicU64::new(0), share, lost })
     }
 
@@ -91,6 +96,7 @@ fn seed() -> u64 {
     u64::from_le_bytes([a, b, c, d, e, f, g, h])
 }
 
+/// The state of the exporter's thread.
 struct Sender {
     settings: Settings,
     endpoint: Endpoint,
@@ -100,12 +106,14 @@ struct Sender {
 }
 
 impl Sender {
+    /// Collects spans into batches until the `Exporter` is dropped. Sends a batch when it is full,
+    /// when its first span has waited for `delay`, and on a flush.
     fn run(mut self, received: &Receiver<Item>) {
         let mut batch = Vec::new();
         let mut due = None;
         loop {
             let wait =
-                due.map_or(LONG, |due: Instant| due.saturating_duration_since(Instant::now()));
+                due.map_or(IDLE_WAIT, |due: Instant| due.saturating_duration_since(Instant::now()));
             let mut flushed = None;
             match received.recv_timeout(wait) {
                 Ok(Item::Span(span)) => {
@@ -119,35 +127,40 @@ impl Sender {
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
+
             if !batch.is_empty() {
                 self.export(&batch);
                 batch.clear();
             }
             due = None;
+            // This tells `Exporter::flush` that the spans are sent.
             drop(flushed);
         }
     }
 
+    /// Sends a batch, in at most three attempts. Logs it and counts it as lost if none succeeds.
     fn export(&mut self, batch: &[Span]) {
         let now = Now { instant: Instant::now(), unix_ms: Clock::System.now() };
         let export = encode(batch, &self.settings.resource, now, &mut self.random);
+
         let mut why = String::new();
         for mut pause in PAUSES.into_iter().map(Some).chain([None]) {
             match self.post(&export) {
                 Ok(answer) if (200..300).contains(&answer.status) => {
-                    self.tell_refused(&answer);
-                    return self.tell_lost();
+                    self.log_refused(&answer);
+                    return self.log_lost();
                 }
                 Ok(answer) => {
                     why = format!("the collector returned HTTP status {}", answer.status);
-                    if answer.status == OTHER_TYPE {
+                    if answer.status == UNSUPPORTED_MEDIA_TYPE {
                         self.settings.is_protobuf = !self.settings.is_protobuf;
                         continue;
                     }
                     if !BUSY.contains(&answer.status) {
                         break;
                     }
-                    pause = pause.map(|own| answer.retry_after().unwrap_or(own).min(PAUSE_MAX));
+                    pause =
+                        pause.map(|backoff| answer.retry_after().unwrap_or(backoff).min(PAUSE_MAX));
                 }
                 Err(error) => why = error,
             }
@@ -155,6 +168,7 @@ impl Sender {
                 std::thread::sleep(pause);
             }
         }
+
         self.lost.fetch_add(batch.len() as u64, Ordering::Relaxed);
         tracing::warn!(collector = %self.settings.url, why, spans = batch.len(), "cannot send traces to the collector");
     }
@@ -165,15 +179,15 @@ impl Sender {
         } else {
             ("application/json", export.to_string().into_bytes())
         };
-        let named =
+        let configured =
             self.settings.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let headers: Vec<_> = std::iter::once(("Content-Type", kind)).chain(named).collect();
+        let headers: Vec<_> = std::iter::once(("Content-Type", kind)).chain(configured).collect();
         let request = Request { headers: &headers, body: Some(&body) };
         self.runtime.block_on(self.endpoint.send(&request, [self.settings.timeout; 2]))
     }
 
     /// Logs the spans that the collector has refused in a partial success. They must not be sent again.
-    fn tell_refused(&self, answer: &Response) {
+    fn log_refused(&self, answer: &Response) {
         let refused = if self.settings.is_protobuf {
             protobuf::refused(&answer.body)
         } else {
@@ -184,7 +198,7 @@ impl Sender {
         }
     }
 
-    fn tell_lost(&self) {
+    fn log_lost(&self) {
         let lost = self.lost.swap(0, Ordering::Relaxed);
         if lost > 0 {
             tracing::warn!(collector = %self.settings.url, spans = lost, "traces were dropped: the collector is too slow");

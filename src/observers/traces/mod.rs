@@ -51,7 +51,8 @@ struct Span {
     error: Option<ErrorCode>,
 }
 
-/// Begins to send traces if the variables of the environment ask for it, and gives the address of the collector.
+/// Starts the exporter if the environment variables ask for traces, and returns the collector's
+/// address in that case.
 ///
 /// # Errors
 /// The error names the invalid variable.
@@ -63,15 +64,17 @@ pub fn start(variables: &BTreeMap<String, String>) -> Result<Option<String>, Str
     Ok(Some(address))
 }
 
-/// Starts tracing a request; none if it is not sampled.
+/// Starts tracing a request. Returns `None` if it is not sampled, without calling `asked`.
 pub fn begin(asked: impl FnOnce() -> Asked) -> Option<Box<Asked>> {
     EXPORTER.get()?.samples().then(|| Box::new(asked()))
 }
 
 /// Sends the span of an answered request. `errors` are the error codes in the response, with their counts.
 pub fn end(asked: Box<Asked>, began: Instant, took: Took, errors: &[(i16, u32)]) {
-    let mut codes = errors.iter().filter_map(|(code, _)| ErrorCode::from_code(*code));
-    let error = codes.find(|code| code.is_error());
+    let error = errors
+        .iter()
+        .filter_map(|(code, _)| ErrorCode::from_code(*code))
+        .find(|code| code.is_error());
     if let Some(exporter) = EXPORTER.get() {
         exporter.send(Span { asked, began, took, error });
     }

@@ -47,6 +47,7 @@ pub(super) fn export(json: &Value) -> Vec<u8> {
     message("", json)
 }
 
+/// Encodes the JSON object in the field `outer` as a message. An array becomes a repeated field.
 fn message(outer: &str, json: &Value) -> Vec<u8> {
     let mut out = Vec::new();
     for (name, value) in json.as_object().into_iter().flatten() {
@@ -61,6 +62,7 @@ fn message(outer: &str, json: &Value) -> Vec<u8> {
                 Kind::Number => (VARINT, Vec::new()),
                 Kind::Time => (FIXED_64, integer().to_le_bytes().into()),
             };
+
             write_unsigned(&mut out, number << 3 | wire_type);
             match wire_type {
                 BYTES => write_unsigned(&mut out, content.len() as u64),
@@ -73,8 +75,9 @@ fn message(outer: &str, json: &Value) -> Vec<u8> {
     out
 }
 
-/// The number of spans that the collector has refused, and its reason, from the answer to an export.
+/// Reads from the answer to an export how many spans the collector has refused, and its reason.
 pub(super) fn refused(answer: &[u8]) -> Option<(u64, String)> {
+    // The tags are those of `partial_success`, and within it `rejected_spans` and `error_message`.
     let mut rest = answer.strip_prefix(&[0x0a])?;
     take_unsigned(&mut rest)?;
     let mut rest = rest.strip_prefix(&[0x08])?;

@@ -32,22 +32,25 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    /// Reads the settings from the environment variables; none if tracing is not configured.
+    /// Reads the settings from the environment variables. Returns `None` if tracing is disabled or
+    /// not configured.
     pub(super) fn read(variables: &Map) -> Result<Option<Self>, String> {
-        let value =
-            |name: &str| variables.get(name).map(|it| it.trim()).filter(|it| !it.is_empty());
+        let value = |name: &str| {
+            variables.get(name).map(|text| text.trim()).filter(|text| !text.is_empty())
+        };
         // The variables that are specific to traces take precedence.
         let otlp = |name: &str| {
-            let of_traces = value(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}"));
-            of_traces.or_else(|| value(&format!("OTEL_EXPORTER_OTLP_{name}")))
+            let specific = value(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}"));
+            specific.or_else(|| value(&format!("OTEL_EXPORTER_OTLP_{name}")))
         };
+
         let is_disabled =
-            value("OTEL_SDK_DISABLED").is_some_and(|it| it.eq_ignore_ascii_case("true"));
+            value("OTEL_SDK_DISABLED").is_some_and(|text| text.eq_ignore_ascii_case("true"));
         match value("OTEL_TRACES_EXPORTER") {
             _ if is_disabled => return Ok(None),
             None if otlp("ENDPOINT").is_none() => return Ok(None),
             Some("none") => return Ok(None),
-            Some(all) if list_items(all).any(|one| one == "otlp") => {}
+            Some(exporters) if list_items(exporters).any(|exporter| exporter == "otlp") => {}
             None => {}
             Some(other) => {
                 return Err(format!("OTEL_TRACES_EXPORTER={other}: only otlp and none are known"));
@@ -59,6 +62,7 @@ impl Settings {
                     .to_owned(),
             );
         }
+
         let address = match value("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") {
             Some(whole) => whole.to_owned(),
             None => {
@@ -76,15 +80,19 @@ impl Settings {
                 format!("OTEL_EXPORTER_OTLP_ENDPOINT: {address} is not an HTTP address")
             }
         })?;
+
         let mut tls = Map::new();
         if let Some(file) = otlp("CERTIFICATE") {
             tls.insert("ssl.truststore.type".to_owned(), "PEM".to_owned());
             tls.insert("ssl.truststore.location".to_owned(), file.to_owned());
         }
+
         let timeout_ms = number(otlp("TIMEOUT"), "OTEL_EXPORTER_OTLP_TIMEOUT", 10_000)?;
-        let of_queue = |name: &str, default: u64| number(value(name), name, default);
-        let size = |name: &str, default: u64| {
-            Ok::<_, String>(usize::try_from(of_queue(name, default)?.max(1)).unwrap_or(usize::MAX))
+        let read_number = |name: &str, default: u64| number(value(name), name, default);
+        let read_size = |name: &str, default: u64| {
+            Ok::<_, String>(
+                usize::try_from(read_number(name, default)?.max(1)).unwrap_or(usize::MAX),
+            )
         };
         Ok(Some(Self {
             url,
@@ -92,9 +100,9 @@ impl Settings {
             headers: pairs(otlp("HEADERS").unwrap_or_default()),
             is_protobuf: otlp("PROTOCOL") == Some("http/protobuf"),
             timeout: Duration::from_millis(timeout_ms),
-            delay: Duration::from_millis(of_queue("OTEL_BSP_SCHEDULE_DELAY", 5_000)?),
-            batch_max: size("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", 512)?,
-            queue_max: size("OTEL_BSP_MAX_QUEUE_SIZE", 2_048)?.min(QUEUE_MAX),
+            delay: Duration::from_millis(read_number("OTEL_BSP_SCHEDULE_DELAY", 5_000)?),
+            batch_max: read_size("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", 512)?,
+            queue_max: read_size("OTEL_BSP_MAX_QUEUE_SIZE", 2_048)?.min(QUEUE_MAX),
             share: share(value("OTEL_TRACES_SAMPLER"), value("OTEL_TRACES_SAMPLER_ARG"))?,
             resource: resource(&value),
         }))
@@ -117,15 +125,18 @@ fn share(sampler: Option<&str>, argument: Option<&str>) -> Result<f64, String> {
         "always_off" => Ok(0.0),
         "traceidratio" => {
             let share: f64 = number(argument, "OTEL_TRACES_SAMPLER_ARG", 1.0)?;
-            let is_share = (0.0..=1.0).contains(&share);
-            is_share
-                .then_some(share)
-                .ok_or_else(|| format!("OTEL_TRACES_SAMPLER_ARG={share} is not from 0 to 1"))
+            if (0.0..=1.0).contains(&share) {
+                Ok(share)
+            } else {
+                Err(format!("OTEL_TRACES_SAMPLER_ARG={share} is not from 0 to 1"))
+            }
         }
         _ => Err(format!("OTEL_TRACES_SAMPLER={sampler} is not known")),
     }
 }
 
+/// Returns the resource attributes. `OTEL_SERVICE_NAME` overrides a `service.name` among them, and
+/// the default name is `vltava`.
 fn resource<'a>(value: &dyn Fn(&str) -> Option<&'a str>) -> Vec<(String, String)> {
     let mut resource = pairs(value("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default());
     let name = value("OTEL_SERVICE_NAME").map(str::to_owned);
@@ -138,9 +149,12 @@ fn resource<'a>(value: &dyn Fn(&str) -> Option<&'a str>) -> Vec<(String, String)
 
 /// Parses `a=b,c=d%20e`. Anything that could end an HTTP header line is left out.
 fn pairs(text: &str) -> Vec<(String, String)> {
-    let all = list_items(text).filter_map(|pair| pair.split_once('='));
     let plain = |text: &str| unescaped(text.trim()).replace(|letter: char| letter.is_control(), "");
-    all.map(|(key, value)| (plain(key), plain(value))).filter(|(key, _)| !key.is_empty()).collect()
+    list_items(text)
+        .filter_map(|pair| pair.split_once('='))
+        .map(|(key, value)| (plain(key), plain(value)))
+        .filter(|(key, _)| !key.is_empty())
+        .collect()
 }
 
 #[cfg(test)]
