@@ -35,9 +35,10 @@ const REPORT_SLACK_MS: Millis = 10_000;
 const SHOWN_MAX: Duration = Duration::from_secs(60);
 const SHOWN_PAUSE: Duration = Duration::from_millis(20);
 
-/// The current settings. Simulations skip move suggestions: unread there, they would alter each seed's run.
-pub(super) fn settings_of(context: &Context) -> Settings {
-    let mut settings = Settings::of(&context.config.load());
+/// Returns the current settings. In a simulation the level `Suggest` counts as `Off`: nobody reads
+/// the suggestions there, and computing them would alter each seed's run.
+pub(super) fn current_settings(context: &Context) -> Settings {
+    let mut settings = Settings::from_config(&context.config.load());
     if settings.level == Level::Suggest && matches!(context.clock, Clock::Simulated(_)) {
         settings.level = Level::Off;
     }
@@ -50,25 +51,32 @@ fn active_epoch(context: &Context) -> Option<LeaderEpoch> {
     (leader.leader_id == Some(context.node_id)).then_some(leader.epoch)
 }
 
-/// The work of the healer's actor. It ends only if the state machine panics.
+/// Runs the healer in rounds. While this node is the active controller, each round decides on the
+/// next moves, carries them out, and publishes the healer's status.
+///
+/// Ends only if the state machine panics.
 pub async fn run(context: Arc<Context>) {
     let mut healer = Healer::default();
     let mut epoch = None;
     let mut is_busy = false;
     let shared = context.healer.clone();
     loop {
-        let interval_ms = settings_of(&context).interval_ms;
-        let is_soon = is_busy || (epoch.is_some() && shared.status.lock().is_none());
-        let pause_ms = if is_soon { interval_ms.min(BUSY_MS) } else { interval_ms };
+        let interval_ms = current_settings(&context).interval_ms;
+        let lacks_status = || epoch.is_some() && shared.status.lock().is_none();
+        let pause_ms =
+            if is_busy || lacks_status() { interval_ms.min(BUSY_MS) } else { interval_ms };
         tokio::time::sleep(Duration::from_millis(pause_ms.unsigned_abs())).await;
-        let settings = settings_of(&context);
+
+        let settings = current_settings(&context);
         let now = context.clock.monotonic();
         let active = active_epoch(&context);
         let image = context.image.load_full();
         let oldest = now - 3 * settings.interval_ms - REPORT_SLACK_MS;
         let reports =
-            shared.reports_since(oldest, |id| image.cluster.broker(id).map(|known| known.epoch));
+            shared.reports_since(oldest, |id| image.cluster.broker(id).map(|broker| broker.epoch));
+
         if active != epoch {
+            // The healer's state is valid only within one epoch of the quorum.
             healer = Healer::default();
             epoch = active;
             is_busy = false;
@@ -79,19 +87,21 @@ pub async fn run(context: Arc<Context>) {
         if active.is_none() {
             continue;
         }
+
         let is_idle = settings.level == Level::Off || image.cluster.brokers.len() < 2;
         let mut step = if is_idle && journal_of(&image).is_empty() {
             healer.step(&View::default(), &settings, now)
         } else {
-            let seen = image.clone();
+            let image = image.clone();
             let deciding = spawn_blocking(move || {
-                let step = healer.step(&View::of(&seen, &reports), &settings, now);
+                let step = healer.step(&View::from_image(&image, &reports), &settings, now);
                 (healer, step)
             });
-            let Ok((same, step)) = deciding.await else { return };
-            healer = same;
+            let Ok((returned_healer, step)) = deciding.await else { return };
+            healer = returned_healer;
             step
         };
+
         if let Err(code) = carry_out(&context, &image, &step, &mut healer).await {
             tracing::debug!(?code, "the controller has not accepted the healer's changes");
             healer.interrupted(&step);
@@ -106,6 +116,7 @@ pub async fn run(context: Arc<Context>) {
                 step.is_busy = false;
             }
         }
+
         for event in &step.events {
             tracing::info!("the healer {event}");
         }
@@ -114,7 +125,8 @@ pub async fn run(context: Arc<Context>) {
     }
 }
 
-/// Sends the healer's decisions to the controller, and waits until the metadata image shows them.
+/// Sends the healer's decisions to the controller: the journal, the reassignments and then, once
+/// the metadata image shows both, the elections. `before` is the image on which they were decided.
 async fn carry_out(
     context: &Context,
     before: &Image,
@@ -128,38 +140,46 @@ async fn carry_out(
     if let Some(text) = &step.journal {
         write_journal(context, text).await?;
     }
-    let epoch_of = |image: &Image, place: &TopicPartition| {
-        image.topics.partition(&place.topic, place.partition).map(|known| known.partition_epoch)
+
+    // Somebody may have begun a move while the healer was deciding, so skip changed partitions.
+    let is_unchanged = |topic_partition: &TopicPartition| {
+        partition_epoch(&context.image.load(), topic_partition)
+            == partition_epoch(before, topic_partition)
     };
-    let is_unchanged =
-        |place: &TopicPartition| epoch_of(&context.image.load(), place) == epoch_of(before, place);
-    // Somebody may have begun a move while the healer was deciding.
     let mut changed = Vec::new();
     let mut topics = BTreeMap::<&str, Vec<_>>::new();
-    for (place, replicas) in &step.reassign {
-        if is_unchanged(place) {
-            let partition_index = place.partition;
+    for (topic_partition, replicas) in &step.reassign {
+        if is_unchanged(topic_partition) {
+            let partition_index = topic_partition.partition;
             let replicas = replicas.clone();
             let wanted = ReassignablePartition { partition_index, replicas, ..Default::default() };
-            topics.entry(&place.topic).or_default().push(wanted);
-            changed.push(place);
+            topics.entry(&topic_partition.topic).or_default().push(wanted);
+            changed.push(topic_partition);
         } else {
-            healer.skipped(place);
+            healer.skipped(topic_partition);
         }
     }
-    for (place, why) in reassign(context, topics).await? {
-        changed.retain(|one| **one != place);
-        healer.refused(&place, &why);
+    for (topic_partition, why) in reassign(context, topics).await? {
+        changed.retain(|requested| **requested != topic_partition);
+        healer.refused(&topic_partition, &why);
     }
+
+    // The next round must see these changes, or it would decide on an outdated view.
     let shown = async {
-        while changed.iter().any(|place| is_unchanged(place))
+        while changed.iter().any(|topic_partition| is_unchanged(topic_partition))
             || step.journal.as_ref().is_some_and(|text| journal_of(&context.image.load()) != text)
         {
             tokio::time::sleep(SHOWN_PAUSE).await;
         }
     };
     tokio::time::timeout(SHOWN_MAX, shown).await.map_err(|_| ErrorCode::RequestTimedOut)?;
+
     elect(context, &step.elect).await
+}
+
+fn partition_epoch(image: &Image, topic_partition: &TopicPartition) -> Option<i32> {
+    let partition = image.topics.partition(&topic_partition.topic, topic_partition.partition)?;
+    Some(partition.partition_epoch)
 }
 
 async fn ask<E: Exchange>(context: &Context, request: E) -> Result<E::Reply, ErrorCode> {
@@ -167,6 +187,8 @@ async fn ask<E: Exchange>(context: &Context, request: E) -> Result<E::Reply, Err
     context.controller.local.exchange(request, asker).await
 }
 
+/// Stores `text` as the setting `healer.journal` of all brokers, or deletes the setting if `text`
+/// is empty. Any refusal is returned as `InvalidConfig`.
 async fn write_journal(context: &Context, text: &str) -> Result<(), ErrorCode> {
     let change = AlterableConfig {
         name: HEALER_JOURNAL.to_owned(),
@@ -182,8 +204,9 @@ async fn write_journal(context: &Context, text: &str) -> Result<(), ErrorCode> {
     };
     let request =
         IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+
     let answer = ask(context, request).await?;
-    match answer.responses.iter().find(|one| one.error_code != 0) {
+    match answer.responses.iter().find(|response| response.error_code != 0) {
         Some(refusal) => {
             tracing::warn!(
                 why = refusal.error_message.as_deref(),
@@ -204,6 +227,7 @@ async fn reassign(
     if topics.is_empty() {
         return Ok(refused);
     }
+
     let topics = topics.into_iter().map(|(name, partitions)| ReassignableTopic {
         name: name.to_owned(),
         partitions,
@@ -214,23 +238,26 @@ async fn reassign(
         topics: topics.collect(),
         ..Default::default()
     };
+
     for topic in ask(context, request).await?.responses {
-        for one in topic.partitions.into_iter().filter(|one| one.error_code != 0) {
-            let place = TopicPartition::new(topic.name.clone(), one.partition_index);
-            refused.push((place, one.error_message.unwrap_or_default()));
+        for partition in topic.partitions.into_iter().filter(|partition| partition.error_code != 0)
+        {
+            let topic_partition =
+                TopicPartition::new(topic.name.clone(), partition.partition_index);
+            refused.push((topic_partition, partition.error_message.unwrap_or_default()));
         }
     }
     Ok(refused)
 }
 
 /// Requests preferred leader elections. A replica that is out of sync is left to the controller's own elections.
-async fn elect(context: &Context, places: &[TopicPartition]) -> Result<(), ErrorCode> {
-    if places.is_empty() {
+async fn elect(context: &Context, partitions: &[TopicPartition]) -> Result<(), ErrorCode> {
+    if partitions.is_empty() {
         return Ok(());
     }
-    let topics = places.iter().map(|place| TopicPartitions {
-        topic: place.topic.clone(),
-        partitions: vec![place.partition],
+    let topics = partitions.iter().map(|topic_partition| TopicPartitions {
+        topic: topic_partition.topic.clone(),
+        partitions: vec![topic_partition.partition],
         ..Default::default()
     });
     let request =

@@ -7,8 +7,9 @@ use vltava_config::Config;
 use vltava_planner::layout::{Broker, Partition};
 use vltava_protocol::types::{NodeId, TopicPartition};
 
-/// Brokers from 1 on in three racks, and partitions of three replicas with up to 2 GB. The last broker is new and
-/// empty. With `is_first_down` broker 1 does not serve.
+/// Builds a cluster whose brokers are numbered from 1 and spread over three racks. Its partitions
+/// have three replicas and up to 2 GB. The last broker is new and empty. With `is_first_down`,
+/// broker 1 does not serve.
 pub fn large_cluster(brokers: NodeId, partitions: i32, is_first_down: bool) -> View {
     let mut view = View::default();
     for id in 1..=brokers {
@@ -17,9 +18,11 @@ pub fn large_cluster(brokers: NodeId, partitions: i32, is_first_down: bool) -> V
         view.layout.brokers.insert(id, Broker { host: String::new(), rack, serves });
         view.loads.insert(id, Load { total: 4 << 40, used: 1 << 40, ..Load::default() });
     }
-    let old = (brokers - 1).max(3);
+
+    let old_brokers = (brokers - 1).max(3);
     for number in 0..partitions {
-        let replicas: Vec<NodeId> = (0..3).map(|at| 1 + (number + at) % old).collect();
+        let replicas: Vec<NodeId> =
+            (0..3).map(|position| 1 + (number + position) % old_brokers).collect();
         let in_sync: Vec<NodeId> =
             replicas.iter().copied().filter(|id| view.layout.serves(*id)).collect();
         let partition = Partition {
@@ -30,13 +33,13 @@ pub fn large_cluster(brokers: NodeId, partitions: i32, is_first_down: bool) -> V
             bytes: (u64::from(number.unsigned_abs()) * 7919 % 2000) << 20,
             ..Partition::default()
         };
-        let place = TopicPartition::new(format!("topic-{}", number / 50), number % 50);
-        view.layout.partitions.insert(place, partition);
+        let topic_partition = TopicPartition::new(format!("topic-{}", number / 50), number % 50);
+        view.layout.partitions.insert(topic_partition, partition);
     }
     view
 }
 
 /// The default settings, except that a broker counts as gone at once.
 pub fn short_timeout() -> Settings {
-    Settings { gone_ms: 0, ..Settings::of(&Config::combined([("log.dirs", "/data")])) }
+    Settings { gone_ms: 0, ..Settings::from_config(&Config::combined([("log.dirs", "/data")])) }
 }

@@ -16,10 +16,15 @@ use vltava_protocol::types::{NodeId, TopicPartition};
 /// The trigger of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
+    /// The source broker has been down for too long.
     Gone,
+    /// The replica is in a failed log directory.
     Failed,
+    /// A disk of the source broker is too full.
     Disk,
+    /// The target broker has far fewer replicas than its share.
     Empty,
+    /// The source broker has much more traffic than the average.
     Load,
 }
 
@@ -39,7 +44,7 @@ impl Cause {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Move {
     pub(super) cause: Cause,
-    pub(super) place: TopicPartition,
+    pub(super) topic_partition: TopicPartition,
     pub(super) from: NodeId,
     pub(super) to: NodeId,
 }
@@ -51,7 +56,7 @@ impl Move {
         let causes = [Cause::Gone, Cause::Failed, Cause::Disk, Cause::Empty, Cause::Load];
         Some(Self {
             cause: causes.into_iter().find(|cause| cause.name() == name)?,
-            place: TopicPartition::new(topic, partition.parse().ok()?),
+            topic_partition: TopicPartition::new(topic, partition.parse().ok()?),
             from: from.parse().ok()?,
             to: to.parse().ok()?,
         })
@@ -70,7 +75,7 @@ impl Move {
 
     /// The move, as text for operators.
     pub(super) fn text(&self) -> String {
-        format!("{} from broker {} to broker {}", self.place, self.from, self.to)
+        format!("{} from broker {} to broker {}", self.topic_partition, self.from, self.to)
     }
 }
 
@@ -78,7 +83,9 @@ impl Move {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Journal {
     pub(super) moves: Vec<Move>,
+    /// The brokers that have been down for too long.
     pub(super) gone: BTreeSet<NodeId>,
+    /// The brokers that are getting their share of replicas.
     pub(super) filling: BTreeSet<NodeId>,
 }
 
@@ -97,8 +104,13 @@ impl Journal {
     pub(super) fn text(&self) -> String {
         let mut entries: Vec<String> = self.gone.iter().map(|id| format!("gone:{id}")).collect();
         entries.extend(self.filling.iter().map(|id| format!("empty:{id}")));
-        entries.extend(self.moves.iter().map(|Move { cause, place, from, to }| {
-            format!("{}:{}:{}:{from}:{to}", cause.name(), place.topic, place.partition)
+        entries.extend(self.moves.iter().map(|Move { cause, topic_partition, from, to }| {
+            format!(
+                "{}:{}:{}:{from}:{to}",
+                cause.name(),
+                topic_partition.topic,
+                topic_partition.partition
+            )
         }));
         entries.join(",")
     }

@@ -41,44 +41,50 @@ impl Load {
         let mut replicas: Vec<_> = self.replicas.iter().collect();
         if replicas.len() > REPLICAS_MAX {
             // An hour of traffic weighs as much as the same bytes on the disk.
-            replicas.sort_by_key(|(_, one)| Reverse(one.bytes / 3600 + one.rate_in + one.rate_out));
+            replicas.sort_by_key(|(_, replica)| {
+                Reverse(replica.bytes / 3600 + replica.rate_in + replica.rate_out)
+            });
             replicas.truncate(REPLICAS_MAX);
         }
         let mut lines = vec![format!("{} {}", self.total, self.used)];
-        lines.extend(replicas.into_iter().map(|(place, one)| {
-            let ReplicaLoad { bytes, rate_in, rate_out, is_on_fullest } = *one;
+        lines.extend(replicas.into_iter().map(|(topic_partition, replica)| {
+            let ReplicaLoad { bytes, rate_in, rate_out, is_on_fullest } = *replica;
             let flag = u8::from(is_on_fullest);
-            format!("{} {} {bytes} {rate_in} {rate_out} {flag}", place.topic, place.partition)
+            format!(
+                "{} {} {bytes} {rate_in} {rate_out} {flag}",
+                topic_partition.topic, topic_partition.partition
+            )
         }));
         lines.join("\n")
     }
 
-    /// Parses a report; none for a text of another form. Extra fields of a line are reserved for later releases.
+    /// Parses a report. Returns `None` for a text of another form. Extra fields of a line are
+    /// ignored, since they are reserved for later releases.
     pub(super) fn decode(text: &str) -> Option<Self> {
         let mut lines = text.lines();
         let mut disk = lines.next()?.split(' ');
-        let total = number(disk.next(), 56)?;
-        let used = number(disk.next(), 56)?;
-        let replicas = lines.take(REPLICAS_MAX).map(replica).collect::<Option<_>>()?;
+        let total = parse_capped(disk.next(), 56)?;
+        let used = parse_capped(disk.next(), 56)?;
+        let replicas = lines.take(REPLICAS_MAX).map(parse_replica).collect::<Option<_>>()?;
         Some(Self { total, used, replicas })
     }
 }
 
-/// A number of at most `bits` bits, so that no sum overflows.
-fn number(text: Option<&str>, bits: u32) -> Option<u64> {
+/// Parses a number and caps it at 2 to the power of `bits`, so that no sum overflows.
+fn parse_capped(text: Option<&str>, bits: u32) -> Option<u64> {
     Some(text?.parse::<u64>().ok()?.min(1 << bits))
 }
 
-fn replica(line: &str) -> Option<(TopicPartition, ReplicaLoad)> {
+fn parse_replica(line: &str) -> Option<(TopicPartition, ReplicaLoad)> {
     let mut parts = line.split(' ');
-    let place = TopicPartition::new(parts.next()?, parts.next()?.parse().ok()?);
+    let topic_partition = TopicPartition::new(parts.next()?, parts.next()?.parse().ok()?);
     let load = ReplicaLoad {
-        bytes: number(parts.next(), 44)?,
-        rate_in: number(parts.next(), 34)?,
-        rate_out: number(parts.next(), 34)?,
+        bytes: parse_capped(parts.next(), 44)?,
+        rate_in: parse_capped(parts.next(), 34)?,
+        rate_out: parse_capped(parts.next(), 34)?,
         is_on_fullest: parts.next()? == "1",
     };
-    Some((place, load))
+    Some((topic_partition, load))
 }
 
 /// The rate of a byte counter, smoothed so that it reflects most of a change after one window.

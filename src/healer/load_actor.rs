@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::actor::settings_of;
+use crate::actor::current_settings;
 use crate::load::{Load, ReplicaLoad, Smoothed};
 use crate::settings::Level;
 use vltava_log::manager::LogManager;
@@ -27,43 +27,54 @@ struct Readings {
     rate_out: Smoothed,
 }
 
-type Known = HashMap<TopicIdPartition, Readings>;
+type ReadingsByReplica = HashMap<TopicIdPartition, Readings>;
 
-/// The work of a broker's actor `load`.
+/// Measures the broker once per healer interval, as long as the healer can use the report.
 pub async fn run(context: Arc<Context>) {
-    let mut known = Known::new();
+    let mut readings = ReadingsByReplica::new();
     loop {
-        let pause_ms = settings_of(&context).interval_ms.unsigned_abs();
+        let pause_ms = current_settings(&context).interval_ms.unsigned_abs();
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-        let settings = settings_of(&context);
+        let settings = current_settings(&context);
         let image = context.image.load_full();
         let is_wanted = settings.level != Level::Off || !journal_of(&image).is_empty();
         if !is_wanted || image.cluster.brokers.len() < 2 {
-            known.clear();
+            readings.clear();
             continue;
         }
+
         // A weak reference: the blocking pool must not keep a stopped node alive, with the locks of its directories.
         let weak = Arc::downgrade(&context);
         let measuring = spawn_blocking(move || {
             let context = weak.upgrade()?;
-            Some(report(&context, context.logs.as_ref()?, &known, settings.window_ms))
+            Some(report(&context, context.logs.as_ref()?, &readings, settings.window_ms))
         });
-        known = measuring.await.ok().flatten().unwrap_or_default();
+        readings = measuring.await.ok().flatten().unwrap_or_default();
     }
 }
 
-/// Stores a load report for the next heartbeat, and returns the measurements behind it.
-fn report(context: &Context, logs: &LogManager, before: &Known, window_ms: Millis) -> Known {
+/// Stores a load report for the next heartbeat. Returns the measurements behind it, which the next
+/// call needs as `before` to compute rates.
+fn report(
+    context: &Context,
+    logs: &LogManager,
+    before: &ReadingsByReplica,
+    window_ms: Millis,
+) -> ReadingsByReplica {
     let now = context.clock.monotonic();
     let fullest = fullest(context, logs);
     let (_, total, used) = fullest.unwrap_or_default();
     let mut load = Load { total, used, ..Load::default() };
-    let mut known = Known::new();
+
+    let mut measured = ReadingsByReplica::new();
     for replica in context.partitions.all().iter().filter(|replica| !replica.is_offline()) {
         let mut readings = before.get(&replica.id).copied().unwrap_or_default();
+
+        // An open log knows its size. The files of a closed log are measured only now and then, and
+        // never on a stuck device.
         let size = match replica.open_view() {
             Some(view) => Some((view.size(), now)),
-            None => readings.size.filter(|(_, at)| now - at < AT_REST_MS),
+            None => readings.size.filter(|(_, measured_at)| now - measured_at < AT_REST_MS),
         };
         readings.size = size.or_else(|| {
             if replica.device().is_stuck() {
@@ -71,37 +82,43 @@ fn report(context: &Context, logs: &LogManager, before: &Known, window_ms: Milli
             }
             Some((logs.size_at_rest(replica.log_dir(), &replica.name).ok()?, now))
         });
+
         let (bytes_in, bytes_out) = match replica.traffic().bytes_in_and_out() {
             // Followers of a diskless topic replicate only references, so all traffic counts as outgoing: like consumer
             // traffic, it loads only the leader.
             (bytes_in, bytes_out) if replica.is_diskless() => (0, bytes_in + bytes_out),
             both => both,
         };
-        let one = ReplicaLoad {
+        let replica_load = ReplicaLoad {
             bytes: readings.size.map_or(0, |(bytes, _)| bytes),
             rate_in: readings.rate_in.read(bytes_in, now, window_ms),
             rate_out: readings.rate_out.read(bytes_out, now, window_ms),
             is_on_fullest: fullest.is_some_and(|(index, ..)| index == replica.log_dir()),
         };
-        if one.bytes + one.rate_in + one.rate_out > 0 {
-            load.replicas.insert(replica.name.clone(), one);
+        if replica_load.bytes + replica_load.rate_in + replica_load.rate_out > 0 {
+            load.replicas.insert(replica.name.clone(), replica_load);
         }
-        known.insert(replica.id, readings);
+        measured.insert(replica.id, readings);
     }
+
     context.healer.offer_report(context.node_id, &load.encode(), now);
-    known
+    measured
 }
 
-/// The index of the log directory on the fullest volume, with the volume's size and used bytes.
+/// Finds the fullest volume. Returns the index of its log directory, its size and its used bytes.
 fn fullest(context: &Context, logs: &LogManager) -> Option<(usize, u64, u64)> {
     // The directories of a simulation are not those of this machine.
     if matches!(context.clock, Clock::Simulated(_)) {
         return None;
     }
-    let own = context.config.load().log_dirs();
+
+    let configured = context.config.load().log_dirs();
     let mut volumes = Vec::new();
     for (index, dir) in logs.dirs().iter().enumerate() {
-        if dir.is_offline() || dir.device().is_stuck() || own.iter().all(|one| one != dir.path()) {
+        if dir.is_offline()
+            || dir.device().is_stuck()
+            || configured.iter().all(|path| path != dir.path())
+        {
             continue;
         }
         let Ok(volume) = rustix::fs::statvfs(dir.path()) else { continue };

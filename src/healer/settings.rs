@@ -23,25 +23,32 @@ pub struct Settings {
     pub interval_ms: Millis,
     /// `healer.load.window.ms`.
     pub window_ms: Millis,
+    /// `healer.broker.gone.ms`: how long a broker may be down before its replicas are replaced.
     pub(super) gone_ms: Millis,
     /// How long disk usage reports may lag behind a move: a broker deletes a replica's files after a delay.
     pub(super) lag_ms: Millis,
+    /// `healer.disk.max.percent`.
     pub(super) disk_percent: u64,
+    /// `healer.load.imbalance.percent`.
     pub(super) imbalance_percent: u64,
+    /// `healer.lost.max.percent`.
     pub(super) lost_percent: usize,
+    /// `healer.moves.max`.
     pub(super) moves_max: usize,
+    /// `healer.bytes.per.second`.
     pub(super) bytes_per_second: u64,
+    /// `healer.exclude.topics`.
     pub(super) excluded: Vec<String>,
 }
 
 impl Settings {
     /// Reads the healer's settings from a node's configuration.
-    pub(crate) fn of(config: &Config) -> Self {
+    pub(crate) fn from_config(config: &Config) -> Self {
         let delay = config.get("log.segment.delete.delay.ms");
         let delay_ms = delay.and_then(|text| text.trim().parse::<i32>().ok()).unwrap_or(60_000);
         Self {
             level: match config.healer_level() {
-                // A move ends with the deletion of a replica.
+                // A move ends with the deletion of a replica, so paused deletions allow none.
                 "on" if !config.deletions_paused() => Level::On,
                 "on" | "suggest" => Level::Suggest,
                 _ => Level::Off,
@@ -61,9 +68,9 @@ impl Settings {
 
     /// Whether a topic is excluded from moves, by its name or by a prefix with `*`.
     pub(super) fn excludes(&self, topic: &str) -> bool {
-        self.excluded.iter().any(|one| match one.strip_suffix('*') {
+        self.excluded.iter().any(|pattern| match pattern.strip_suffix('*') {
             Some(prefix) => topic.starts_with(prefix),
-            None => one == topic,
+            None => pattern == topic,
         })
     }
 }

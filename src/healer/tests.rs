@@ -80,15 +80,15 @@ impl Model {
         for id in layout.brokers.keys().copied().filter(|id| layout.serves(*id)) {
             let used = self.foreign.get(&id).copied().unwrap_or(0);
             let mut load = Load { total: 100 * GB, used, ..Load::default() };
-            for (place, one) in
+            for (topic_partition, one) in
                 layout.partitions.iter().filter(|(_, one)| one.in_sync.contains(&id))
             {
-                let rates = self.rates.get(place).filter(|_| one.leader == Some(id));
+                let rates = self.rates.get(topic_partition).filter(|_| one.leader == Some(id));
                 let (rate_in, rate_out) = rates.copied().unwrap_or_default();
                 let replica =
                     ReplicaLoad { bytes: one.bytes, rate_in, rate_out, is_on_fullest: true };
                 load.used += one.bytes;
-                load.replicas.insert(place.clone(), replica);
+                load.replicas.insert(topic_partition.clone(), replica);
             }
             self.view.loads.insert(id, load);
         }
@@ -96,21 +96,23 @@ impl Model {
 
     /// Completes the moves whose target brokers are up.
     fn copy(&mut self) {
-        for (place, moving) in self.view.moving.clone() {
+        for (topic_partition, moving) in self.view.moving.clone() {
             if !self.is_slow && self.view.layout.serves(moving.adding[0]) {
-                let partition = self.view.layout.partitions.get_mut(&place).expect("it moves");
+                let partition =
+                    self.view.layout.partitions.get_mut(&topic_partition).expect("it moves");
                 partition.in_sync.retain(|id| !moving.removing.contains(id));
                 partition.in_sync.push(moving.adding[0]);
                 partition.leader = partition.in_sync.first().copied();
-                self.view.moving.remove(&place);
+                self.view.moving.remove(&topic_partition);
             }
         }
     }
 
-    fn reassign(&mut self, place: &TopicPartition, target: Option<&Vec<NodeId>>) {
-        let partition = self.view.layout.partitions.get_mut(place).expect("it exists");
+    fn reassign(&mut self, topic_partition: &TopicPartition, target: Option<&Vec<NodeId>>) {
+        let partition = self.view.layout.partitions.get_mut(topic_partition).expect("it exists");
         let Some(target) = target else {
-            let moving = self.view.moving.remove(place).expect("only a move is cancelled");
+            let moving =
+                self.view.moving.remove(topic_partition).expect("only a move is cancelled");
             partition.replicas.retain(|id| !moving.adding.contains(id));
             partition.replicas.extend(moving.removing);
             return;
@@ -130,13 +132,16 @@ impl Model {
         let to = adding[0];
         assert!(self.view.layout.serves(to) && !self.view.layout.cordoned.contains(&to));
         assert!(
-            self.view.journal.moves.iter().any(|one| one.place == *place),
-            "{place} has no throttle"
+            self.view.journal.moves.iter().any(|one| one.topic_partition == *topic_partition),
+            "{topic_partition} has no throttle"
         );
-        let is_back = self.begun.iter().any(|(known, left, _)| known == place && *left == to);
-        assert!(!is_back, "{place} goes back to {to}");
-        self.begun.push((place.clone(), from, to));
-        assert!(self.view.moving.insert(place.clone(), Moving { adding, removing }).is_none());
+        let is_back =
+            self.begun.iter().any(|(known, left, _)| known == topic_partition && *left == to);
+        assert!(!is_back, "{topic_partition} goes back to {to}");
+        self.begun.push((topic_partition.clone(), from, to));
+        assert!(
+            self.view.moving.insert(topic_partition.clone(), Moving { adding, removing }).is_none()
+        );
         assert!(self.view.moving.len() <= self.settings.moves_max);
     }
 
@@ -148,8 +153,8 @@ impl Model {
         if let Some(text) = &step.journal {
             self.view.journal = Journal::parse(text);
         }
-        for (place, target) in &step.reassign {
-            self.reassign(place, target.as_ref());
+        for (topic_partition, target) in &step.reassign {
+            self.reassign(topic_partition, target.as_ref());
         }
         self.last = step;
     }
@@ -167,8 +172,8 @@ impl Model {
     }
 
     fn assert_whole(&self) {
-        for (place, partition) in &self.view.layout.partitions {
-            assert_eq!(partition.in_sync.len(), partition.replicas.len(), "{place}");
+        for (topic_partition, partition) in &self.view.layout.partitions {
+            assert_eq!(partition.in_sync.len(), partition.replicas.len(), "{topic_partition}");
         }
         assert!(self.view.moving.is_empty());
         assert_eq!(self.view.journal, Journal::default());
@@ -181,11 +186,11 @@ fn an_hour_of_noisy_load_with_restarts_causes_no_move() {
         let mut model = Model::new(&[""; 4], 3);
         let mut random = Random::new(seed);
         for step in 0..120 {
-            for (place, partition) in &mut model.view.layout.partitions {
+            for (topic_partition, partition) in &mut model.view.layout.partitions {
                 // Now and then a partition has a burst of twenty times its traffic.
                 let factor = if random.below(100) == 0 { 20 } else { 1 };
                 let rate = (1 + random.below(4) as u64) * MB * factor;
-                model.rates.insert(place.clone(), (rate, rate * random.below(3) as u64));
+                model.rates.insert(topic_partition.clone(), (rate, rate * random.below(3) as u64));
                 partition.bytes += random.below(10) as u64 * MB;
             }
             if step % 20 == 5 || step % 20 == 8 {
@@ -402,8 +407,11 @@ fn a_broker_that_is_not_registered_is_replaced_before_one_that_is() {
     model.view.layout.brokers.remove(&2);
     model.run(30);
     let first = TopicPartition::new("t", 0);
-    let sources =
-        model.begun.iter().filter(|(place, ..)| *place == first).map(|(_, from, _)| *from);
+    let sources = model
+        .begun
+        .iter()
+        .filter(|(topic_partition, ..)| *topic_partition == first)
+        .map(|(_, from, _)| *from);
     assert_eq!(sources.collect::<Vec<_>>(), [2, 1]);
 }
 
@@ -486,8 +494,8 @@ fn a_broker_with_a_few_replicas_is_filled_unless_somebody_has_emptied_it() {
     assert_eq!(model.held(4), 18);
 
     let goal = Goal { off: [4].into(), ..Goal::default() };
-    for (place, replicas) in plan(&model.view.layout, &goal).targets.into_iter().skip(1) {
-        let partition = model.view.layout.partitions.get_mut(&place).expect("it exists");
+    for (topic_partition, replicas) in plan(&model.view.layout, &goal).targets.into_iter().skip(1) {
+        let partition = model.view.layout.partitions.get_mut(&topic_partition).expect("it exists");
         partition.in_sync = replicas.clone();
         partition.replicas = replicas;
     }

@@ -26,14 +26,16 @@ pub(super) struct Moving {
 pub struct View {
     /// The placement of replicas. A moving partition has its target replicas here.
     pub layout: Layout,
+    /// The reassignments that are under way, whoever has begun them.
     pub(super) moving: BTreeMap<TopicPartition, Moving>,
+    /// The latest report of each broker that has sent one.
     pub(super) loads: BTreeMap<NodeId, Load>,
     pub(super) journal: Journal,
 }
 
 impl View {
     /// Builds the view from a metadata image and the brokers' latest load reports.
-    pub(crate) fn of(image: &Image, reports: &[(NodeId, Arc<str>)]) -> Self {
+    pub(crate) fn from_image(image: &Image, reports: &[(NodeId, Arc<str>)]) -> Self {
         let mut view = Self { journal: Journal::parse(journal_of(image)), ..Self::default() };
         for broker in image.cluster.brokers.values() {
             let rack = broker.rack.clone();
@@ -45,66 +47,84 @@ impl View {
             }
         }
         view.add_partitions(image);
-        let loads = reports.iter().filter_map(|(id, text)| Some((*id, Load::decode(text)?)));
-        view.loads = loads.collect_map();
-        for (place, replica) in view.loads.values().flat_map(|load| &load.replicas) {
-            if let Some(partition) = view.layout.partitions.get_mut(place) {
+
+        view.loads =
+            reports.iter().filter_map(|(id, text)| Some((*id, Load::decode(text)?))).collect_map();
+        // A partition's size is that of its largest replica.
+        for (topic_partition, replica) in view.loads.values().flat_map(|load| &load.replicas) {
+            if let Some(partition) = view.layout.partitions.get_mut(topic_partition) {
                 partition.bytes = partition.bytes.max(replica.bytes);
             }
         }
         view
     }
 
+    /// Adds all partitions to the layout, each with the replicas that it will have after its
+    /// reassignment, and notes those reassignments in `moving`.
     fn add_partitions(&mut self, image: &Image) {
-        let usual = image.configs.value(ResourceType::BROKER, "", MIN_IN_SYNC);
+        let cluster_default = image.configs.value(ResourceType::BROKER, "", MIN_IN_SYNC);
         let mut partitions = Vec::new();
         for topic in image.topics.iter() {
-            let own = image.configs.value(ResourceType::TOPIC, &topic.name, MIN_IN_SYNC);
-            let min_in_sync = own.or(usual).and_then(|text| text.trim().parse().ok()).unwrap_or(1);
-            for (number, known) in topic.partitions.iter() {
-                let place = TopicPartition::new(&*topic.name, number);
-                let removing = &known.removing_replicas;
-                if known.is_reassigning() {
-                    let adding = known.adding_replicas.clone();
-                    self.moving
-                        .insert(place.clone(), Moving { adding, removing: removing.clone() });
+            let topic_override = image.configs.value(ResourceType::TOPIC, &topic.name, MIN_IN_SYNC);
+            let min_in_sync = topic_override
+                .or(cluster_default)
+                .and_then(|text| text.trim().parse().ok())
+                .unwrap_or(1);
+            for (number, state) in topic.partitions.iter() {
+                let topic_partition = TopicPartition::new(&*topic.name, number);
+                let removing = &state.removing_replicas;
+                if state.is_reassigning() {
+                    let adding = state.adding_replicas.clone();
+                    self.moving.insert(
+                        topic_partition.clone(),
+                        Moving { adding, removing: removing.clone() },
+                    );
                 }
+
                 let is_offline = |id: &NodeId| {
-                    let found = image.cluster.broker(*id).zip(known.directory(*id));
-                    found.is_some_and(|(broker, dir)| !broker.has_online_dir(dir))
+                    let location = image.cluster.broker(*id).zip(state.directory(*id));
+                    location.is_some_and(|(broker, dir)| !broker.has_online_dir(dir))
                 };
-                let replicas = || known.replicas.iter().copied();
+                let replicas = || state.replicas.iter().copied();
                 let partition = Partition {
                     replicas: replicas().filter(|id| !removing.contains(id)).collect(),
-                    in_sync: known.isr.clone(),
+                    in_sync: state.isr.clone(),
                     offline: replicas().filter(is_offline).collect(),
-                    leader: known.leader(),
-                    epoch: known.leader_epoch,
+                    leader: state.leader(),
+                    epoch: state.leader_epoch,
                     min_in_sync,
                     bytes: 0,
                 };
-                partitions.push((place, partition));
+                partitions.push((topic_partition, partition));
             }
         }
         self.layout.partitions = partitions.into_iter().collect_map();
     }
 
-    pub(super) fn bytes(&self, place: &TopicPartition) -> u64 {
-        self.layout.partitions.get(place).map_or(0, |partition| partition.bytes)
+    pub(super) fn bytes(&self, topic_partition: &TopicPartition) -> u64 {
+        self.layout.partitions.get(topic_partition).map_or(0, |partition| partition.bytes)
     }
 
     /// The produce rate in bytes a second, which a new replica must exceed to catch up.
-    pub(super) fn rate_in(&self, place: &TopicPartition) -> u64 {
-        let staying = self.layout.partitions.get(place).into_iter().flat_map(|one| &one.replicas);
-        let leaving = self.moving.get(place).into_iter().flat_map(|one| &one.removing);
-        let reported =
-            staying.chain(leaving).filter_map(|id| self.loads.get(id)?.replicas.get(place));
-        reported.map(|replica| replica.rate_in).sum()
+    pub(super) fn rate_in(&self, topic_partition: &TopicPartition) -> u64 {
+        let staying = self
+            .layout
+            .partitions
+            .get(topic_partition)
+            .into_iter()
+            .flat_map(|partition| &partition.replicas);
+        let leaving =
+            self.moving.get(topic_partition).into_iter().flat_map(|moving| &moving.removing);
+        staying
+            .chain(leaving)
+            .filter_map(|id| self.loads.get(id)?.replicas.get(topic_partition))
+            .map(|replica| replica.rate_in)
+            .sum()
     }
 
     /// The bytes of a partition that a broker does not have yet.
-    pub(super) fn lacking(&self, place: &TopicPartition, id: NodeId) -> u64 {
-        let replica = self.loads.get(&id).and_then(|load| load.replicas.get(place));
-        self.bytes(place).saturating_sub(replica.map_or(0, |replica| replica.bytes))
+    pub(super) fn lacking(&self, topic_partition: &TopicPartition, id: NodeId) -> u64 {
+        let replica = self.loads.get(&id).and_then(|load| load.replicas.get(topic_partition));
+        self.bytes(topic_partition).saturating_sub(replica.map_or(0, |replica| replica.bytes))
     }
 }

@@ -29,6 +29,21 @@ pub(super) struct Choice {
     pub(super) is_handover: bool,
 }
 
+/// A move that would relieve a busy broker. The order of the fields makes the best one the
+/// greatest.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct TrafficMove {
+    /// Whether only the leadership moves, which copies no data.
+    is_handover: bool,
+    /// By how much the busier of the two brokers is relieved, in bytes a second.
+    gain: u64,
+    /// The partition's index in the placement.
+    index: usize,
+    to: NodeId,
+    /// The traffic that moves, in bytes a second.
+    rate: u64,
+}
+
 /// Chooses the replica moves of one healer run.
 #[derive(Debug)]
 pub(super) struct Chooser<'a> {
@@ -41,6 +56,7 @@ pub(super) struct Chooser<'a> {
     partitions: Vec<(&'a TopicPartition, &'a Partition)>,
     /// The brokers that may receive replicas.
     open: BTreeSet<NodeId>,
+    /// The indexes of the partitions for which a move was chosen in this run.
     taken: BTreeSet<usize>,
     /// The summed produce rate of the replicas that are moving to each broker.
     inflow: BTreeMap<NodeId, u64>,
@@ -60,16 +76,22 @@ impl<'a> Chooser<'a> {
         limit: usize,
     ) -> Self {
         let layout = &view.layout;
-        let takes = |id: &NodeId| {
-            layout.serves(*id) && !layout.cordoned.contains(id) && disks.has_room(*id, 0)
-        };
-        let open: BTreeSet<NodeId> = layout.brokers.keys().copied().filter(takes).collect();
+        let open: BTreeSet<NodeId> = layout
+            .brokers
+            .keys()
+            .copied()
+            .filter(|id| {
+                layout.serves(*id) && !layout.cordoned.contains(id) && disks.has_room(*id, 0)
+            })
+            .collect();
+
         let mut inflow: BTreeMap<NodeId, u64> = BTreeMap::new();
-        for (place, moving) in &view.moving {
+        for (topic_partition, moving) in &view.moving {
             for to in &moving.adding {
-                *inflow.entry(*to).or_default() += view.rate_in(place);
+                *inflow.entry(*to).or_default() += view.rate_in(topic_partition);
             }
         }
+
         Self {
             view,
             settings,
@@ -86,16 +108,17 @@ impl<'a> Chooser<'a> {
         }
     }
 
-    fn is_spent(&self) -> bool {
+    fn is_at_limit(&self) -> bool {
         self.choices.len() >= self.limit
     }
 
+    /// Whether the partition may be moved: it is not moving already, excluded or resting.
     fn is_free(&self, index: usize) -> bool {
-        let (place, _) = self.partitions[index];
+        let (topic_partition, _) = self.partitions[index];
         !self.taken.contains(&index)
-            && !self.view.moving.contains_key(place)
-            && !self.settings.excludes(&place.topic)
-            && !self.memory.is_resting(place)
+            && !self.view.moving.contains_key(topic_partition)
+            && !self.settings.excludes(&topic_partition.topic)
+            && !self.memory.is_resting(topic_partition)
     }
 
     /// Whether a partition is healthy and free enough for a move that only improves balance.
@@ -104,9 +127,10 @@ impl<'a> Chooser<'a> {
         leader.is_some() && replicas.iter().all(|id| in_sync.contains(id)) && self.is_free(index)
     }
 
+    /// Whether `to` has room for the partition, and has not given it away lately.
     fn admits(&self, index: usize, to: NodeId) -> bool {
-        let (place, partition) = self.partitions[index];
-        self.disks.has_room(to, partition.bytes) && !self.memory.has_left(place, to)
+        let (topic_partition, partition) = self.partitions[index];
+        self.disks.has_room(to, partition.bytes) && !self.memory.has_left(topic_partition, to)
     }
 
     /// Whether a new replica of the partition would never catch up, even with the whole throttle rate.
@@ -125,8 +149,10 @@ impl<'a> Chooser<'a> {
         }
     }
 
+    /// Chooses a move, and updates the placement, the disks and the inflow for later choices. If
+    /// `to` has a replica already, the two brokers only swap their positions in the replica list.
     fn take(&mut self, cause: Cause, index: usize, from: NodeId, to: NodeId) {
-        let (place, partition) = self.partitions[index];
+        let (topic_partition, partition) = self.partitions[index];
         let is_handover = partition.replicas.contains(&to);
         let exchanged = |id: &NodeId| match *id {
             id if id == from => to,
@@ -134,13 +160,14 @@ impl<'a> Chooser<'a> {
             id => id,
         };
         let replicas = partition.replicas.iter().map(exchanged).collect();
+
         if !is_handover {
             self.placement.replace(index, from, to);
-            self.disks.add(self.view, place, from, to);
-            *self.inflow.entry(to).or_default() += self.view.rate_in(place);
+            self.disks.add(self.view, topic_partition, from, to);
+            *self.inflow.entry(to).or_default() += self.view.rate_in(topic_partition);
         }
         self.taken.insert(index);
-        let planned = Move { cause, place: place.clone(), from, to };
+        let planned = Move { cause, topic_partition: topic_partition.clone(), from, to };
         self.choices.push(Choice { planned, replicas, is_handover });
     }
 
@@ -154,18 +181,22 @@ impl<'a> Chooser<'a> {
             );
         }
         for id in failed {
-            let indices = self.placement.indices(*id).into_iter();
-            let offline = indices.filter(|index| self.partitions[*index].1.offline.contains(id));
-            lost.extend(offline.map(|index| (index, *id, Cause::Failed)));
+            for index in self.placement.indices(*id) {
+                if self.partitions[index].1.offline.contains(id) {
+                    lost.push((index, *id, Cause::Failed));
+                }
+            }
         }
+
         lost.sort_by_key(|(index, from, _)| {
             let (_, partition) = self.partitions[*index];
             let spare = partition.in_sync.len() as i64 - partition.min_in_sync as i64;
             // No other replica can move while a partition names a broker that is not registered.
             (spare, partition.bytes, self.is_registered(*from))
         });
+
         for (index, from, cause) in lost {
-            if self.is_spent() || !self.is_free(index) {
+            if self.is_at_limit() || !self.is_free(index) {
                 continue;
             }
             match self.replacement(index, from) {
@@ -173,10 +204,12 @@ impl<'a> Chooser<'a> {
                 // The move is postponed until the target broker has completed other moves.
                 Ok(_) => {}
                 Err(why) => {
-                    let place = self.partitions[index].0;
-                    let problem = Move { cause, place: place.clone(), from, to: from }.reason();
+                    let topic_partition = self.partitions[index].0;
+                    let problem =
+                        Move { cause, topic_partition: topic_partition.clone(), from, to: from }
+                            .reason();
                     let reason = format!("{problem}, and {why}");
-                    self.stuck.push(Line::new(Kind::Stuck, reason, place.to_string()));
+                    self.stuck.push(Line::new(Kind::Stuck, reason, topic_partition.to_string()));
                 }
             }
         }
@@ -186,7 +219,7 @@ impl<'a> Chooser<'a> {
         self.view.layout.brokers.contains_key(&id)
     }
 
-    /// The broker for a lost replica, or why there is none.
+    /// Returns the broker that is to replace the lost replica on `from`, or why there is none.
     fn replacement(&self, index: usize, from: NodeId) -> Result<NodeId, &'static str> {
         let (_, partition) = self.partitions[index];
         if partition.leader.is_none() {
@@ -197,6 +230,8 @@ impl<'a> Chooser<'a> {
                 "its partitions are written faster than healer.bytes.per.second can copy them",
             );
         }
+
+        // Prefer a broker that the partition has not left lately.
         let fits = |to: NodeId| {
             self.disks.has_room(to, partition.bytes) && self.placement.may_replace(index, from, to)
         };
@@ -206,8 +241,9 @@ impl<'a> Chooser<'a> {
             .or_else(|| self.placement.destination(index, from, fits));
         let to =
             best.ok_or("no other broker has both room and a suitable rack for its replicas")?;
-        let strangers = partition.replicas.iter().filter(|id| !self.is_registered(**id));
-        if strangers.count() > 1 {
+
+        let unregistered = partition.replicas.iter().filter(|id| !self.is_registered(**id));
+        if unregistered.count() > 1 {
             return Err(
                 "partitions with replicas on two or more unregistered brokers need vltava rebalance",
             );
@@ -221,19 +257,23 @@ impl<'a> Chooser<'a> {
         let mut indices = self.placement.indices(from);
         indices.sort_by_key(|index| Reverse(self.partitions[*index].1.bytes));
         for index in indices {
-            if !self.disks.needs_relief(from) || self.is_spent() {
+            if !self.disks.needs_relief(from) || self.is_at_limit() {
                 return true;
             }
-            let (place, partition) = self.partitions[index];
-            let helps =
-                load.replicas.get(place).is_some_and(|one| one.is_on_fullest && one.bytes > 0);
-            if !helps
+
+            let (topic_partition, partition) = self.partitions[index];
+            let frees_room = load
+                .replicas
+                .get(topic_partition)
+                .is_some_and(|replica| replica.is_on_fullest && replica.bytes > 0);
+            if !frees_room
                 || partition.leader.is_none()
                 || !self.is_free(index)
                 || self.is_too_busy(index)
             {
                 continue;
             }
+
             let fits = |to| self.admits(index, to) && self.placement.may_move(index, from, to);
             if let Some(to) = self.placement.destination(index, from, fits) {
                 if !self.catches_up(index, to) {
@@ -242,7 +282,8 @@ impl<'a> Chooser<'a> {
                 self.take(Cause::Disk, index, from, to);
             }
         }
-        if self.disks.stays_full(from) && !self.is_spent() {
+
+        if self.disks.stays_full(from) && !self.is_at_limit() {
             let reason =
                 format!("a disk of broker {from} is too full, and no replica can be moved off it");
             let used = format!("{} % used", load.used * 100 / load.total.max(1));
@@ -251,37 +292,21 @@ impl<'a> Chooser<'a> {
         self.disks.is_settling(from)
     }
 
-    /// Moves replicas to `to` from the brokers that have the most. Returns whether any can move, now or later.
+    /// Moves replicas to `to` from the brokers that have the most, until it has its share. Returns
+    /// whether to continue in the next run: a move was chosen, or the limit of moves is reached.
     pub(super) fn fill(&mut self, to: NodeId) -> bool {
-        let all: usize = self.open.iter().map(|id| self.placement.held(*id)).sum();
-        let share = all / self.open.len().max(1);
+        let total: usize = self.open.iter().map(|id| self.placement.held(*id)).sum();
+        let share = total / self.open.len().max(1);
         let before = self.choices.len();
+
         // A broker that has nothing to give is not searched again.
         let mut givers = self.open.clone();
-        while self.open.contains(&to) && self.placement.held(to) < share && !self.is_spent() {
-            let mut sources: Vec<_> =
-                givers.iter().map(|id| (self.placement.held(*id), *id)).collect();
-            sources.retain(|(count, _)| *count >= self.placement.held(to) + 2);
-            sources.sort_unstable_by_key(|(count, id)| (Reverse(*count), *id));
-            let found = sources.into_iter().find_map(|(_, from)| {
-                let fits = |index: usize| {
-                    let past = self.memory.of(self.partitions[index].0);
-                    let has_just_come = past.iter().any(|past| past.reached == Some(from));
-                    !has_just_come
-                        && self.is_healthy(index)
-                        && self.admits(index, to)
-                        && self.catches_up(index, to)
-                };
-                let index = self.placement.choose(from, to, fits);
-                if index.is_none() {
-                    givers.remove(&from);
-                }
-                Some((index?, from))
-            });
-            let Some((index, from)) = found else { break };
+        while self.open.contains(&to) && self.placement.held(to) < share && !self.is_at_limit() {
+            let Some((index, from)) = self.find_replica_to_give(to, &mut givers) else { break };
             self.take(Cause::Empty, index, from, to);
         }
-        let goes_on = self.is_spent() || self.choices.len() > before;
+
+        let goes_on = self.is_at_limit() || self.choices.len() > before;
         let brokers = &self.view.layout.brokers;
         let lacks_rack = brokers.get(&to).is_some_and(|broker| broker.rack.is_none())
             && brokers.values().any(|broker| broker.rack.is_some());
@@ -299,11 +324,40 @@ impl<'a> Chooser<'a> {
         goes_on
     }
 
+    /// Finds a replica to move to `to`, on the broker of `givers` that has the most. Returns the
+    /// partition's index and that broker. Removes the brokers that have nothing to give.
+    fn find_replica_to_give(
+        &self,
+        to: NodeId,
+        givers: &mut BTreeSet<NodeId>,
+    ) -> Option<(usize, NodeId)> {
+        let mut sources: Vec<_> = givers.iter().map(|id| (self.placement.held(*id), *id)).collect();
+        // With a difference of one replica, a move would only swap the two counts.
+        sources.retain(|(count, _)| *count >= self.placement.held(to) + 2);
+        sources.sort_unstable_by_key(|(count, id)| (Reverse(*count), *id));
+
+        for (_, from) in sources {
+            let fits = |index: usize| {
+                let past = self.memory.past_moves(self.partitions[index].0);
+                let has_just_come = past.iter().any(|past| past.reached == Some(from));
+                !has_just_come
+                    && self.is_healthy(index)
+                    && self.admits(index, to)
+                    && self.catches_up(index, to)
+            };
+            if let Some(index) = self.placement.choose(from, to, fits) {
+                return Some((index, from));
+            }
+            givers.remove(&from);
+        }
+        None
+    }
+
     /// Whether `to` could take a partition, if that had not moved lately.
     fn could_fill_later(&self, to: NodeId) -> bool {
         let has_moved = |index: usize| {
-            let (place, partition) = self.partitions[index];
-            !self.memory.of(place).is_empty()
+            let (topic_partition, partition) = self.partitions[index];
+            !self.memory.past_moves(topic_partition).is_empty()
                 && self.is_healthy(index)
                 && self.disks.has_room(to, partition.bytes)
         };
@@ -315,53 +369,64 @@ impl<'a> Chooser<'a> {
 
     /// Moves traffic off the busiest brokers, until their excess over the average is half the allowed excess.
     pub(super) fn even_out(&mut self, mut traffic: Traffic<'_>) {
-        while !self.is_spent() {
+        while !self.is_at_limit() {
             let busy = traffic.above(self.settings.imbalance_percent / 2);
             // One hot partition may make a broker impossible to relieve, so the next busiest ones are tried too.
-            let mut tried = busy.into_iter().take(QUIET_MAX);
-            let found =
-                tried.find_map(|from| Some((from, self.best_traffic_move(&traffic, from)?)));
-            let Some((from, (index, to, rate))) = found else { break };
+            let best = busy
+                .into_iter()
+                .take(QUIET_MAX)
+                .find_map(|from| Some((from, self.best_traffic_move(&traffic, from)?)));
+            let Some((from, TrafficMove { index, to, rate, .. })) = best else { break };
             traffic.shift(from, to, rate);
             self.take(Cause::Load, index, from, to);
         }
     }
 
-    /// The partition, the target and the rate of the best move. Moving a leadership is preferred: it copies no data.
-    fn best_traffic_move(
-        &self,
-        traffic: &Traffic<'_>,
-        from: NodeId,
-    ) -> Option<(usize, NodeId, u64)> {
+    /// Returns the move that relieves `from` the most. Moving a leadership is preferred to moving a
+    /// replica, because it copies no data. Partitions that have moved lately stay where they are.
+    fn best_traffic_move(&self, traffic: &Traffic<'_>, from: NodeId) -> Option<TrafficMove> {
         let mut quiet: Vec<NodeId> = self.open.iter().copied().collect();
         quiet.sort_by_key(|id| traffic.brokers.get(id).copied());
         quiet.truncate(QUIET_MAX);
-        let mut found: Vec<(bool, u64, usize, NodeId, u64)> = Vec::new();
+
+        let mut candidates = Vec::new();
         for index in self.placement.indices(from) {
-            let (place, partition) = self.partitions[index];
+            let (topic_partition, partition) = self.partitions[index];
             let count = partition.replicas.len();
             let leads = partition.replicas.first() == Some(&from);
-            let rate = traffic.of_replica(place, count, leads);
-            if rate == 0 || !self.is_healthy(index) || !self.memory.of(place).is_empty() {
+            let rate = traffic.replica_rate(topic_partition, count, leads);
+            if rate == 0
+                || !self.is_healthy(index)
+                || !self.memory.past_moves(topic_partition).is_empty()
+            {
                 continue;
             }
-            let handed = rate - traffic.of_replica(place, count, false);
-            for to in partition.replicas.iter().filter(|id| **id != from && self.open.contains(id))
+
+            // A handover moves only the traffic that a leader has beyond a follower's.
+            let leader_rate = rate - traffic.replica_rate(topic_partition, count, false);
+            for &to in partition.replicas.iter().filter(|id| **id != from && self.open.contains(id))
             {
-                found.extend(
-                    traffic.gain(from, *to, handed).map(|gain| (true, gain, index, *to, handed)),
-                );
+                if let Some(gain) = traffic.gain(from, to, leader_rate) {
+                    candidates.push(TrafficMove {
+                        is_handover: true,
+                        gain,
+                        index,
+                        to,
+                        rate: leader_rate,
+                    });
+                }
             }
-            for to in quiet.iter().copied() {
-                let gain = traffic.gain(from, to, rate);
-                let fits = || {
-                    self.admits(index, to)
-                        && self.placement.may_move(index, from, to)
-                        && self.catches_up(index, to)
-                };
-                found.extend(gain.filter(|_| fits()).map(|gain| (false, gain, index, to, rate)));
+
+            for &to in &quiet {
+                if let Some(gain) = traffic.gain(from, to, rate)
+                    && self.admits(index, to)
+                    && self.placement.may_move(index, from, to)
+                    && self.catches_up(index, to)
+                {
+                    candidates.push(TrafficMove { is_handover: false, gain, index, to, rate });
+                }
             }
         }
-        found.into_iter().max().map(|(_, _, index, to, rate)| (index, to, rate))
+        candidates.into_iter().max()
     }
 }

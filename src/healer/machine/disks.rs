@@ -11,11 +11,15 @@ use vltava_protocol::types::{NodeId, TopicPartition};
 /// that same level. So no move makes another one necessary.
 const MARGIN_PERCENT: u64 = 5;
 
+/// One disk. All sizes are in bytes.
 #[derive(Debug)]
 struct Disk {
+    /// Zero if the size is unknown.
     total: u64,
     used: u64,
+    /// What moves will still copy to the disk.
     coming: u64,
+    /// What moves will remove from the disk.
     leaving: u64,
 }
 
@@ -29,6 +33,7 @@ impl Disk {
 #[derive(Debug)]
 pub(super) struct Disks {
     disks: BTreeMap<NodeId, Disk>,
+    /// The usage limit, in percent.
     limit: u64,
 }
 
@@ -42,12 +47,18 @@ impl Disks {
     }
 
     /// Updates the projected disk usage for a replica move.
-    pub(super) fn add(&mut self, view: &View, place: &TopicPartition, from: NodeId, to: NodeId) {
+    pub(super) fn add(
+        &mut self,
+        view: &View,
+        topic_partition: &TopicPartition,
+        from: NodeId,
+        to: NodeId,
+    ) {
         if let Some(disk) = self.disks.get_mut(&from) {
-            disk.leaving += view.bytes(place);
+            disk.leaving += view.bytes(topic_partition);
         }
         if let Some(disk) = self.disks.get_mut(&to) {
-            disk.coming += view.lacking(place, to);
+            disk.coming += view.lacking(topic_partition, to);
         }
     }
 

@@ -27,99 +27,126 @@ impl Progress {
 }
 
 /// Whether completing a move keeps its partition as safe as it is now. Racks and the ISR may have changed.
-fn is_safe(view: &View, one: &Move) -> bool {
-    let Some(partition) = view.layout.partitions.get(&one.place) else { return true };
-    let former = |id: &NodeId| if *id == one.to { one.from } else { *id };
+fn is_safe(view: &View, planned: &Move) -> bool {
+    let Some(partition) = view.layout.partitions.get(&planned.topic_partition) else { return true };
+    let former = |id: &NodeId| if *id == planned.to { planned.from } else { *id };
     let replicas: Vec<_> = partition.replicas.iter().map(former).collect();
     let lagging: Vec<_> =
         replicas.iter().copied().filter(|id| !partition.in_sync.contains(id)).collect();
-    let shift = Shift { replicas: &replicas, lagging: &lagging, from: one.from, to: one.to };
+    let shift =
+        Shift { replicas: &replicas, lagging: &lagging, from: planned.from, to: planned.to };
     Racks::new(&view.layout).allows(shift)
 }
 
 impl Healer {
-    /// Returns the moves of the journal that are still under way.
+    /// Checks each move of the journal: watches it if its reassignment is still under way, and
+    /// concludes it otherwise. Returns the moves that are under way.
     pub(super) fn follow(&mut self, view: &View, disks: &Disks, step: &mut Step) -> Vec<Move> {
         let mut running = Vec::new();
-        for one in &view.journal.moves {
-            let moving = view.moving.get(&one.place);
-            if moving.is_some_and(|it| it.adding == [one.to] && it.removing == [one.from]) {
-                self.watch(view, disks, one, step);
-                running.push(one.clone());
+        for planned in &view.journal.moves {
+            let moving = view.moving.get(&planned.topic_partition);
+            if moving.is_some_and(|moving| {
+                moving.adding == [planned.to] && moving.removing == [planned.from]
+            }) {
+                self.watch(view, disks, planned, step);
+                running.push(planned.clone());
             } else {
-                self.conclude(view, one, step);
+                self.conclude(view, planned, step);
             }
         }
-        self.progress.retain(|place, _| running.iter().any(|one| one.place == *place));
+        self.progress.retain(|topic_partition, _| {
+            running.iter().any(|planned| planned.topic_partition == *topic_partition)
+        });
         running
     }
 
-    fn watch(&mut self, view: &View, disks: &Disks, one: &Move, step: &mut Step) {
+    /// Reports the progress of a running move, and cancels it if it can no longer end well.
+    fn watch(&mut self, view: &View, disks: &Disks, planned: &Move, step: &mut Step) {
         let now = self.now;
-        let lacking = view.lacking(&one.place, one.to);
-        let partition = view.layout.partitions.get(&one.place);
-        let progress = self.progress.entry(one.place.clone()).or_insert(Progress::new(now));
+        let lacking = view.lacking(&planned.topic_partition, planned.to);
+        let partition = view.layout.partitions.get(&planned.topic_partition);
+        let progress =
+            self.progress.entry(planned.topic_partition.clone()).or_insert(Progress::new(now));
         // Before the first load report the lag reads as 0.
         if lacking > 0 && lacking < progress.least.0 {
             progress.least = (lacking, now);
         }
         let is_stalled = now - progress.least.1 > STALLED_MS;
-        let obstacle = if self.gone.contains(&one.to) {
+
+        let obstacle = if self.gone.contains(&planned.to) {
             Some("is gone")
-        } else if disks.is_full(one.to) {
+        } else if disks.is_full(planned.to) {
             Some("has become too full")
-        } else if view.layout.cordoned.contains(&one.to) {
+        } else if view.layout.cordoned.contains(&planned.to) {
             Some("is cordoned")
-        } else if is_stalled && matches!(one.cause, Cause::Empty | Cause::Load) {
+        } else if is_stalled && matches!(planned.cause, Cause::Empty | Cause::Load) {
             // Cancel a stalled balancing move: it would occupy a move slot that a repair may need.
             Some("does not catch up")
-        } else if !is_safe(view, one) {
+        } else if !is_safe(view, planned) {
             Some("would put too many replicas into its rack")
         } else {
-            let has_failed = partition.is_some_and(|it| it.offline.contains(&one.to));
+            let has_failed =
+                partition.is_some_and(|partition| partition.offline.contains(&planned.to));
             has_failed.then_some("has lost the replica's log directory")
         };
+
         if is_stalled {
             let reason = "moves make no progress: is healer.bytes.per.second below their partitions' traffic?";
-            step.status.lines.push(Line::new(Kind::Stuck, reason, one.text()));
+            step.status.lines.push(Line::new(Kind::Stuck, reason, planned.text()));
         }
-        let detail = format!("{}, {} MB to copy", one.text(), lacking / 1_000_000);
-        step.status.lines.push(Line::new(Kind::Moves, one.reason(), detail));
+        let detail = format!("{}, {} MB to copy", planned.text(), lacking / 1_000_000);
+        step.status.lines.push(Line::new(Kind::Moves, planned.reason(), detail));
+
+        // The cancellation is sent in each run until it shows, but counted and logged only once.
         let Some(obstacle) = obstacle else { return };
-        step.reassign.push((one.place.clone(), None));
+        step.reassign.push((planned.topic_partition.clone(), None));
         if !std::mem::replace(&mut progress.is_cancelled, true) {
             self.cancelled += 1;
-            self.memory.add(&one.place, Past { at: now, left: one.to, reached: None });
-            self.note(format!("broker {} {obstacle}", one.to), format!("cancelled {}", one.text()));
-        }
-    }
-
-    fn conclude(&mut self, view: &View, one: &Move, step: &mut Step) {
-        let Some(partition) = view.layout.partitions.get(&one.place) else { return };
-        let has_arrived = !view.moving.contains_key(&one.place)
-            && partition.replicas.contains(&one.to)
-            && !partition.replicas.contains(&one.from);
-        let progress = self.progress.remove(&one.place);
-        if has_arrived {
-            // Record the end only once: the journal may still list a finished move in later runs.
-            if self.memory.of(&one.place).last().is_none_or(|past| past.reached != Some(one.to)) {
-                self.finish(one, "moved");
-            }
-            if partition.replicas.first() == Some(&one.to) && partition.leader != Some(one.to) {
-                step.elect.push(one.place.clone());
-            }
-        } else if progress.is_some_and(|progress| !progress.is_cancelled) {
-            self.memory.rest(&one.place, self.now);
+            self.memory
+                .add(&planned.topic_partition, Past { at: now, left: planned.to, reached: None });
             self.note(
-                "another client has changed or cancelled the move".to_owned(),
-                format!("gave up {}", one.text()),
+                format!("broker {} {obstacle}", planned.to),
+                format!("cancelled {}", planned.text()),
             );
         }
     }
 
-    pub(super) fn finish(&mut self, one: &Move, verb: &str) {
+    /// Handles a move of the journal whose reassignment is not under way. Either the replica has
+    /// arrived, or the move has never begun, or somebody has cancelled or replaced it.
+    fn conclude(&mut self, view: &View, planned: &Move, step: &mut Step) {
+        let Some(partition) = view.layout.partitions.get(&planned.topic_partition) else { return };
+        let has_arrived = !view.moving.contains_key(&planned.topic_partition)
+            && partition.replicas.contains(&planned.to)
+            && !partition.replicas.contains(&planned.from);
+        let progress = self.progress.remove(&planned.topic_partition);
+
+        if has_arrived {
+            // Record the end only once: the journal may still list a finished move in later runs.
+            let last_move = self.memory.past_moves(&planned.topic_partition).last();
+            if last_move.is_none_or(|past| past.reached != Some(planned.to)) {
+                self.finish(planned, "moved");
+            }
+            if partition.replicas.first() == Some(&planned.to)
+                && partition.leader != Some(planned.to)
+            {
+                step.elect.push(planned.topic_partition.clone());
+            }
+        } else if progress.is_some_and(|progress| !progress.is_cancelled) {
+            self.memory.rest(&planned.topic_partition, self.now);
+            self.note(
+                "another client has changed or cancelled the move".to_owned(),
+                format!("gave up {}", planned.text()),
+            );
+        }
+    }
+
+    /// Counts, remembers and logs a completed move. `verb` starts the message.
+    pub(super) fn finish(&mut self, planned: &Move, verb: &str) {
         self.done += 1;
-        self.memory.add(&one.place, Past { at: self.now, left: one.from, reached: Some(one.to) });
-        self.note(one.reason(), format!("{verb} {}", one.text()));
+        self.memory.add(
+            &planned.topic_partition,
+            Past { at: self.now, left: planned.from, reached: Some(planned.to) },
+        );
+        self.note(planned.reason(), format!("{verb} {}", planned.text()));
     }
 }

@@ -28,12 +28,13 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    pub(super) fn add(&mut self, place: &TopicPartition, past: Past) {
-        self.past.entry(place.clone()).or_default().push(past);
+    pub(super) fn add(&mut self, topic_partition: &TopicPartition, past: Past) {
+        self.past.entry(topic_partition.clone()).or_default().push(past);
     }
 
-    pub(super) fn rest(&mut self, place: &TopicPartition, now: Millis) {
-        self.rests.insert(place.clone(), now + REST_MS);
+    /// Keeps the partition from being moved for `REST_MS`.
+    pub(super) fn rest(&mut self, topic_partition: &TopicPartition, now: Millis) {
+        self.rests.insert(topic_partition.clone(), now + REST_MS);
     }
 
     pub(super) fn expire(&mut self, now: Millis) {
@@ -44,24 +45,27 @@ impl Memory {
         });
     }
 
-    pub(super) fn is_resting(&self, place: &TopicPartition) -> bool {
-        self.rests.contains_key(place)
+    pub(super) fn is_resting(&self, topic_partition: &TopicPartition) -> bool {
+        self.rests.contains_key(topic_partition)
     }
 
-    pub(super) fn of(&self, place: &TopicPartition) -> &[Past] {
-        self.past.get(place).map_or(&[], Vec::as_slice)
+    /// The partition's moves of the last day, the oldest first.
+    pub(super) fn past_moves(&self, topic_partition: &TopicPartition) -> &[Past] {
+        self.past.get(topic_partition).map_or(&[], Vec::as_slice)
     }
 
-    pub(super) fn has_left(&self, place: &TopicPartition, id: NodeId) -> bool {
-        self.of(place).iter().any(|past| past.left == id)
+    pub(super) fn has_left(&self, topic_partition: &TopicPartition, id: NodeId) -> bool {
+        self.past_moves(topic_partition).iter().any(|past| past.left == id)
     }
 
     /// The moves that have ended after `since`, with their sources and targets.
     pub(super) fn latest(&self, since: Millis) -> Vec<(&TopicPartition, NodeId, NodeId)> {
         let mut latest: Vec<(&TopicPartition, NodeId, NodeId)> = Vec::new();
-        for (place, moves) in &self.past {
+        for (topic_partition, moves) in &self.past {
             let recent = moves.iter().filter(|past| past.at > since);
-            latest.extend(recent.filter_map(|past| Some((place, past.left, past.reached?))));
+            latest.extend(
+                recent.filter_map(|past| Some((topic_partition, past.left, past.reached?))),
+            );
         }
         latest
     }

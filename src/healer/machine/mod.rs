@@ -35,7 +35,7 @@ const CALM_MS: Millis = 120_000;
 pub struct Step {
     /// The new text of the journal, if it changes.
     pub journal: Option<String>,
-    /// The new replicas of partitions; none cancels a move.
+    /// The new replicas of partitions. `None` cancels a move.
     pub reassign: Vec<(TopicPartition, Option<Vec<NodeId>>)>,
     /// The partitions whose preferred leader is to be elected.
     pub elect: Vec<TopicPartition>,
@@ -51,21 +51,28 @@ pub struct Step {
 #[derive(Debug, Default)]
 pub struct Healer {
     now: Millis,
+    /// Whether `step` has run before.
     has_begun: bool,
     /// The brokers that have replicas and are down, and since when.
     down_since: BTreeMap<NodeId, Millis>,
+    /// The brokers that have been down for so long that their replicas are replaced.
     gone: BTreeSet<NodeId>,
     /// The brokers that are up and have replicas in a failed log directory, and since when.
     failed_since: BTreeMap<NodeId, Millis>,
     /// The broker that most recently came back up, and when.
     returned: Option<(NodeId, Millis)>,
     shares: Shares,
+    /// The brokers that are getting their share of replicas.
     filling: BTreeSet<NodeId>,
+    /// The brokers from whose fullest disk replicas are being moved.
     relieving: BTreeSet<NodeId>,
+    /// Since when traffic has been uneven without a break.
     uneven_since: Option<Millis>,
     progress: BTreeMap<TopicPartition, Progress>,
     memory: Memory,
+    /// What the healer has done lately, for its status. The newest event comes first.
     events: VecDeque<(Millis, Line)>,
+    /// The messages for the node's log that the next `Step` will carry.
     unlogged: Vec<String>,
     done: u64,
     cancelled: u64,
@@ -77,16 +84,23 @@ impl Healer {
         self.now = now;
         self.memory.expire(now);
         self.observe(view, settings);
+
         let mut step = Step::default();
         let mut disks = Disks::new(view, settings);
         let mut moves = self.follow(view, &disks, &mut step);
-        let running = moves.iter().map(|one| (&one.place, one.from, one.to));
-        for (place, from, to) in running.chain(self.memory.latest(now - settings.lag_ms)) {
-            disks.add(view, place, from, to);
+
+        // The disk reports show neither the running moves nor those that have only just ended.
+        let running =
+            moves.iter().map(|running| (&running.topic_partition, running.from, running.to));
+        for (topic_partition, from, to) in running.chain(self.memory.latest(now - settings.lag_ms))
+        {
+            disks.add(view, topic_partition, from, to);
         }
-        let looks = settings.level != Level::Off && view.layout.brokers.len() > 1;
-        let waits = if looks { self.waits(view, settings, &moves) } else { Vec::new() };
-        if looks && waits.is_empty() {
+
+        let is_enabled = settings.level != Level::Off && view.layout.brokers.len() > 1;
+        let waits =
+            if is_enabled { self.reasons_to_wait(view, settings, &moves) } else { Vec::new() };
+        if is_enabled && waits.is_empty() {
             for choice in self.choose(view, settings, disks, &moves, &mut step.status.lines) {
                 moves.extend(self.begin(choice, settings.level, &mut step));
             }
@@ -95,38 +109,43 @@ impl Healer {
         }
         step.status.lines.extend(waits);
         step.is_busy = !moves.is_empty() || !step.reassign.is_empty();
+
         let mut journal = Journal { moves, ..Journal::default() };
         if settings.level == Level::On {
             journal.gone = self.gone.clone();
             journal.filling = self.filling.clone();
         }
         step.journal = (journal != view.journal).then(|| journal.text());
-        self.sum_up(settings.level, &mut step);
+
+        self.complete_status(settings.level, &mut step);
         step
     }
 
     /// Records that the controller refused to reassign a partition.
-    pub(crate) fn refused(&mut self, place: &TopicPartition, why: &str) {
-        self.skipped(place);
-        if !self.memory.is_resting(place) {
-            self.memory.rest(place, self.now);
-            self.note(why.to_owned(), format!("could not change {place}"));
+    pub(crate) fn refused(&mut self, topic_partition: &TopicPartition, why: &str) {
+        self.skipped(topic_partition);
+        if !self.memory.is_resting(topic_partition) {
+            self.memory.rest(topic_partition, self.now);
+            self.note(why.to_owned(), format!("could not change {topic_partition}"));
         }
     }
 
     /// Records that a move was not requested because its partition changed meanwhile. It may be chosen again.
-    pub(crate) fn skipped(&mut self, place: &TopicPartition) {
-        self.progress.retain(|known, progress| known != place || progress.is_cancelled);
+    pub(crate) fn skipped(&mut self, topic_partition: &TopicPartition) {
+        self.progress
+            .retain(|tracked, progress| tracked != topic_partition || progress.is_cancelled);
     }
 
     /// Records that the moves of `step` may not have begun, since the controller did not answer.
     pub(crate) fn interrupted(&mut self, step: &Step) {
-        for (place, _) in step.reassign.iter().filter(|(_, replicas)| replicas.is_some()) {
-            self.skipped(place);
+        for (topic_partition, _) in step.reassign.iter().filter(|(_, replicas)| replicas.is_some())
+        {
+            self.skipped(topic_partition);
         }
     }
 
-    /// Notes which brokers are down, and which have too few replicas.
+    /// Notes which brokers are down or gone, which have a failed log directory, and which have too
+    /// few replicas.
     fn observe(&mut self, view: &View, settings: &Settings) {
         let layout = &view.layout;
         let now = self.now;
@@ -136,61 +155,83 @@ impl Healer {
         if let Some(id) = self.down_since.keys().find(|id| layout.serves(**id)) {
             self.returned = Some((*id, now));
         }
-        let down = holders.iter().filter(|id| !layout.serves(**id));
-        let since = |id: &NodeId| (*id, self.down_since.get(id).copied().unwrap_or(now));
-        self.down_since = down.map(since).collect_map();
-        let gone = self.down_since.iter().filter(|(id, since)| {
-            now - **since >= settings.gone_ms || view.journal.gone.contains(id)
-        });
-        self.gone = gone.map(|(id, _)| *id).collect();
-        let offline = layout.partitions.values().flat_map(|partition| &partition.offline);
-        let noticed = |id: &NodeId| (*id, self.failed_since.get(id).copied().unwrap_or(now));
-        self.failed_since = offline.filter(|id| layout.serves(**id)).map(noticed).collect_map();
+        self.down_since = holders
+            .iter()
+            .filter(|id| !layout.serves(**id))
+            .map(|id| (*id, self.down_since.get(id).copied().unwrap_or(now)))
+            .collect_map();
 
-        let takes = |id: &NodeId| layout.serves(*id) && !layout.cordoned.contains(id);
+        // The journal names the brokers that an earlier controller has already counted as gone.
+        self.gone = self
+            .down_since
+            .iter()
+            .filter(|(id, since)| {
+                now - **since >= settings.gone_ms || view.journal.gone.contains(id)
+            })
+            .map(|(id, _)| *id)
+            .collect();
+
+        self.failed_since = layout
+            .partitions
+            .values()
+            .flat_map(|partition| &partition.offline)
+            .filter(|id| layout.serves(**id))
+            .map(|id| (*id, self.failed_since.get(id).copied().unwrap_or(now)))
+            .collect_map();
+
         // Read `filling` from the journal only on the first run: later it would re-add a broker that has enough.
         if !std::mem::replace(&mut self.has_begun, true) {
             self.filling.extend(&view.journal.filling);
         }
         self.filling.extend(self.shares.far_below(layout));
         // A broker that restarts while replicas are being moved to it keeps receiving them afterwards.
-        let restarts = |id: &NodeId| self.down_since.contains_key(id) && !self.gone.contains(id);
-        self.filling.retain(|id| takes(id) || restarts(id));
+        self.filling.retain(|id| {
+            let takes_replicas = layout.serves(*id) && !layout.cordoned.contains(id);
+            let is_restarting = self.down_since.contains_key(id) && !self.gone.contains(id);
+            takes_replicas || is_restarting
+        });
     }
 
-    /// The reasons to begin no move.
-    fn waits(&self, view: &View, settings: &Settings, own: &[Move]) -> Vec<Line> {
+    /// Returns a status line for each reason to begin no move now. `running` are the healer's own
+    /// moves, which are no such reason.
+    fn reasons_to_wait(&self, view: &View, settings: &Settings, running: &[Move]) -> Vec<Line> {
         let layout = &view.layout;
         let mut lines = Vec::new();
         let serving = || layout.brokers.keys().filter(|id| layout.serves(**id));
-        let all = serving().count() + self.down_since.len();
-        if self.gone.len() * 100 > all * settings.lost_percent {
+
+        let brokers = serving().count() + self.down_since.len();
+        if self.gone.len() * 100 > brokers * settings.lost_percent {
             let reason = "too much of the cluster is lost: this looks like a failure of the network or of a site";
             let detail = format!(
-                "{} of {all} brokers are gone; see healer.lost.max.percent",
+                "{} of {brokers} brokers are gone; see healer.lost.max.percent",
                 self.gone.len()
             );
             lines.push(Line::new(Kind::Stuck, reason, detail));
         }
+
         for (id, since) in self.down_since.iter().filter(|(id, _)| !self.gone.contains(id)) {
             let left = (settings.gone_ms - (self.now - since)) / 1000;
             let detail = format!("it counts as gone in {left} s");
             lines.push(Line::new(Kind::Waits, format!("broker {id} may be restarting"), detail));
         }
-        if let Some((id, at)) = self.returned
-            && self.now - at < CALM_MS.min(settings.gone_ms)
+        if let Some((id, returned_at)) = self.returned
+            && self.now - returned_at < CALM_MS.min(settings.gone_ms)
         {
             let reason = format!("broker {id} has just returned");
             lines.push(Line::new(Kind::Waits, reason, "another broker may restart next"));
         }
-        let foreign = view.moving.keys().filter(|place| own.iter().all(|one| one.place != **place));
-        for place in foreign.take(LISTED_MAX) {
+
+        let foreign = view.moving.keys().filter(|topic_partition| {
+            running.iter().all(|ours| ours.topic_partition != **topic_partition)
+        });
+        for topic_partition in foreign.take(LISTED_MAX) {
             lines.push(Line::new(
                 Kind::Waits,
                 "another reassignment is in progress",
-                place.to_string(),
+                topic_partition.to_string(),
             ));
         }
+
         for id in serving().filter(|id| !view.loads.contains_key(id)) {
             let reason = "some brokers have not reported their disks: they have just started, or run Apache Kafka";
             lines.push(Line::new(Kind::Waits, reason, format!("broker {id}")));
@@ -199,7 +240,11 @@ impl Healer {
     }
 
     /// The brokers whose failed log directories count as lost by now. Adds the remaining wait of the others to `lines`.
-    fn failed(&self, settings: &Settings, lines: &mut Vec<Line>) -> BTreeSet<NodeId> {
+    fn brokers_with_lost_dirs(
+        &self,
+        settings: &Settings,
+        lines: &mut Vec<Line>,
+    ) -> BTreeSet<NodeId> {
         let mut failed = BTreeSet::new();
         for (id, since) in &self.failed_since {
             let left_ms = settings.gone_ms - (self.now - since);
@@ -215,7 +260,8 @@ impl Healer {
         failed
     }
 
-    /// The next moves, the most urgent first.
+    /// Chooses the next moves, in the order of urgency: lost replicas, full disks, brokers with too
+    /// few replicas, and uneven traffic. Adds what it cannot repair now to `lines`.
     fn choose(
         &mut self,
         view: &View,
@@ -224,28 +270,37 @@ impl Healer {
         running: &[Move],
         lines: &mut Vec<Line>,
     ) -> Vec<Choice> {
+        // Relief starts above the disk limit, and goes on until the disk is a margin below it.
         let ids = view.layout.brokers.keys().copied();
         self.relieving.extend(ids.filter(|id| disks.stays_full(*id)));
-        self.relieving
-            .extend(running.iter().filter(|one| one.cause == Cause::Disk).map(|one| one.from));
+        self.relieving.extend(
+            running
+                .iter()
+                .filter(|running| running.cause == Cause::Disk)
+                .map(|running| running.from),
+        );
         self.relieving.retain(|id| {
             view.layout.serves(*id) && (disks.needs_relief(*id) || disks.is_settling(*id))
         });
+
+        // Traffic is evened out only after it has been uneven for a whole load window.
         let traffic = Traffic::new(view);
         let now = self.now;
-        let is_uneven = running.is_empty() && traffic.is_uneven(settings);
-        self.uneven_since = is_uneven.then_some(self.uneven_since.unwrap_or(now));
+        let is_uneven_now = running.is_empty() && traffic.is_uneven(settings);
+        self.uneven_since = is_uneven_now.then_some(self.uneven_since.unwrap_or(now));
         let is_uneven = self.uneven_since.is_some_and(|since| now - since >= settings.window_ms);
+
         let limit = match settings.level {
             Level::On => settings.moves_max.saturating_sub(running.len()),
             _ => LISTED_MAX,
         };
-        let failed = self.failed(settings, lines);
-        let is_whole = self.gone.is_empty() && failed.is_empty();
-        let is_healthy = is_whole && self.relieving.is_empty() && self.filling.is_empty();
+        let failed = self.brokers_with_lost_dirs(settings, lines);
+        let has_lost_nothing = self.gone.is_empty() && failed.is_empty();
+        let is_healthy = has_lost_nothing && self.relieving.is_empty() && self.filling.is_empty();
         if limit == 0 || (is_healthy && !is_uneven) {
             return Vec::new();
         }
+
         let mut chooser = Chooser::new(view, settings, &self.memory, disks, limit);
         chooser.replace_lost(&self.gone, &failed);
         self.relieving.retain(|id| chooser.relieve(*id));
@@ -259,6 +314,7 @@ impl Healer {
                 self.uneven_since = None;
             }
         }
+
         lines.extend(chooser.stuck.into_iter().take(LISTED_MAX));
         chooser.choices
     }
@@ -272,35 +328,41 @@ impl Healer {
             step.status.lines.push(Line::new(Kind::Suggests, planned.reason(), detail));
             return None;
         }
-        step.reassign.push((planned.place.clone(), Some(replicas)));
+
+        step.reassign.push((planned.topic_partition.clone(), Some(replicas)));
         if is_handover {
-            step.elect.push(planned.place.clone());
+            step.elect.push(planned.topic_partition.clone());
             self.finish(&planned, "moved the leadership of");
             return None;
         }
+
         self.unlogged.push(format!("moves {detail}: {}", planned.reason()));
         step.status.lines.push(Line::new(Kind::Moves, planned.reason(), detail));
-        self.progress.insert(planned.place.clone(), Progress::new(self.now));
+        self.progress.insert(planned.topic_partition.clone(), Progress::new(self.now));
         Some(planned)
     }
 
+    /// Records something that the healer has done, for the log and for its status.
     fn note(&mut self, reason: String, detail: String) {
         self.unlogged.push(format!("{detail}: {reason}"));
         self.events.push_front((self.now, Line::new(Kind::Did, reason, detail)));
         self.events.truncate(EVENTS_MAX);
     }
 
-    fn sum_up(&mut self, level: Level, step: &mut Step) {
+    /// Puts the healer's overall state in front of the status lines and its recent events after
+    /// them, and hands the counters and the log messages to `step`.
+    fn complete_status(&mut self, level: Level, step: &mut Step) {
         let lines = &mut step.status.lines;
-        let has = |kind: Kind| lines.iter().any(|line| line.kind == kind);
         let states = [
             (Kind::Moves, "moves replicas"),
             (Kind::Stuck, "cannot repair everything"),
             (Kind::Waits, "waits"),
             (Kind::Suggests, "suggests moves"),
         ];
-        let state = states.into_iter().find(|(kind, _)| has(*kind));
-        let state = state.map_or("has nothing to do", |(_, state)| state);
+        let state = states
+            .into_iter()
+            .find(|(kind, _)| lines.iter().any(|line| line.kind == *kind))
+            .map_or("has nothing to do", |(_, state)| state);
         let level = match level {
             Level::Off => "off",
             Level::Suggest => "suggest",
@@ -310,8 +372,9 @@ impl Healer {
             0,
             Line::new(Kind::State, format!("the healer {state}"), format!("level {level}")),
         );
-        lines.extend(self.events.iter().map(|(at, line)| Line {
-            detail: format!("{} s ago: {}", (self.now - at) / 1000, line.detail),
+
+        lines.extend(self.events.iter().map(|(time, line)| Line {
+            detail: format!("{} s ago: {}", (self.now - time) / 1000, line.detail),
             ..line.clone()
         }));
         step.status.done = self.done;

@@ -21,26 +21,30 @@ pub(super) struct Traffic<'a> {
 }
 
 impl<'a> Traffic<'a> {
+    /// Sums the reported rates of each partition, and assigns them to the brokers of its replicas.
     pub(super) fn new(view: &'a View) -> Self {
         let layout = &view.layout;
-        let ids = layout
+        let mut brokers: BTreeMap<NodeId, u64> = layout
             .brokers
             .keys()
-            .copied()
-            .filter(|id| layout.serves(*id) && !layout.cordoned.contains(id));
-        let mut brokers: BTreeMap<NodeId, u64> = ids.map(|id| (id, 0)).collect_map();
+            .filter(|id| layout.serves(**id) && !layout.cordoned.contains(id))
+            .map(|id| (*id, 0))
+            .collect_map();
+
         let mut partitions: BTreeMap<&TopicPartition, (u64, u64)> = BTreeMap::new();
-        for (place, replica) in view.loads.values().flat_map(|load| &load.replicas) {
+        for (topic_partition, replica) in view.loads.values().flat_map(|load| &load.replicas) {
             if replica.rate_in + replica.rate_out > 0 {
-                let rates = partitions.entry(place).or_default();
-                *rates = (rates.0 + replica.rate_in, rates.1 + replica.rate_out);
+                let (rate_in, rate_out) = partitions.entry(topic_partition).or_default();
+                *rate_in += replica.rate_in;
+                *rate_out += replica.rate_out;
             }
         }
-        for (place, rates) in &partitions {
-            let Some(partition) = layout.partitions.get(*place) else { continue };
-            for (at, id) in partition.replicas.iter().enumerate() {
+
+        for (topic_partition, &(rate_in, rate_out)) in &partitions {
+            let Some(partition) = layout.partitions.get(*topic_partition) else { continue };
+            for (position, id) in partition.replicas.iter().enumerate() {
                 if let Some(sum) = brokers.get_mut(id) {
-                    *sum += weight(*rates, partition.replicas.len(), at == 0);
+                    *sum += weight(rate_in, rate_out, partition.replicas.len(), position == 0);
                 }
             }
         }
@@ -48,8 +52,15 @@ impl<'a> Traffic<'a> {
     }
 
     /// The traffic of one of a partition's `count` replicas.
-    pub(super) fn of_replica(&self, place: &TopicPartition, count: usize, leads: bool) -> u64 {
-        self.partitions.get(place).map_or(0, |rates| weight(*rates, count, leads))
+    pub(super) fn replica_rate(
+        &self,
+        topic_partition: &TopicPartition,
+        count: usize,
+        leads: bool,
+    ) -> u64 {
+        self.partitions
+            .get(topic_partition)
+            .map_or(0, |&(rate_in, rate_out)| weight(rate_in, rate_out, count, leads))
     }
 
     pub(super) fn average(&self) -> u64 {
@@ -69,8 +80,8 @@ impl<'a> Traffic<'a> {
         settings.imbalance_percent > 0 && !self.above(settings.imbalance_percent).is_empty()
     }
 
-    /// By how much the busier of two brokers is relieved if `rate` goes from one to the other; none if that is too
-    /// little to be worth a move.
+    /// Returns by how much the busier of two brokers is relieved if `rate` goes from one to the
+    /// other. Returns `None` if that is too little to be worth a move.
     pub(super) fn gain(&self, from: NodeId, to: NodeId, rate: u64) -> Option<u64> {
         let source = *self.brokers.get(&from)?;
         let target = *self.brokers.get(&to)?;
@@ -86,6 +97,6 @@ impl<'a> Traffic<'a> {
 }
 
 /// A replica's traffic: a follower receives the records; the leader also sends them to followers and consumers.
-const fn weight((rate_in, rate_out): (u64, u64), count: usize, leads: bool) -> u64 {
+const fn weight(rate_in: u64, rate_out: u64, count: usize, leads: bool) -> u64 {
     if leads { rate_in * count as u64 + rate_out } else { rate_in }
 }
