@@ -1,4 +1,15 @@
-//! One transactional producer, and a log that loses its end. The real [`Producers`] judges each batch.
+//! A model of one transactional producer that writes to a log which may lose its newest batches.
+//!
+//! The search (see the parent module) tries every order of sends, retries, ends of transactions
+//! and crashes. The real [`Producers`] accepts or refuses each batch by its sequence number. These
+//! rules must always hold:
+//!
+//! * No batch is stored twice, and none is acknowledged as a duplicate unless it is in the log.
+//! * A transaction never commits with a batch missing before another of its batches.
+//! * A batch is refused only if the log has lost something.
+//!
+//! The search also runs for a topic that was deleted and created again, and for one that was
+//! restored by `vltava undo`. Such a log may lack a producer's earlier batches without any crash.
 
 use std::fmt;
 
@@ -8,20 +19,30 @@ use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::records::{BatchBuilder, BatchHeader, NO_SEQUENCE};
 use vltava_testing::search::{Model, finds, holds};
 
+/// The time in the model, which never passes.
 const NOW: Millis = 1_000;
+const PRODUCER_ID: i64 = 1;
+/// A producer has at most this many requests in flight, so it repeats only its newest batches.
+const IN_FLIGHT_MAX: usize = 5;
 
+/// A batch in the log: one record of the producer, or a transaction marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Batch {
     /// The producer's epoch, and the sequence number.
     Data(i16, i32),
+    /// A commit marker with this producer epoch.
     Commit(i16),
+    /// An abort marker with this producer epoch.
     Abort(i16),
 }
 
+/// One event in a history.
 #[derive(Clone, Copy, Debug)]
 enum Step {
+    /// The producer sends a batch with its next sequence number.
     Send,
-    /// The producer sends a batch of its transaction again, because it has missed the answer.
+    /// The producer sends the batch with this sequence number again, because it has missed the
+    /// answer.
     Retry(i32),
     /// The transaction ends with this marker. Only some clients and coordinators raise the epoch.
     End(Batch),
@@ -29,25 +50,32 @@ enum Step {
     Crash(usize),
 }
 
+/// The state of the log and of the producer.
 #[derive(Clone, Default, Hash)]
 struct World {
     /// How many more batches, markers and crashes there may be.
     batches_left: u8,
     markers_left: u8,
     crashes_left: u8,
-    /// What an undo has left in the topic's settings.
+    /// Set if a topic with the same name was deleted. See [`Candidate::gaps_until`].
     gaps_until: Option<Millis>,
+    /// The end of the records that an undo has restored, or 0. `log` begins at this offset.
     restored_end: Offset,
-    /// A planted mistake: the log takes the batch where it should tell the producer to abort.
+    /// A deliberate bug: the log stores a batch that it should refuse with UNKNOWN_PRODUCER_ID,
+    /// which tells the producer to abort.
     takes_gaps: bool,
     log: Vec<Batch>,
+    /// The producer's current epoch.
     epoch: i16,
-    /// The sequence numbers of the open transaction.
+    /// The sequence numbers that the producer has sent in the open transaction.
     sent: std::ops::Range<i32>,
+    /// Whether a batch was refused in this epoch. The producer can then only abort with a new
+    /// epoch.
     is_refused: bool,
     /// Whether the log has lost a batch in this epoch.
     has_lost: bool,
-    /// Whether it has lost all batches in this transaction. Kafka too lets an unknown producer begin anywhere.
+    /// Whether the log has lost all its batches during the open transaction. No loss can be noticed
+    /// then: as in Kafka, an unknown producer may begin with any sequence number.
     was_emptied: bool,
 }
 
@@ -56,29 +84,44 @@ impl World {
         Self { batches_left, markers_left, crashes_left, ..Self::default() }
     }
 
-    fn header(&self, batch: Batch, place: usize) -> (BatchHeader, Option<Marker>) {
-        let marker = |aborted| Some(Marker { coordinator_epoch: 0, aborted });
+    /// Builds the real header of `batch`, as the batch with this index in `self.log`. Also returns
+    /// the content of the marker, if the batch is one.
+    fn header(&self, batch: Batch, index: usize) -> (BatchHeader, Option<Marker>) {
+        let commit = Marker { coordinator_epoch: 0, aborted: false };
+        let abort = Marker { coordinator_epoch: 0, aborted: true };
         let (epoch, sequence, marker) = match batch {
             Batch::Data(epoch, sequence) => (epoch, sequence, None),
-            Batch::Commit(epoch) => (epoch, NO_SEQUENCE, marker(false)),
-            Batch::Abort(epoch) => (epoch, NO_SEQUENCE, marker(true)),
+            Batch::Commit(epoch) => (epoch, NO_SEQUENCE, Some(commit)),
+            Batch::Abort(epoch) => (epoch, NO_SEQUENCE, Some(abort)),
         };
-        let builder = BatchBuilder::new().producer(1, epoch, sequence).transactional(true);
-        let mut builder = builder.control(marker.is_some());
+
+        let mut builder = BatchBuilder::new()
+            .producer(PRODUCER_ID, epoch, sequence)
+            .transactional(true)
+            .control(marker.is_some());
         builder.append(NOW, None, None);
         let header = BatchHeader::parse(&builder.build()).ok().flatten().expect("a whole batch");
-        (BatchHeader { base_offset: self.restored_end + place as Offset, ..header }, marker)
+        (BatchHeader { base_offset: self.restored_end + index as Offset, ..header }, marker)
     }
 
-    fn send(&mut self, sequence: i32) {
+    /// Rebuilds the real producer state from the log, as a broker does when it opens the log.
+    fn replay_log(&self) -> Producers {
         let mut producers = Producers::default();
-        for (place, batch) in self.log.iter().enumerate() {
-            let (header, marker) = self.header(*batch, place);
+        for (index, batch) in self.log.iter().enumerate() {
+            let (header, marker) = self.header(*batch, index);
             producers.replay(&header, marker);
         }
+        producers
+    }
+
+    /// Offers the batch with this sequence number to the log, which stores it, recognizes it as a
+    /// duplicate, or refuses it. Panics if the log is wrong about whether it has the batch.
+    fn send(&mut self, sequence: i32) {
+        let mut producers = self.replay_log();
         let batch = Batch::Data(self.epoch, sequence);
+        let (header, _) = self.header(batch, self.log.len());
         let verdict = producers.stage(&Candidate {
-            header: &self.header(batch, self.log.len()).0,
+            header: &header,
             marker: None,
             transaction_version: 0,
             verification_guard: VerificationGuard::Waived,
@@ -87,12 +130,14 @@ impl World {
             restored_end: self.restored_end,
             gaps_until: self.gaps_until,
         });
+
         match verdict {
             Ok(Staged::Fresh) => {
                 assert!(!self.log.contains(&batch), "a batch is stored twice");
                 self.log.push(batch);
             }
             Ok(Staged::Duplicate(_)) => assert!(self.log.contains(&batch), "a batch is dropped"),
+            // The deliberate bug, which the search must find.
             Err(error) if self.takes_gaps && error.code == ErrorCode::UnknownProducerId => {
                 self.log.push(batch);
             }
@@ -100,22 +145,36 @@ impl World {
         }
     }
 
-    fn end(&mut self, marker: Batch) {
+    /// Ends the open transaction with `marker`. Panics if it commits with a gap among its batches.
+    fn end_transaction(&mut self, marker: Batch) {
         if matches!(marker, Batch::Commit(_)) && !self.was_emptied {
-            // Only a later batch can show a loss, so the end of a transaction may be missing, as in Kafka.
-            let is_lost = |sequence| !self.log.contains(&Batch::Data(self.epoch, sequence));
-            assert!(self.sent.clone().map(is_lost).is_sorted(), "a transaction commits with a gap");
+            // Only a later batch can reveal a loss, so the last batches of a transaction may be
+            // missing, as in Kafka. But no stored batch may follow a lost one.
+            let has_gap = self
+                .sent
+                .clone()
+                .skip_while(|sequence| self.has_stored(*sequence))
+                .any(|sequence| self.has_stored(sequence));
+            assert!(!has_gap, "a transaction commits with a gap");
         }
+
         self.markers_left -= 1;
         self.log.push(marker);
         self.sent.start = self.sent.end;
         self.was_emptied = false;
+
+        // In a new epoch the sequence numbers begin again, so earlier losses no longer matter.
         if matches!(marker, Batch::Commit(epoch) | Batch::Abort(epoch) if epoch > self.epoch) {
             self.epoch += 1;
             self.sent = 0..0;
             self.is_refused = false;
             self.has_lost = false;
         }
+    }
+
+    /// Whether the log has the batch with this sequence number from the current epoch.
+    fn has_stored(&self, sequence: i32) -> bool {
+        self.log.contains(&Batch::Data(self.epoch, sequence))
     }
 }
 
@@ -125,15 +184,23 @@ impl Model for World {
     fn steps(&self) -> Vec<Step> {
         let mut steps = Vec::new();
         if !self.is_refused {
-            steps.extend((self.batches_left > 0).then_some(Step::Send));
-            steps.extend(self.sent.clone().rev().take(5).map(Step::Retry));
+            if self.batches_left > 0 {
+                steps.push(Step::Send);
+            }
+            steps.extend(self.sent.clone().rev().take(IN_FLIGHT_MAX).map(Step::Retry));
         }
+
         if self.markers_left > 0 {
-            let next = self.epoch + 1;
-            let others = [Batch::Abort(self.epoch), Batch::Commit(self.epoch), Batch::Commit(next)];
-            steps.extend(others.into_iter().filter(|_| !self.is_refused).map(Step::End));
-            steps.push(Step::End(Batch::Abort(next)));
+            let next_epoch = self.epoch + 1;
+            // After a refusal, the only way on is an abort that raises the epoch.
+            if !self.is_refused {
+                steps.push(Step::End(Batch::Abort(self.epoch)));
+                steps.push(Step::End(Batch::Commit(self.epoch)));
+                steps.push(Step::End(Batch::Commit(next_epoch)));
+            }
+            steps.push(Step::End(Batch::Abort(next_epoch)));
         }
+
         if self.crashes_left > 0 {
             steps.extend((0..self.log.len()).map(Step::Crash));
         }
@@ -148,12 +215,12 @@ impl Model for World {
                 self.sent.end += 1;
             }
             Step::Retry(sequence) => self.send(sequence),
-            Step::End(marker) => self.end(marker),
-            Step::Crash(kept) => {
+            Step::End(marker) => self.end_transaction(marker),
+            Step::Crash(surviving_batches) => {
                 self.crashes_left -= 1;
-                self.log.truncate(kept);
+                self.log.truncate(surviving_batches);
                 self.has_lost = true;
-                self.was_emptied |= kept == 0;
+                self.was_emptied |= surviving_batches == 0;
             }
         }
     }
@@ -172,15 +239,15 @@ impl fmt::Display for World {
 #[test]
 fn the_search_finds_nothing() {
     holds("sequences", &World::new(3, 2, 1));
-    let namesake = World { gaps_until: Some(NOW), ..World::new(3, 2, 1) };
-    holds("sequences after a deletion", &namesake);
-    holds("sequences after an undo", &World { restored_end: 1, ..namesake });
+    let recreated = World { gaps_until: Some(NOW), ..World::new(3, 2, 1) };
+    holds("sequences after a deletion", &recreated);
+    holds("sequences after an undo", &World { restored_end: 1, ..recreated });
 }
 
 #[test]
 fn the_search_finds_a_gap_that_any_abort_allows() {
-    let planted = World { gaps_until: Some(NOW), takes_gaps: true, ..World::new(3, 2, 1) };
-    assert_eq!(finds("commits with a gap", &planted), 5);
+    let with_bug = World { gaps_until: Some(NOW), takes_gaps: true, ..World::new(3, 2, 1) };
+    assert_eq!(finds("commits with a gap", &with_bug), 5);
 }
 
 #[test]

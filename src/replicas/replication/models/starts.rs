@@ -1,5 +1,17 @@
-//! Three replicas whose oldest records go, with a reason or without. The real rules of [`crate::starts`] decide what a
-//! follower does, in the order of `follower_start`.
+//! A model of three replicas whose oldest records disappear, rightly or by a fault.
+//!
+//! A Kafka follower adopts its leader's log start offset without question, so a leader that has
+//! lost its oldest segments makes all replicas delete theirs. A Vltava leader also says why its
+//! log starts where it does ([`Removals`]):
+//!
+//! * The *explained start* is how far retention or a command has deleted records. If the log starts
+//!   later than that, the records in between were lost.
+//! * The *ordered start* is how far a command, such as DeleteRecords, has deleted records.
+//!
+//! The real functions of [`crate::starts`] decide what a follower does with this information, and
+//! the model calls them in the same order as `follower_start` does. The search (see the parent
+//! module) checks that no follower deletes records that should stay, that a loss raises an alarm,
+//! and that no replica joins the in-sync set without records that it could have copied.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -9,165 +21,225 @@ use vltava_log::removals::Removals;
 use vltava_protocol::types::Offset;
 use vltava_testing::search::{Model, finds, holds};
 
+/// One event in a history. A `usize` is the index of a replica.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     /// All replicas in sync get a record.
     Write,
+    /// A DeleteRecords request deletes the leader's oldest record.
     DeleteRecords,
     /// The oldest record passes the topic's retention.
     Age,
+    /// A replica's retention deletes its oldest record, which has expired.
     Retain(usize),
     /// A wrong clock or setting lets one replica's retention delete a record too early.
     RetainEarly(usize),
     /// A follower handles one response, and joins the in-sync set if it may.
     Fetch(usize),
+    /// A follower that is in sync becomes the leader.
     Elect(usize),
+    /// A replica restarts with all its records.
     Restart(usize),
     /// A replica restarts without its oldest record. A leader does so only if no other is in sync.
     LoseOldest(usize),
 }
 
-/// What a leader tells of its start.
+/// What leaders tell their followers about the reasons for their log start offset.
 #[derive(Clone, Copy, Default, PartialEq)]
-enum Telling {
+enum LeaderReport {
+    /// The true explained start and ordered start.
     #[default]
     Reasons,
-    /// As Kafka and earlier releases do.
+    /// No reasons, as with Kafka and earlier releases.
     Nothing,
-    /// The planted fault: followers take every start for a command.
+    /// A deliberate bug: every start is reported as if a command had ordered it.
     AllIsOrdered,
 }
 
+/// A replica, which has the records from `start` up to `end`.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Replica {
-    leads: bool,
-    is_out: bool,
+    is_leader: bool,
+    is_out_of_sync: bool,
     start: Offset,
     end: Offset,
-    explained: Offset,
-    ordered: Offset,
+    /// The replica knows why the records before this offset are gone. It has lost those from here
+    /// to `start`.
+    explained_start: Offset,
+    /// The replica knows that a command has deleted the records before this offset.
+    ordered_start: Offset,
     /// Whether its next fetch asks for the records that are missing before its start.
-    asks: bool,
+    asks_for_lost_records: bool,
 }
 
 impl Replica {
-    fn advance(&mut self, start: Offset) {
+    /// Deletes the records before `start` on purpose, so that the new start is explained.
+    fn advance_start(&mut self, start: Offset) {
         if start > self.start {
             self.start = start;
-            self.explained = start;
+            self.explained_start = start;
         }
     }
 
+    /// Whether the log starts later than the replica can explain.
+    fn has_lost_records(self) -> bool {
+        self.explained_start < self.start
+    }
+
+    /// Begins to work in a leader epoch. A follower that is out of sync and has lost records will
+    /// ask the leader for them.
     fn begin_epoch(&mut self) {
-        self.asks = self.is_out && self.explained < self.start;
+        self.asks_for_lost_records = self.is_out_of_sync && self.has_lost_records();
     }
 }
 
+/// The state of the replicas, and the truth against which their decisions are checked.
 #[derive(Clone, Default)]
 struct World {
+    /// How many records may be written in a history.
     records_max: Offset,
+    /// How many more restarts and early deletions there may be.
     faults_left: u8,
+    /// Whether the topic is only compacted, and so has neither retention nor DeleteRecords.
     only_compacts: bool,
-    telling: Telling,
+    leader_report: LeaderReport,
     replicas: [Replica; 3],
-    /// The records before this offset have passed the retention.
-    expired: Offset,
-    /// Those before this one have passed it, or a command has deleted them.
-    unwanted: Offset,
-    /// The highest start that any retention or command has given.
-    reasoned: Offset,
+    /// The records before this offset have passed the topic's retention.
+    expired_to: Offset,
+    /// The records before this offset may be deleted for good: they have expired, or a command has
+    /// deleted them.
+    deletable_to: Offset,
+    /// The highest offset to which any replica has deleted on purpose, even if too early. A record
+    /// that is missing from here on was lost.
+    deleted_on_purpose_to: Offset,
 }
 
 impl World {
     fn new(records_max: Offset, faults_left: u8) -> Self {
         let mut world = Self { records_max, faults_left, ..Self::default() };
-        world.replicas[0].leads = true;
+        world.replicas[0].is_leader = true;
         world
     }
 
-    fn leader(&self) -> usize {
-        self.replicas.iter().position(|replica| replica.leads).expect("one leads")
+    fn leader_index(&self) -> usize {
+        self.replicas.iter().position(|replica| replica.is_leader).expect("one leads")
     }
 
-    fn reasons(&self) -> Option<Removals> {
-        let Replica { start, explained, ordered, .. } = self.replicas[self.leader()];
-        let (explained_start, ordered_start) = match self.telling {
-            Telling::Reasons => (explained, ordered),
-            Telling::Nothing => return None,
-            Telling::AllIsOrdered => (start, start),
-        };
-        Some(Removals { start, explained_start, ordered_start, compacted_to: 0 })
+    fn leader(&self) -> Replica {
+        self.replicas[self.leader_index()]
     }
 
-    /// Judges the fate of a follower's records before `end`.
-    fn give_up(&self, own: Replica, end: Offset) {
-        let rules = || {
-            if end <= self.expired.max(own.start) {
-                OwnRules::Delete
-            } else if self.only_compacts {
-                OwnRules::KeepAll
-            } else {
-                OwnRules::Keep
-            }
+    /// Returns the reasons for its start that the leader puts into a fetch response, if any.
+    fn leader_reasons(&self) -> Option<Removals> {
+        let leader = self.leader();
+        let (explained_start, ordered_start) = match self.leader_report {
+            LeaderReport::Reasons => (leader.explained_start, leader.ordered_start),
+            LeaderReport::Nothing => return None,
+            LeaderReport::AllIsOrdered => (leader.start, leader.start),
         };
-        let (limit, broken) = match fate(end, self.reasons(), rules) {
-            Fate::Deleted => (self.unwanted, "a follower deletes records that should stay"),
-            Fate::Delayed => (self.reasoned, "lost records raise no alarm"),
+        Some(Removals { start: leader.start, explained_start, ordered_start, compacted_to: 0 })
+    }
+
+    /// Returns what the topic's settings would do with the records of `follower` before `end`.
+    fn follower_rules(&self, follower: Replica, end: Offset) -> OwnRules {
+        if end <= self.expired_to.max(follower.start) {
+            OwnRules::Delete
+        } else if self.only_compacts {
+            OwnRules::KeepAll
+        } else {
+            OwnRules::Keep
+        }
+    }
+
+    /// Lets the real [`fate`] decide how `follower` gets rid of its records before `end`, which the
+    /// leader lacks. Panics if that is too careless for what really happened to the records.
+    fn check_removal(&self, follower: Replica, end: Offset) {
+        let decision = fate(end, self.leader_reasons(), || self.follower_rules(follower, end));
+        let (allowed_to, violation) = match decision {
+            Fate::Deleted => (self.deletable_to, "a follower deletes records that should stay"),
+            Fate::Delayed => (self.deleted_on_purpose_to, "lost records raise no alarm"),
+            // To keep the records on the disk and raise an alarm is always safe.
             Fate::SetAside => return,
         };
-        assert!(end <= limit.max(own.start), "{broken}");
+        assert!(end <= allowed_to.max(follower.start), "{violation}");
     }
 
-    fn fetch(&self, mut own: Replica) -> Replica {
-        let leader = self.replicas[self.leader()];
-        let reasons = self.reasons();
+    /// Returns the state of `follower` after it has handled one fetch response of the leader.
+    fn after_fetch(&self, mut follower: Replica) -> Replica {
+        let leader = self.leader();
+        let reasons = self.leader_reasons();
+        // The follower adopts the leader's start only as far as the leader can explain it.
         let adopted = adopted_start(leader.start, reasons);
-        let ordered = reasons.map_or(0, |it| it.ordered_start).max(own.ordered);
-        let asks = std::mem::take(&mut own.asks) && own.explained < own.start;
-        let start = leader.start;
-        let anew =
-            Replica { start, end: start, explained: adopted, ordered: ordered.min(start), ..own };
-        if asks && start < own.start {
-            own = anew;
-        } else if asks {
-            own.explained = explained_start(own.start, own.explained, start, reasons);
-        } else if own.end < start {
-            self.give_up(own, own.end);
-            own = anew;
-        } else {
-            if own.end == leader.end && std::mem::take(&mut own.is_out) {
-                assert!(
-                    own.start <= start.max(self.reasoned),
-                    "a replica joins without old records"
-                );
+        let ordered =
+            reasons.map_or(0, |reasons| reasons.ordered_start).max(follower.ordered_start);
+
+        // A follower asks for its lost records only once in an epoch.
+        let has_asked = follower.asks_for_lost_records && follower.has_lost_records();
+        follower.asks_for_lost_records = false;
+
+        // The follower as it would be after emptying its log, to copy the leader's from its start.
+        let emptied = Replica {
+            start: leader.start,
+            end: leader.start,
+            explained_start: adopted,
+            ordered_start: ordered.min(leader.start),
+            ..follower
+        };
+
+        if has_asked {
+            if leader.start < follower.start {
+                // The leader has some of the lost records.
+                return emptied;
             }
-            own.end = leader.end.min(own.end + 1);
-            if adopted > own.start {
-                self.give_up(own, adopted);
-                own.ordered = ordered.min(adopted);
-                own.advance(adopted);
-            }
+            // The leader lacks them too, and may know a reason.
+            follower.explained_start =
+                explained_start(follower.start, follower.explained_start, leader.start, reasons);
+            return follower;
         }
-        own
+
+        if follower.end < leader.start {
+            // The fetch offset is out of range: the whole log lies before the leader's start.
+            self.check_removal(follower, follower.end);
+            return emptied;
+        }
+
+        // An ordinary fetch. A follower that has caught up joins the in-sync set.
+        if follower.end == leader.end && follower.is_out_of_sync {
+            follower.is_out_of_sync = false;
+            assert!(
+                follower.start <= leader.start.max(self.deleted_on_purpose_to),
+                "a replica joins without old records"
+            );
+        }
+        // A response has at most one record.
+        follower.end = leader.end.min(follower.end + 1);
+        if adopted > follower.start {
+            self.check_removal(follower, adopted);
+            follower.ordered_start = ordered.min(adopted);
+            follower.advance_start(adopted);
+        }
+        follower
     }
 
-    fn restart(&mut self, at: usize, lost: Offset) {
+    /// Restarts a replica. A follower leaves the in-sync set, and a leader begins a new epoch.
+    fn restart(&mut self, index: usize) {
         self.faults_left -= 1;
-        let own = &mut self.replicas[at];
-        own.start += lost;
-        own.ordered = 0;
-        own.is_out = !own.leads;
-        if own.leads {
-            self.replicas.iter_mut().for_each(Replica::begin_epoch)
+        let replica = &mut self.replicas[index];
+        // The ordered start is kept only in memory.
+        replica.ordered_start = 0;
+        replica.is_out_of_sync = !replica.is_leader;
+        if replica.is_leader {
+            self.replicas.iter_mut().for_each(Replica::begin_epoch);
         } else {
-            own.begin_epoch()
+            replica.begin_epoch();
         }
     }
 
-    fn delete(&mut self, at: usize) -> Offset {
-        let start = self.replicas[at].start + 1;
-        self.replicas[at].advance(start);
-        self.reasoned = self.reasoned.max(start);
+    /// Deletes a replica's oldest record on purpose, and returns its new start.
+    fn delete_oldest(&mut self, index: usize) -> Offset {
+        let start = self.replicas[index].start + 1;
+        self.replicas[index].advance_start(start);
+        self.deleted_on_purpose_to = self.deleted_on_purpose_to.max(start);
         start
     }
 }
@@ -175,93 +247,130 @@ impl World {
 impl Model for World {
     type Step = Step;
 
+    /// Lists the steps that can happen in this state.
     fn steps(&self) -> Vec<Step> {
-        let leader = self.replicas[self.leader()];
-        let deletes = !self.only_compacts;
-        let is_alone = self.replicas.iter().all(|it| it.leads || it.is_out);
-        let mut steps = vec![
+        let leader = self.leader();
+        let topic_deletes = !self.only_compacts;
+        let may_fail = self.faults_left > 0;
+        let is_leader_alone =
+            self.replicas.iter().all(|replica| replica.is_leader || replica.is_out_of_sync);
+
+        // Each step stands with the condition under which it is possible.
+        let mut candidates = vec![
             (Step::Write, leader.end < self.records_max),
-            (Step::DeleteRecords, deletes && leader.start < leader.end),
-            (Step::Age, deletes && self.expired < leader.end),
+            (Step::DeleteRecords, topic_deletes && leader.start < leader.end),
+            (Step::Age, topic_deletes && self.expired_to < leader.end),
         ];
-        for (at, own) in self.replicas.iter().enumerate() {
-            let has_records = own.start < own.end;
-            let may_restart = self.faults_left > 0 && (!own.leads || is_alone);
-            steps.extend([
-                (Step::Retain(at), has_records && own.start < self.expired),
-                (Step::RetainEarly(at), has_records && deletes && self.faults_left > 0),
-                (Step::Fetch(at), !own.leads),
-                (Step::Elect(at), !own.leads && !own.is_out),
-                (Step::Restart(at), may_restart),
-                (Step::LoseOldest(at), may_restart && has_records),
+        for (index, replica) in self.replicas.iter().enumerate() {
+            let has_records = replica.start < replica.end;
+            // A leader stays the leader across a restart only if no other replica is in sync.
+            let may_restart = may_fail && (!replica.is_leader || is_leader_alone);
+            candidates.extend([
+                (Step::Retain(index), has_records && replica.start < self.expired_to),
+                (Step::RetainEarly(index), has_records && topic_deletes && may_fail),
+                (Step::Fetch(index), !replica.is_leader),
+                (Step::Elect(index), !replica.is_leader && !replica.is_out_of_sync),
+                (Step::Restart(index), may_restart),
+                (Step::LoseOldest(index), may_restart && has_records),
             ]);
         }
-        steps.into_iter().filter_map(|(step, is_possible)| is_possible.then_some(step)).collect()
+
+        candidates
+            .into_iter()
+            .filter_map(|(step, is_possible)| is_possible.then_some(step))
+            .collect()
     }
 
+    /// Applies `step` to the replicas, and updates the truth about which records may be gone.
     fn take(&mut self, step: Step) {
-        let leader = self.leader();
+        let leader = self.leader_index();
         match step {
             Step::Write => {
-                self.replicas.iter_mut().filter(|it| !it.is_out).for_each(|it| it.end += 1)
+                for replica in self.replicas.iter_mut().filter(|replica| !replica.is_out_of_sync) {
+                    replica.end += 1;
+                }
             }
             Step::DeleteRecords => {
-                self.replicas[leader].ordered = self.delete(leader);
-                self.unwanted = self.unwanted.max(self.replicas[leader].start);
+                let start = self.delete_oldest(leader);
+                self.replicas[leader].ordered_start = start;
+                self.deletable_to = self.deletable_to.max(start);
             }
             Step::Age => {
-                self.expired += 1;
-                self.unwanted = self.unwanted.max(self.expired);
+                self.expired_to += 1;
+                self.deletable_to = self.deletable_to.max(self.expired_to);
             }
-            Step::Retain(at) => _ = self.delete(at),
-            Step::RetainEarly(at) => {
+            Step::Retain(index) => {
+                self.delete_oldest(index);
+            }
+            Step::RetainEarly(index) => {
                 self.faults_left -= 1;
-                self.delete(at);
+                self.delete_oldest(index);
             }
-            Step::Fetch(at) => self.replicas[at] = self.fetch(self.replicas[at]),
-            Step::Elect(at) => {
-                self.replicas[leader].leads = false;
-                self.replicas[at].leads = true;
+            Step::Fetch(index) => self.replicas[index] = self.after_fetch(self.replicas[index]),
+            Step::Elect(index) => {
+                self.replicas[leader].is_leader = false;
+                self.replicas[index].is_leader = true;
                 self.replicas.iter_mut().for_each(Replica::begin_epoch);
             }
-            Step::Restart(at) => self.restart(at, 0),
-            Step::LoseOldest(at) => self.restart(at, 1),
+            Step::Restart(index) => self.restart(index),
+            Step::LoseOldest(index) => {
+                // The start moves and the explained start does not, which is how a loss shows.
+                self.replicas[index].start += 1;
+                self.restart(index);
+            }
         }
-        if self.telling != Telling::Reasons {
-            // Such a leader's start is all the reason that a follower can have.
-            self.reasoned = self.reasoned.max(self.replicas[self.leader()].start);
+
+        // Without true reasons from the leader, a follower cannot tell a loss from a deletion. So
+        // whatever start such a leader has counts as deleted on purpose.
+        if self.leader_report != LeaderReport::Reasons {
+            self.deleted_on_purpose_to = self.deleted_on_purpose_to.max(self.leader().start);
         }
     }
 
+    /// Requires that no replica takes a lost record for one that was deleted on purpose.
     fn check(&self) {
-        let knows = self.replicas.iter().all(|replica| replica.explained <= self.reasoned);
-        assert!(knows, "a replica lacks old records, and does not know it");
+        let all_know_their_losses = self
+            .replicas
+            .iter()
+            .all(|replica| replica.explained_start <= self.deleted_on_purpose_to);
+        assert!(all_know_their_losses, "a replica lacks old records, and does not know it");
     }
 }
 
 impl Hash for World {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        // It does not matter which replica is which.
+        // The search visits each hash once. States that differ only in the order of the replicas
+        // are equivalent, so sorting them saves work.
         let mut replicas = self.replicas;
         replicas.sort_unstable();
-        (replicas, self.faults_left, self.expired, self.unwanted, self.reasoned).hash(hasher);
+        (
+            replicas,
+            self.faults_left,
+            self.expired_to,
+            self.deletable_to,
+            self.deleted_on_purpose_to,
+        )
+            .hash(hasher);
     }
 }
 
 impl fmt::Display for World {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.replicas.iter().try_for_each(|it| {
-            let role = super::role(it.leads, it.is_out);
-            write!(out, "| {role:5} {}..{}, explained {} ", it.start, it.end, it.explained)
-        })
+        for replica in &self.replicas {
+            let role = super::role(replica.is_leader, replica.is_out_of_sync);
+            let Replica { start, end, explained_start, .. } = replica;
+            write!(out, "| {role:5} {start}..{end}, explained {explained_start} ")?;
+        }
+        Ok(())
     }
 }
 
+/// Searches `world` as it is, as a compacted topic, and as a compacted topic that Kafka leads.
 fn search(world: &World) {
     holds("starts", world);
     let compacted = World { only_compacts: true, ..world.clone() };
     holds("starts of a compacted topic", &compacted);
-    holds("the same behind Kafka", &World { telling: Telling::Nothing, ..compacted });
+    holds("the same behind Kafka", &World { leader_report: LeaderReport::Nothing, ..compacted });
 }
 
 #[test]
@@ -271,8 +380,12 @@ fn the_search_finds_nothing() {
 
 #[test]
 fn the_search_finds_a_start_that_is_adopted_without_a_reason() {
-    let planted = World { telling: Telling::AllIsOrdered, only_compacts: true, ..World::new(2, 3) };
-    assert_eq!(finds("deletes records that should stay", &planted), 5);
+    let with_bug = World {
+        leader_report: LeaderReport::AllIsOrdered,
+        only_compacts: true,
+        ..World::new(2, 3)
+    };
+    assert_eq!(finds("deletes records that should stay", &with_bug), 5);
 }
 
 #[test]
